@@ -5,22 +5,26 @@
 //! [`Session`](atomix_resource::Session): that of a client, or in tests a loop-back session without a
 //! cluster. Replication itself is not part of this crate.
 //!
-//! | module | content |
-//! |---|---|
-//! | [`map`] | [`DistributedMap`]: keys and values, with versions for compare-and-set, streams of changes, fenced writes |
-//! | [`set`] | [`DistributedSet`]: values, each once |
-//! | [`multimap`] | [`DistributedMultiMap`]: keys with sets of values |
-//! | [`queue`] | [`DistributedQueue`], [`DistributedTaskQueue`]: items that are taken out, and tasks that workers do |
-//! | [`table`] | the replicated state of maps, sets and multimaps |
+//! | resource | what it holds | guarantees |
+//! |---|---|---|
+//! | [`DistributedMap`] | keys and values, with versions for compare-and-set, streams of changes, fenced writes | [`map`] |
+//! | [`DistributedSet`] | values, each once | [`set`] |
+//! | [`DistributedMultiMap`] | keys with sets of values | [`multimap`] |
+//! | [`DistributedQueue`] | items that programs take out | [`queue`] |
+//! | [`DistributedTaskQueue`] | tasks that workers do | [`queue`] |
 //!
-//! Each collection is a folder with the same files. `mod` describes it, `op` lists its operations, and
-//! `state` is the state machine. `handle` has what users call. Maps have more methods, in `read`, `watch` and
-//! `changes`. `opened` distinguishes a table from a map of the first release.
+//! [`register()`] adds these resources to a server.
 
+// Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
+// servers, and `handle` on clients. Maps, sets and multimaps share the operations and the state in
+// `map::table`.
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![deny(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod legacy;
+#[doc(hidden)]
+pub mod legacy;
 pub mod map;
 pub mod multimap;
 pub mod queue;
@@ -30,7 +34,6 @@ pub mod set;
 pub use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 pub use atomix_resource::{Consistency, Effect, HasEffect, NotDone, ResourceError, Ttl};
 
-pub use crate::map::table;
 pub use crate::map::{
     DistributedMap, MapChange, MapError, MapRefusal, MapStream, Unreadable, Version, Versioned, WatchEnd,
 };
@@ -38,3 +41,11 @@ pub use crate::multimap::DistributedMultiMap;
 pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken};
 pub use crate::register::register;
 pub use crate::set::{DistributedSet, SetChange, SetStream};
+
+#[doc(hidden)]
+#[deprecated(
+    note = "use `DistributedMap`, `DistributedSet` or `DistributedMultiMap`; the limit is `map::KEY_BYTES`"
+)]
+pub mod table {
+    pub use crate::map::table::*;
+}

@@ -2,7 +2,7 @@
 
 use atomix_resource::Registry;
 
-use crate::map::MapState;
+use crate::legacy::map::MapState;
 use crate::map::table::{MultiMaps, Sets, Table};
 use crate::queue::Queue;
 

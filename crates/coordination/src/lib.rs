@@ -6,24 +6,22 @@
 //! This crate does not control what a lock protects. A holder passes its [`Token`] along, and the protected
 //! resource checks it: with a [`Fence`], or as maps do with [`fencing`](atomix_resource::fencing).
 //!
-//! | module | content |
-//! |---|---|
-//! | [`lock`] | [`DistributedLock`]: one holder at a time |
-//! | [`read_write_lock`] | [`DistributedReadWriteLock`]: many readers or one writer |
-//! | [`semaphore`] | [`DistributedSemaphore`]: a number of permits |
-//! | [`barrier`] | [`DistributedBarrier`]: a number of parties wait for each other |
-//! | [`latch`] | [`DistributedCountDownLatch`]: opens when it was counted down |
-//! | [`election`] | [`DistributedLeaderElection`]: one leader among the candidates |
-//! | [`group`] | [`DistributedMembershipGroup`]: clients that know of each other, and run tasks for each other |
-//! | `guard` | [`LockGuard`], [`ReadGuard`], [`Permit`], [`Leadership`]: what this process holds |
-//! | `held` | the inside of a guard, and the lost guards that a program keeps |
-//! | `contender` | what the handles of one resource share in a client |
-//! | `patience` | how long a request waits |
-//! | `token` | [`Token`], [`Holder`] |
-//! | `fence` | [`Fence`]: refuses tokens of earlier holders |
-//! | `fence_file` | the file in which a fence keeps its token |
-//! | `error` | [`LockError`] |
-//! | `register` | [`register`]: adds these resources to a server |
+//! | resource | what it is | guarantees |
+//! |---|---|---|
+//! | [`DistributedLock`] | one holder at a time | [`lock`] |
+//! | [`DistributedReadWriteLock`] | many readers or one writer | [`read_write_lock`] |
+//! | [`DistributedSemaphore`] | a number of permits | [`semaphore`] |
+//! | [`DistributedBarrier`] | a number of parties wait for each other | [`barrier`] |
+//! | [`DistributedCountDownLatch`] | opens when it was counted down | [`latch`] |
+//! | [`DistributedLeaderElection`] | one leader among the candidates | [`election`] |
+//! | [`DistributedMembershipGroup`] | clients that know of each other, and run tasks for each other | [`group`] |
+//!
+//! A client holds a grant through a guard: [`LockGuard`], [`ReadGuard`], [`Permit`] or [`Leadership`].
+//! [`register()`] adds these resources to a server.
+
+// Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
+// servers, and `handle` on clients. `guard` runs on clients too, and `fence` in the program that a holder
+// writes to.
 
 #![forbid(unsafe_code)]
 
@@ -36,7 +34,8 @@ mod fence;
 pub mod group;
 mod guard;
 pub mod latch;
-mod legacy;
+#[doc(hidden)]
+pub mod legacy;
 pub mod lock;
 pub mod read_write_lock;
 mod register;

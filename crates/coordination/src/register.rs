@@ -6,7 +6,8 @@ use crate::barrier::Barrier;
 use crate::election::Election;
 use crate::group::Group;
 use crate::latch::Latch;
-use crate::lock::{Lock, LockState};
+use crate::legacy::lock::LockState;
+use crate::lock::Lock;
 use crate::semaphore::Semaphore;
 
 /// Adds the kinds of this crate to those that a server hosts.

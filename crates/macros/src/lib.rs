@@ -1,15 +1,8 @@
 //! The attribute [`macro@resource`], which writes a replicated resource from the methods of its state.
 //!
 //! Programs use it as `atomix::resource::prelude::resource` or `atomix_resource::prelude::resource`.
-//!
-//! | module | content |
-//! |---|---|
-//! | `arguments` | the arguments of the attribute |
-//! | `method` | one marked method: what it must look like, and what the client gets |
-//! | `definition` | the whole resource, and what must hold between its methods |
-//! | `list` | the text that names all operations |
-//! | `generate` | the code that is written |
-//! | `dependency` | the path by which the program knows Atomix |
+
+// `arguments` and `method` parse the input into a `definition`, from which `generate` writes the code.
 
 #![forbid(unsafe_code)]
 

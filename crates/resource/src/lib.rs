@@ -73,41 +73,24 @@
 //! # }
 //! ```
 //!
-//! | module | content |
-//! |---|---|
-//! | `resource` | [`Resource`]: creation, deletion and snapshots of a state; ended sessions and timers |
-//! | [`operation`] | [`operations!`], [`Apply`], [`Answer`]: the commands and queries of a resource |
-//! | `context` | [`CommandContext`], [`Context`], [`QueryContext`]: what a state can read and do |
-//! | `registry` | [`Registry`]: the state machine that hosts many resources |
-//! | `machine` | a resource with its type erased, as the registry stores it |
-//! | `state` | the replicated state of a registry |
-//! | `stopped` | resources that have stopped |
-//! | `trace` | hashes of resources, which servers compare (M6) |
-//! | `snapshot` | encoding of states in snapshots (M4) |
-//! | `handle` | [`Handle`]: the client side |
-//! | `call` | [`Call`]: an operation that was submitted |
-//! | `joinable` | [`Joinable`]: a future without an error, for programs without async code |
-//! | `opening` | [`Opening`]: a resource that is being opened |
-//! | `place`, `renewed` | where a resource is open; [`Renewed`]: what its handle attaches to it there, again in each session |
-//! | `configured` | [`open_configured`]: opening a resource that needs a configuration |
-//! | `required` | configurations of `#[create]` that have no `Default` |
-//! | `following` | [`Following`]: the present value of a resource, and then each later one |
-//! | [`View`] | a local copy of what a resource holds |
-//! | [`encoding`] | encoding of users' keys and values |
-//! | [`stream`] | bounded queues that carry events to the user's task; [`Resubscribing`]: a stream that outlasts gaps |
-//! | [`fencing`] | writes that carry the fencing token of a lock |
-//! | [`management`] | deleting a resource, and looking up its kind |
-//! | [`permissions`], `access` | rules and tokens of clients, and the right that each request needs |
-//! | [`ordered`] | serde support for large ordered maps |
-//! | [`parts`] | building blocks for the states of resources |
-//! | `outline` | the fields and variants of types, for tests that compare them |
-//! | `path` | valid paths of resources |
-//! | [`prelude`] | the names that the author of a resource needs |
-//! | `ttl`, `version` | [`Ttl`] and [`Version`]: the time to live and the version of an entry |
-//! | `unwritten` | removing maps and variables that were never written |
-//! | `turns` | queues for the updates of a contended key |
-//! | `opaque` | [`Opaque`]: a value that a state only keeps |
-//! | `error` | [`ResourceError`] |
+//! The attribute [`#[resource]`](macro@resource) writes the operations and the handle for you: see
+//! [`prelude`].
+//!
+//! # What to use
+//!
+//! | to | on servers | on clients |
+//! |---|---|---|
+//! | define and call operations | [`Resource`], [`operations!`], [`Apply`], [`Answer`], [`Context`] | [`Handle`], [`Call`], [`ResourceError`] |
+//! | host or open a resource | [`Registry`] | [`open`], [`open_configured`], [`ResourceHandle`] |
+//! | report changes | [`parts::Watchers`], [`Content`] | [`ValueWatch`], [`View`], [`stream`] |
+//! | grant locks, permits or tasks | [`grant::Grants`] | [`grant::Requests`], [`grant::Hold`] |
+//! | let entries expire | [`parts::Deadlines`] | [`Ttl`] |
+//! | refuse a former holder's writes | [`fencing`] | [`Handle::fenced`] |
+//! | store a program's values | [`Opaque`], [`ordered`] | [`encoding`] |
+//! | manage resources and rights | | [`management`], [`permissions`] |
+
+// `state` and `registry` run on servers, and `client` runs on clients. A feature with two sides, such as
+// `grant`, has the same names inside its folder. Both sides use `encoding` and the files at the root.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -122,6 +105,7 @@ pub mod fencing;
 #[doc(hidden)]
 pub mod generated;
 pub mod grant;
+mod legacy;
 mod opaque;
 mod path;
 pub mod permissions;
@@ -141,9 +125,10 @@ pub use atomix_macros::resource;
 pub use atomix_protocol::access::Right;
 pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};
+#[doc(hidden)]
+pub use atomix_protocol::text;
 pub use atomix_protocol::{
     ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
-    text,
 };
 pub use atomix_session::{
     NotDone, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState, Slice, StateMachine,
@@ -153,18 +138,20 @@ pub use bytes::Bytes;
 pub use imbl::{OrdMap, OrdSet, Vector};
 
 pub use crate::client::call::Call;
-pub use crate::client::configuration::open_configured;
-pub use crate::client::current_or_legacy::Replaced;
+pub use crate::client::configuration::{open_checked, open_configured};
+pub use crate::client::current_or_legacy::CurrentOrLegacy;
 pub use crate::client::handle::{Handle, ResourceHandle, open};
 pub use crate::client::joinable::Joinable;
 pub use crate::client::opening::Opening;
-pub use crate::client::per_session::{Renewed, keep_trying};
+pub use crate::client::per_session::{PerSession, keep_trying};
 pub use crate::client::stream::{Resubscribing, StreamItem};
-pub use crate::client::value_watch::{Following, News};
+pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
 pub use crate::client::{management, stream};
 pub use crate::encoding::Encoding;
 pub use crate::error::{CallError, ResourceError};
+#[expect(deprecated, reason = "programs of earlier releases use these names")]
+pub use crate::legacy::{Following, News, Renewed, Replaced};
 pub use crate::opaque::Opaque;
 pub use crate::path::is_valid_path;
 pub use crate::registry::Registry;

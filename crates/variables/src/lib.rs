@@ -3,12 +3,16 @@
 //! The servers keep the state of each resource and replicate it. A client uses it through a handle, over any
 //! [`Session`](atomix_resource::Session). A test can use a loop-back session, without a cluster.
 //!
-//! | module | content |
-//! |---|---|
-//! | [`value`] | [`DistributedValue`]: one value of any type |
-//! | [`long`] | [`DistributedLong`]: a number that clients add to |
-//! | [`ids`] | [`DistributedIdGenerator`]: numbers that no other client gets |
-//! | `register` | [`register`]: adds these resources to a server |
+//! | resource | what it is | guarantees |
+//! |---|---|---|
+//! | [`DistributedValue`] | one value of any type | [`value`] |
+//! | [`DistributedLong`] | a number that clients add to | [`long`] |
+//! | [`DistributedIdGenerator`] | numbers that no other client gets | [`ids`] |
+//!
+//! [`register()`] adds these resources to a server.
+
+// Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
+// servers, and `handle` on clients.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -2,4 +2,4 @@
 //!
 //! Current code uses this module only where it chooses the kind of a map.
 
-pub(crate) mod map;
+pub mod map;

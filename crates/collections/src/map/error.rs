@@ -10,7 +10,8 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::handle::encoding::Encoding;
-use crate::legacy::map::op::{Entry, MapRefusal, Version};
+use crate::map::Version;
+use crate::map::table::op::{Entry, MapRefusal};
 
 /// Why an operation of a map failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -50,7 +50,7 @@
 //! once it has had an entry or a fenced write. It also stays if a client of an earlier version has opened it,
 //! or if the rules have a client that may read it but not create it.
 //!
-//! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::map::table::KEY_BYTES). A key and its value
+//! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::map::KEY_BYTES). A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
 //! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or
 //! 64 MiB of them wait for the program. [`DistributedMap::with_queue`] sets another number. A client loses
@@ -136,24 +136,28 @@
 //! heartbeat, use `add_for` and `put_for`.
 
 mod error;
-mod handle;
-pub mod table;
+pub(crate) mod handle;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 
-use atomix_resource::Handle;
+pub use atomix_resource::Version;
 
 pub use self::error::{MapError, Unreadable, WatchEnd};
 pub use self::handle::changes::{MapChange, MapStream};
 pub use self::handle::migration::Copying;
 pub use self::handle::range::{Entries, KeyRange, Prefix};
-pub(crate) use self::handle::read::read_key;
 pub use self::handle::view::MapView;
 pub use self::handle::{DistributedMap, Versioned};
-pub use crate::legacy::map::op::{MapRefusal, Version};
-pub use crate::legacy::map::{MapState, op};
+pub(crate) use self::handle::{read::read_key, table_map};
+pub use self::table::op::{KEY_BYTES, MOST_WATCHES, MapRefusal};
 
-/// A map over a table of any kind.
-pub(crate) fn table_map<K, V>(table: Handle<crate::map::table::Table>) -> DistributedMap<K, V> {
-    opened::Opened::Table(table).into()
+#[doc(hidden)]
+#[deprecated(note = "use `legacy::map::MapState`")]
+pub type MapState = crate::legacy::map::MapState;
+
+#[doc(hidden)]
+#[deprecated(note = "use `legacy::map::op`")]
+pub mod op {
+    pub use crate::legacy::map::op::*;
 }

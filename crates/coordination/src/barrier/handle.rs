@@ -12,7 +12,7 @@ use super::op::{Arrive, Inspect, Inspection};
 use super::state::{Barrier, MOST_PARTIES};
 use crate::error::LockError;
 use crate::guard::contender::Contender;
-use crate::guard::wait_limit::{Patience, attempt};
+use crate::guard::wait_limit::{WaitLimit, attempt};
 
 /// A barrier. See [the module](crate::barrier) for what it promises.
 ///
@@ -59,7 +59,7 @@ impl DistributedBarrier {
     /// [`LockError::Broken`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends
     /// meanwhile: the others may have passed.
     pub fn wait(&self) -> impl Future<Output = Result<Passage, LockError>> + Send + use<> {
-        let arrival = self.arrive(Patience::FOREVER);
+        let arrival = self.arrive(WaitLimit::FOREVER);
         async move { Ok(arrival.await?) }
     }
 
@@ -74,7 +74,7 @@ impl DistributedBarrier {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Passage>, LockError>> + Send + use<> {
-        attempt(self.arrive(Patience::of(limit, &**self.0.handle().session())))
+        attempt(self.arrive(WaitLimit::of(limit, &**self.0.handle().session())))
     }
 
     /// Returns how many parties there are, and how many have arrived. Linearizable.
@@ -87,7 +87,7 @@ impl DistributedBarrier {
 
     fn arrive(
         &self,
-        Patience { wait, until }: Patience,
+        WaitLimit { wait, until }: WaitLimit,
     ) -> impl Future<Output = Result<Passage, Denied>> + Send + use<> {
         let passed = self.0.requests.pass(&Arrive { wait }, until);
         async move { passed.await.map(|(round, is_last)| Passage { round, is_last }) }
@@ -108,15 +108,14 @@ impl ResourceHandle for DistributedBarrier {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let is_possible = parties.is_none_or(|parties| (1..=MOST_PARTIES).contains(&parties));
-        // Otherwise nothing is opened.
-        let opening = is_possible
-            .then(|| open_configured(session, path, parties, sharing, Inspect {}, |found| found.parties));
+        let opening = if is_possible {
+            Ok(open_configured(session, path, parties, sharing, Inspect {}, |found| found.parties))
+        } else {
+            Err(ResourceError::BadConfiguration(format!(
+                "{path} (a barrier has 1 to {MOST_PARTIES} parties)"
+            )))
+        };
         let parties = parties.map(u64::from);
-        let path: Arc<str> = path.into();
-        async move {
-            let range = || format!("{path} (a barrier has 1 to {MOST_PARTIES} parties)");
-            let opening = opening.ok_or_else(|| ResourceError::BadConfiguration(range()))?;
-            Ok(Self(Contender::configured(&opening.await?, parties)))
-        }
+        async move { Ok(Self(Contender::configured(&opening?.await?, parties))) }
     }
 }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use atomix_resource::grant::{Denied, Granting, Pending, Requests, Verdict, WeakHold};
 use atomix_resource::{Apply, Handle, LocalTime, Operation};
 
-use super::inner::{Held, LostGuards};
+use super::inner::{GuardInner, LostGuards};
 
 /// The requests and the lost guards of one client at one resource.
 ///
@@ -47,7 +47,7 @@ impl<S: Granting<Grant = ()>> Contender<S> {
     /// Immediately submits a request for a lock or for permits. The request does not wait for a guard that
     /// its own task has lost.
     #[track_caller]
-    pub(crate) fn request<O>(self: &Arc<Self>, command: &O, until: Option<LocalTime>) -> Requested
+    pub(crate) fn request<O>(self: &Arc<Self>, command: &O, until: Option<LocalTime>) -> PendingGuard
     where
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<()>> + Send> + 'static,
@@ -62,8 +62,8 @@ impl<S: Granting<Grant = ()>> Contender<S> {
         self: &Arc<Self>,
         pending: Pending<()>,
         location: &'static Location<'static>,
-    ) -> Requested {
-        Requested { pending, contender: self.clone(), location }
+    ) -> PendingGuard {
+        PendingGuard { pending, contender: self.clone(), location }
     }
 }
 
@@ -80,17 +80,17 @@ impl<S: Granting> fmt::Debug for Contender<S> {
 }
 
 /// A request until its grant. Dropping it ends the request, or gives the grant back.
-pub(crate) struct Requested {
+pub(crate) struct PendingGuard {
     pending: Pending<()>,
     contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,
     location: &'static Location<'static>,
 }
 
-impl Future for Requested {
-    type Output = Result<Held, Denied>;
+impl Future for PendingGuard {
+    type Output = Result<GuardInner, Denied>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let (hold, ()) = ready!(Pin::new(&mut self.pending).poll(cx))?;
-        Poll::Ready(Ok(Held::new(hold, self.contender.clone(), self.location)))
+        Poll::Ready(Ok(GuardInner::new(hold, self.contender.clone(), self.location)))
     }
 }

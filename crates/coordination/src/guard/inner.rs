@@ -57,7 +57,7 @@ impl Usage {
 }
 
 /// A grant that the program holds.
-pub(crate) struct Held {
+pub(crate) struct GuardInner {
     hold: Hold,
     record: Record,
 }
@@ -68,7 +68,7 @@ struct Record {
     contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,
 }
 
-impl Held {
+impl GuardInner {
     pub(crate) fn new(
         hold: Hold,
         contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,
@@ -82,7 +82,7 @@ impl Held {
             latest: Mutex::new(None),
             is_lost: AtomicBool::new(false),
         };
-        Held { hold, record: Record { usage: Arc::new(usage), contender } }
+        GuardInner { hold, record: Record { usage: Arc::new(usage), contender } }
     }
 
     /// Returns the grant, for a task that uses its token.
@@ -159,11 +159,11 @@ impl Drop for Record {
 /// The guards of one resource that the program keeps, although it has learned of their loss.
 pub(crate) struct LostGuards {
     path: Box<str>,
-    kept: Mutex<Kept>,
+    kept: Mutex<LostGuardTable>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct LostGuardTable {
     /// The guards, by their first user.
     by_user: HashMap<User, Vec<Arc<Usage>>>,
     /// Whether the log has named a guard since the last loss.

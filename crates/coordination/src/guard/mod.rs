@@ -1,4 +1,4 @@
-//! Guards of locks, shares, permits and leaderships.
+//! Runs on clients: guards of locks, shares, permits and leaderships.
 
 pub(crate) mod contender;
 pub(crate) mod inner;
@@ -12,7 +12,7 @@ use atomix_resource::fencing::{Fencing, FencingToken};
 
 pub use atomix_resource::grant::Lost;
 
-use self::inner::Held;
+use self::inner::GuardInner;
 use crate::error::LockError;
 use crate::token::Token;
 
@@ -27,7 +27,7 @@ use crate::token::Token;
 /// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the
 /// guard was dropped, or its session has ended. So the holder has the time to stop.
 #[must_use = "dropping it gives the lock back"]
-pub struct LockGuard(pub(crate) Held);
+pub struct LockGuard(pub(crate) GuardInner);
 
 impl LockGuard {
     /// The fencing token of this grant. A later holder of the same lock has a greater one.
@@ -55,15 +55,6 @@ assert_eq!(lock.holder().await?, None);
         let release = self.0.release();
         async move { Ok(release.await?) }
     }
-
-    /// See [`LockGuard::unlock`].
-    ///
-    /// # Errors
-    /// As [`LockGuard::unlock`].
-    #[deprecated(note = "use `unlock`")]
-    pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
-        self.unlock()
-    }
 }
 
 /// The leadership, held. Dropping it resigns, also outside a runtime.
@@ -72,7 +63,7 @@ assert_eq!(lock.holder().await?, None);
 /// the session has ended. Asking for the [next](crate::Elections::next) leadership after the loss counts as
 /// dropping this one.
 #[must_use = "dropping it resigns"]
-pub struct Leadership(pub(crate) Held);
+pub struct Leadership(pub(crate) GuardInner);
 
 impl Leadership {
     /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so
@@ -98,7 +89,7 @@ impl Leadership {
 /// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of
 /// them.
 #[must_use = "dropping it gives the share back"]
-pub struct ReadGuard(pub(crate) Held);
+pub struct ReadGuard(pub(crate) GuardInner);
 
 impl ReadGuard {
     /// Gives the share back, and returns when the cluster has it.
@@ -115,7 +106,7 @@ impl ReadGuard {
 ///
 /// It has no fencing token, for the reason given at [`ReadGuard`].
 #[must_use = "dropping it gives the permits back"]
-pub struct Permit(pub(crate) Held);
+pub struct Permit(pub(crate) GuardInner);
 
 impl Permit {
     /// Gives the permits back, and returns when the cluster has them.

@@ -9,20 +9,20 @@ use crate::error::LockError;
 
 /// How long a request waits: by the cluster's clock, and by this client's.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct WaitLimit {
     pub(crate) wait: Wait,
     pub(crate) until: Option<LocalTime>,
 }
 
-impl Patience {
-    pub(crate) const NONE: Patience = Patience { wait: Wait::No, until: None };
-    pub(crate) const FOREVER: Patience = Patience { wait: Wait::Forever, until: None };
+impl WaitLimit {
+    pub(crate) const NONE: WaitLimit = WaitLimit { wait: Wait::No, until: None };
+    pub(crate) const FOREVER: WaitLimit = WaitLimit { wait: Wait::Forever, until: None };
 
     /// The call also ends in time if the cluster can't be reached.
     pub(crate) fn of(limit: Duration, session: &dyn Session) -> Self {
         let milliseconds = limit.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
         let until = (milliseconds > 0).then(|| session.now() + limit);
-        Patience { wait: Wait::Milliseconds(milliseconds), until }
+        WaitLimit { wait: Wait::Milliseconds(milliseconds), until }
     }
 }
 

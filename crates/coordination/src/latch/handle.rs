@@ -11,7 +11,7 @@ use super::op::{Await, CountDown, Inspect, Inspection};
 use super::state::Latch;
 use crate::error::LockError;
 use crate::guard::contender::Contender;
-use crate::guard::wait_limit::{Patience, attempt};
+use crate::guard::wait_limit::{WaitLimit, attempt};
 
 /// A latch. See [the module](crate::latch) for what it promises.
 ///
@@ -59,7 +59,7 @@ impl DistributedCountDownLatch {
         async move {
             // An open latch costs no entry of the log.
             if left.await? > 0 {
-                let Patience { wait, until } = Patience::FOREVER;
+                let WaitLimit { wait, until } = WaitLimit::FOREVER;
                 latch.requests.wait(&Await { wait }, until).await?;
             }
             Ok(())
@@ -72,7 +72,7 @@ impl DistributedCountDownLatch {
     /// # Errors
     /// As [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
-        let Patience { wait, until } = Patience::of(limit, &**self.0.handle().session());
+        let WaitLimit { wait, until } = WaitLimit::of(limit, &**self.0.handle().session());
         let passed = attempt(self.0.requests.wait(&Await { wait }, until));
         async move { Ok(passed.await?.is_some()) }
     }

@@ -12,9 +12,9 @@ use super::op::{Await, CountDown, Inspect, Inspection, LatchOperations, Leave};
 
 /// The remaining count. Requests pass when it is zero, and all later ones too.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Left(u64);
+struct RemainingCount(u64);
 
-impl Capacity for Left {
+impl Capacity for RemainingCount {
     type Wants = ();
     const IS_HELD: bool = false;
 
@@ -29,7 +29,7 @@ impl Capacity for Left {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Latch {
     count: u64,
-    waiting: Grants<Left>,
+    waiting: Grants<RemainingCount>,
 }
 
 impl Resource for Latch {
@@ -41,7 +41,7 @@ impl Resource for Latch {
 
     fn create(count: Option<u64>) -> Result<Self, BadConfiguration> {
         let count = count.ok_or(BadConfiguration)?;
-        Ok(Latch { count, waiting: Grants::new(Left(count)) })
+        Ok(Latch { count, waiting: Grants::new(RemainingCount(count)) })
     }
 
     serve_grants!(waiting);

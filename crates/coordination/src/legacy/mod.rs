@@ -2,4 +2,5 @@
 //!
 //! Current code uses this module only where it chooses the kind of a lock.
 
-pub(crate) mod lock;
+pub mod lock;
+mod methods;

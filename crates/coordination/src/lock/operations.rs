@@ -1,10 +1,11 @@
 //! The operations of a lock. Wire format: a released operation never changes, and a new one gets the next
 //! number.
+//!
+//! Other resources call this file `op`. Here that name is released, and stands for the frozen kind.
 
 use atomix_resource::grant::{Verdict, Wait};
-use atomix_resource::{Sequence, operations};
-
-use crate::legacy::lock::op::Inspection;
+use atomix_resource::{Index, Sequence, SessionId, operations};
+use serde::{Deserialize, Serialize};
 
 operations! {
     /// The operations of a lock.
@@ -24,4 +25,13 @@ operations! {
         6: Shares() -> u32,
     }
     close { 4 }
+}
+
+/// The reply to [`Inspect`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inspection {
+    /// The session that holds the lock, and its token.
+    pub holder: Option<(SessionId, Index)>,
+    /// Number of waiting requests.
+    pub waiting: u64,
 }

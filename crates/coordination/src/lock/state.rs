@@ -9,8 +9,7 @@ use atomix_resource::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::operations::{Acquire, Inspect, Leave, LockOperations, Share, Shares};
-use crate::legacy::lock::op::Inspection;
+use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Share, Shares};
 
 /// How many shares a lock has. The holder of the lock has all of them.
 const ALL: u32 = u32::MAX;

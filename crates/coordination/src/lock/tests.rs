@@ -2,9 +2,8 @@ use atomix_resource::grant::{GrantEvent, Verdict, Wait};
 use atomix_resource::{Index, Registry, Resource, Sequence, SessionId};
 use atomix_testkit::loopback::Loopback;
 
-use super::operations::{Acquire, Inspect, Leave, LockOperations};
+use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations};
 use super::state::Lock;
-use crate::legacy::lock::op::Inspection;
 use crate::{DistributedLock, DistributedSemaphore, register};
 
 /// `ATOMIX_LOCKS` sets another number.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 
 use crate::error::LockError;
-use crate::guard::contender::{Contender, Requested};
-use crate::guard::wait_limit::{Patience, attempt};
+use crate::guard::contender::{Contender, PendingGuard};
+use crate::guard::wait_limit::{WaitLimit, attempt};
 use crate::guard::{LockGuard, ReadGuard};
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Share, Shares};
@@ -46,7 +46,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedLock::lock`](crate::DistributedLock::lock).
     #[track_caller]
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
-        let request = self.share(Patience::FOREVER);
+        let request = self.share(WaitLimit::FOREVER);
         async move { Ok(ReadGuard(request.await?)) }
     }
 
@@ -56,7 +56,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.share(Patience::NONE));
+        let request = attempt(self.share(WaitLimit::NONE));
         async move { Ok(request.await?.map(ReadGuard)) }
     }
 
@@ -70,7 +70,7 @@ impl DistributedReadWriteLock {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.share(self.patience(limit)));
+        let request = attempt(self.share(self.wait_limit(limit)));
         async move { Ok(request.await?.map(ReadGuard)) }
     }
 
@@ -80,7 +80,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
-        let request = self.acquire(Patience::FOREVER);
+        let request = self.acquire(WaitLimit::FOREVER);
         async move { Ok(LockGuard(request.await?)) }
     }
 
@@ -90,7 +90,7 @@ impl DistributedReadWriteLock {
     /// As [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.acquire(Patience::NONE));
+        let request = attempt(self.acquire(WaitLimit::NONE));
         async move { Ok(request.await?.map(LockGuard)) }
     }
 
@@ -104,7 +104,7 @@ impl DistributedReadWriteLock {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.acquire(self.patience(limit)));
+        let request = attempt(self.acquire(self.wait_limit(limit)));
         async move { Ok(request.await?.map(LockGuard)) }
     }
 
@@ -116,17 +116,17 @@ impl DistributedReadWriteLock {
         self.0.handle().query(&Shares {}, Consistency::Linearizable).reply()
     }
 
-    fn patience(&self, limit: Duration) -> Patience {
-        Patience::of(limit, &**self.0.handle().session())
+    fn wait_limit(&self, limit: Duration) -> WaitLimit {
+        WaitLimit::of(limit, &**self.0.handle().session())
     }
 
     #[track_caller]
-    fn share(&self, Patience { wait, until }: Patience) -> Requested {
+    fn share(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
         self.0.request(&Share { wait }, until)
     }
 
     #[track_caller]
-    fn acquire(&self, Patience { wait, until }: Patience) -> Requested {
+    fn acquire(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
         self.0.request(&Acquire { wait }, until)
     }
 }

@@ -10,7 +10,7 @@ use atomix_coordination::{DistributedLock, LockGuard};
 use atomix_resource::Session;
 use atomix_testkit::loopback::{Loopback, ready};
 
-use crate::world::{Disturbed, Trouble, is_free, lock, loopback, poll};
+use crate::support::{Disturbed, Trouble, is_free, lock, loopback, poll};
 
 /// More often than any future has await points.
 const POLLS: usize = 5;

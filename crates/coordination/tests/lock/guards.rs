@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_coordination::Lost;
-use atomix_coordination::lock::LockState;
+use atomix_coordination::legacy::lock::LockState;
 use atomix_resource::fencing::Fencing;
 use atomix_resource::{Handle, Index, Session, SessionState, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
 
-use crate::world::{Disturbed, Trouble, is_free, lock, loopback, open, poll};
+use crate::support::{Disturbed, Trouble, is_free, lock, loopback, open, poll};
 
 #[test]
 fn l2_a_guard_counts_until_the_last_confirmed_contact_is_too_old() {

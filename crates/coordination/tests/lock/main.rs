@@ -5,4 +5,4 @@
 mod drops;
 mod guards;
 mod scenarios;
-mod world;
+mod support;

@@ -3,13 +3,13 @@
 use std::future::Future;
 use std::time::Duration;
 
-use atomix_coordination::lock::LockState;
+use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::{DistributedLock, LockError, LockGuard, NotDone, ResourceError, Token};
 use atomix_resource::management::{Deleted, delete, exists};
 use atomix_resource::{Handle, Registry, Resource, ResourceHandle, Session, Sharing, limits};
 use atomix_testkit::loopback::{Loopback, ready};
 
-use crate::world::{Disturbed, Trouble, is_free, lock, loopback, open, poll};
+use crate::support::{Disturbed, Trouble, is_free, lock, loopback, open, poll};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -24,7 +24,7 @@ pub enum BusError {
     #[error("not done: no consumer with the name {0:?} could be reached")]
     Unreachable(String),
     /// No consumer had room for the request within its time limit, or this client has too many bytes of
-    /// requests that have not ended. See [the limits](super#limits).
+    /// requests that have not ended. See [the limits](crate::bus#limits).
     #[error("not done: the consumer is busy, and too many bytes of requests wait for it")]
     Busy,
     /// The message is above 2 MiB. Its encoding has stopped at this length.

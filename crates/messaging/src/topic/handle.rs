@@ -10,8 +10,8 @@ use std::task::{Context, Poll, ready};
 use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
-    Bytes, Consistency, Effect, Following, Handle, HasEffect, News, ResourceError, ResourceHandle,
-    Resubscribing, Session, Sharing, open,
+    Bytes, Consistency, Effect, Handle, HasEffect, ResourceError, ResourceHandle, Resubscribing, Session,
+    Sharing, ValueWatch, WatchEvent, open,
 };
 use futures_core::Stream;
 use serde::Serialize;
@@ -73,9 +73,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// [`ResourceError::Deleted`]; *not done* or *unknown*.
     pub fn on_message(&self) -> impl Future<Output = Result<Messages<T>, ResourceError>> + Send + use<T> {
         let messages =
-            Following::later::<_, _, Unsubscribe>(&self.handle, &Subscribe {}, |event| match event {
-                TopicEvent::Message(message) => News::Value(message),
-                TopicEvent::Deleted => News::End,
+            ValueWatch::later::<_, _, Unsubscribe>(&self.handle, &Subscribe {}, |event| match event {
+                TopicEvent::Message(message) => WatchEvent::Value(message),
+                TopicEvent::Deleted => WatchEvent::End,
             });
         async move { Ok(Messages { messages: messages.await?, is_over: false, types: PhantomData }) }
     }
@@ -192,7 +192,7 @@ impl HasEffect for MessageError {
 /// This is also a [`Stream`], whose last item is the error that ended it. To end the subscription, drop it.
 #[must_use = "dropping the stream ends the subscription"]
 pub struct Messages<T> {
-    messages: Following<Bytes>,
+    messages: ValueWatch<Bytes>,
     /// The [`Stream`] has returned its last item.
     is_over: bool,
     types: PhantomData<fn() -> T>,

@@ -13,7 +13,7 @@ use atomix_protocol::{Index, codec};
 use atomix_session::{Completion, Outcome};
 use serde::de::DeserializeOwned;
 
-use super::instance::Place;
+use super::instance::OpenInstance;
 use crate::encoding::{Encoding, EncodingError};
 use crate::error::ResourceError;
 use crate::fencing::wire;
@@ -42,7 +42,7 @@ pub struct Call<T> {
     pub(crate) operation: u16,
     pub(crate) encoding: Encoding,
     /// Keeps the instance open: a query could arrive behind the operation that closes it.
-    pub(crate) _place: Option<Arc<Place>>,
+    pub(crate) _instance: Option<Arc<OpenInstance>>,
     pub(crate) reply: PhantomData<fn() -> T>,
 }
 

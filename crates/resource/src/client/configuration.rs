@@ -32,28 +32,58 @@ where
     T: Clone + Display + PartialEq + Send + Sync + 'static,
     Q: Operation<Reply: Send + 'static> + Clone + Send + Sync + 'static,
 {
-    let opening = Handle::open(session, path, configuration, sharing);
     let wanted = configuration.clone();
-    async move {
-        let Some(wanted) = wanted else {
-            return opening.await.map_err(|error| match error {
-                ResourceError::BadConfiguration(path) => ResourceError::NotConfigured(path),
-                other => other,
-            });
-        };
-        let handle: Handle<S> = opening.await?;
-        let present = found(&handle.query(&inspect, Consistency::Linearizable).await?.1);
-        if present == wanted {
-            handle.check_again(move |handle| {
-                let present = handle.query(&inspect, Consistency::Linearizable);
-                let wanted = wanted.clone();
-                Box::pin(async move { Ok(found(&present.await?.1) == wanted) })
-            });
-            return Ok(handle);
+    open_checked(session, path, configuration, sharing, move |handle: Handle<S>| {
+        let wanted = wanted.clone();
+        let inspect = inspect.clone();
+        async move {
+            let Some(wanted) = wanted else { return Ok(()) };
+            let present = found(&handle.query(&inspect, Consistency::Linearizable).await?.1);
+            if present == wanted {
+                return Ok(());
+            }
+            let path = handle.path().into();
+            Err(ResourceError::OtherConfiguration { path, wanted: brief(wanted), found: brief(present) })
         }
-        let path = handle.path().into();
-        let wanted = brief(wanted);
-        let found = brief(present);
-        Err(ResourceError::OtherConfiguration { path, wanted, found })
+    })
+}
+
+/// As [`open_configured`], for a resource with rules of its own. `check` fails with
+/// [`ResourceError::OtherConfiguration`] if the handle must not use the resource. It runs again if a recovery
+/// finds another resource at the path.
+#[doc(hidden)]
+pub fn open_checked<S, T, C, F>(
+    session: &Arc<dyn Session>,
+    path: &str,
+    configuration: &Option<T>,
+    sharing: Sharing,
+    check: C,
+) -> impl Future<Output = Result<Handle<S>, ResourceError>> + Send + use<S, T, C, F>
+where
+    S: Resource<Configuration = Option<T>>,
+    C: Fn(Handle<S>) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<(), ResourceError>> + Send + 'static,
+{
+    let opening = Handle::<S>::open(session, path, configuration, sharing);
+    let lacks_configuration = configuration.is_none();
+    async move {
+        let handle = opening.await.map_err(|error| match error {
+            ResourceError::BadConfiguration(path) if lacks_configuration => {
+                ResourceError::NotConfigured(path)
+            }
+            other => other,
+        })?;
+        check(handle.clone()).await?;
+        handle.check_again(move |later| {
+            let outcome = check(later);
+            Box::pin(async move {
+                match outcome.await {
+                    Ok(()) => Ok(true),
+                    Err(ResourceError::OtherConfiguration { .. }) => Ok(false),
+                    Err(error) => Err(error),
+                }
+            })
+        });
+        Ok(handle)
     }
 }

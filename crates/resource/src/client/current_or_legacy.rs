@@ -1,4 +1,4 @@
-//! Kinds that a newer kind replaces.
+//! Opens a resource whose path may hold the current kind, or the legacy kind that it replaces.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::state::resource::Resource;
 /// How often a resource is opened again that another client deletes meanwhile, and creates as the other kind.
 const ATTEMPTS: usize = 5;
 
-/// An open resource: of the kind `N`, or of the earlier kind `E` that it replaces.
+/// An open resource: of the kind `C`, or of the legacy kind `L` that it replaces.
 #[derive(Clone, Debug)]
-pub enum Replaced<N: Resource, E: Resource> {
-    /// The newer kind.
-    Current(Handle<N>),
-    /// The earlier kind.
-    Earlier(Handle<E>),
+pub enum CurrentOrLegacy<C: Resource, L: Resource> {
+    /// The current kind.
+    Current(Handle<C>),
+    /// The legacy kind.
+    Legacy(Handle<L>),
 }
 
-impl<N, E> Replaced<N, E>
+impl<C, L> CurrentOrLegacy<C, L>
 where
-    N: Resource<Configuration = ()>,
-    E: Resource<Configuration = ()>,
+    C: Resource<Configuration = ()>,
+    L: Resource<Configuration = ()>,
 {
-    /// Opens the resource at a path, whichever of the two kinds it has. If there is none, one of the newer
-    /// kind is created. While a server of the cluster does not know that kind, one of the earlier kind is
+    /// Opens the resource at a path, whichever of the two kinds it has. If there is none, one of the current
+    /// kind is created. While a server of the cluster does not know that kind, one of the legacy kind is
     /// created.
     ///
     /// # Errors
@@ -39,10 +39,10 @@ where
         session: &Arc<dyn Session>,
         path: &str,
         sharing: Sharing,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<N, E> {
-        // The first attempt does not wait for the level of the newer kind: the path may have a resource
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<C, L> {
+        // The first attempt does not wait for the level of the current kind: the path may have a resource
         // already.
-        let opening = Opening::<N>::new(session, path, &(), sharing, Duration::ZERO);
+        let opening = Opening::<C>::new(session, path, &(), sharing, Duration::ZERO);
         let session = session.clone();
         let path = Arc::<str>::from(path);
         async move {
@@ -56,23 +56,23 @@ where
                     current = Handle::open(&session, &path, &(), sharing).await;
                     if let Err(ResourceError::UnknownKind(_)) = current {
                         // If one of them is away, both kinds get their levels at once when it returns. Then
-                        // the newer one must win.
-                        wait_for_level::<E>(&session).await?;
+                        // the current one must win.
+                        wait_for_level::<L>(&session).await?;
                         current = Opening::new(&session, &path, &(), sharing, Duration::ZERO).await;
                     }
                 }
                 match current {
-                    Err(ResourceError::WrongKind { found, .. }) if found == E::KIND => {}
+                    Err(ResourceError::WrongKind { found, .. }) if found == L::KIND => {}
                     Err(ResourceError::UnknownKind(_)) => {}
-                    other => return other.map(Replaced::Current),
+                    other => return other.map(CurrentOrLegacy::Current),
                 }
                 match Handle::open(&session, &path, &(), sharing).await {
-                    Err(ResourceError::WrongKind { found, .. }) if found == N::KIND => {}
-                    earlier => return earlier.map(Replaced::Earlier),
+                    Err(ResourceError::WrongKind { found, .. }) if found == C::KIND => {}
+                    legacy => return legacy.map(CurrentOrLegacy::Legacy),
                 }
                 current = Handle::open(&session, &path, &(), sharing).await;
             }
-            current.map(Replaced::Current)
+            current.map(CurrentOrLegacy::Current)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Where a resource is open: in one session, or in each session of a client that recovers (S14).
+//! The instance behind a handle: in one session, or in each session of a client that recovers (S14).
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,12 +16,12 @@ use crate::unwritten;
 
 /// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be
 /// closed.
-pub(crate) struct Place {
+pub(crate) struct OpenInstance {
     pub(crate) session: Arc<dyn Session>,
-    pub(crate) instance: InstanceId,
+    pub(crate) id: InstanceId,
     pub(crate) resource: ResourceId,
-    /// Why this session could not open the resource. Then `instance` is that of an earlier session.
-    pub(crate) missing: Option<Missing>,
+    /// Why this session could not open the resource. Then `id` is that of an earlier session.
+    pub(crate) absence: Option<Absence>,
     /// Precedes the fenced commands of this opening.
     pub(crate) announcement: Announcement,
     close: Option<Bytes>,
@@ -32,12 +32,12 @@ pub(crate) struct Place {
 
 /// Why a resource is not open in a later session.
 #[derive(Clone, Copy)]
-pub(crate) enum Missing {
+pub(crate) enum Absence {
     Deleted,
     Denied(NotDone),
 }
 
-impl Place {
+impl OpenInstance {
     /// `close` is the number of the operation that closes an instance.
     pub(crate) fn new(
         session: Arc<dyn Session>,
@@ -47,28 +47,28 @@ impl Place {
     ) -> Arc<Self> {
         let close = close
             .and_then(|number| Envelope::encode_operation(&envelope::Operation { instance, number }, &()));
-        Arc::new(Place {
+        Arc::new(OpenInstance {
             session,
-            instance,
+            id: instance,
             resource,
-            missing: None,
+            absence: None,
             announcement: Announcement::default(),
             close,
             is_unwritten,
         })
     }
 
-    /// Returns the place in a later session that could not open the resource.
-    fn missing_in(&self, session: &Arc<dyn Session>, why: Missing) -> Arc<Self> {
-        let Place { instance, resource, .. } = *self;
-        Arc::new(Place {
+    /// Returns the instance for a later session that could not open the resource.
+    fn missing_in(&self, session: &Arc<dyn Session>, why: Absence) -> Arc<Self> {
+        let OpenInstance { id, resource, .. } = *self;
+        Arc::new(OpenInstance {
             session: session.clone(),
-            instance,
+            id,
             resource,
-            missing: Some(why),
+            absence: Some(why),
             announcement: Announcement::default(),
             close: None,
-            is_unwritten: self.is_unwritten && !matches!(why, Missing::Deleted),
+            is_unwritten: self.is_unwritten && !matches!(why, Absence::Deleted),
         })
     }
 
@@ -77,7 +77,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for OpenInstance {
     fn drop(&mut self) {
         if let Some(close) = self.close.take() {
             self.session.submit_detached(close);
@@ -85,48 +85,53 @@ impl Drop for Place {
     }
 }
 
-/// Where the resource of a handle is open.
+/// The instance that the operations of a handle name.
 #[derive(Clone)]
-pub(crate) enum Opened {
+pub(crate) enum InstanceRef {
     /// In one session.
-    Once(Arc<Place>),
+    Single(Arc<OpenInstance>),
     /// In each session of a client that recovers.
-    Again(Arc<Reopened>),
+    Recovering(Arc<RecoveringInstance>),
 }
 
-impl Opened {
+impl InstanceRef {
     /// The opening in the present session.
-    pub(crate) fn place(&self) -> Arc<Place> {
+    pub(crate) fn current(&self) -> Arc<OpenInstance> {
         match self {
-            Opened::Once(place) => place.clone(),
-            Opened::Again(reopened) => reopened.place().clone(),
+            InstanceRef::Single(instance) => instance.clone(),
+            InstanceRef::Recovering(recovering) => recovering.current().clone(),
         }
     }
 
     /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that
     /// is under way.
-    pub(crate) fn continues_as(&self, later: &Opened) -> bool {
-        let place = self.place();
-        let later = later.place();
-        let is_created_again = matches!(self, Opened::Again(reopened) if reopened.again.is_removed_unused || place.is_unwritten)
-            && !Arc::ptr_eq(&place.session, &later.session);
-        place.missing.is_none() && (place.resource == later.resource || is_created_again)
+    pub(crate) fn continues_as(&self, later: &InstanceRef) -> bool {
+        let instance = self.current();
+        let later = later.current();
+        let may_be_removed = match self {
+            InstanceRef::Single(_) => false,
+            InstanceRef::Recovering(recovering) => {
+                recovering.request.is_removed_unused || instance.is_unwritten
+            }
+        };
+        let is_created_again = may_be_removed && !Arc::ptr_eq(&instance.session, &later.session);
+        instance.absence.is_none() && (instance.resource == later.resource || is_created_again)
     }
 
     pub(crate) fn session(&self) -> &Arc<dyn Session> {
         match self {
-            Opened::Once(place) => &place.session,
-            Opened::Again(reopened) => &reopened.client,
+            InstanceRef::Single(instance) => &instance.session,
+            InstanceRef::Recovering(recovering) => &recovering.client,
         }
     }
 }
 
-/// How a resource is opened again.
-pub(crate) struct Again {
+/// What a later session needs to open a resource again.
+pub(crate) struct ReopenRequest {
     pub(crate) path: Arc<str>,
     /// The request that opened it.
     pub(crate) open: Bytes,
-    /// See [`Place::new`].
+    /// See [`OpenInstance::new`].
     pub(crate) close: Option<u16>,
     /// See [`Resource::IS_REMOVED_UNUSED`](crate::Resource::IS_REMOVED_UNUSED). Then the resource may be
     /// another one after the recovery, which all clients use from then on.
@@ -136,14 +141,18 @@ pub(crate) struct Again {
     pub(crate) is_as_configured: OnceLock<Check>,
 }
 
-/// Checks the configuration of the resource that is open at a place.
-pub(crate) type Check = Box<dyn Fn(Arc<Place>) -> Checking + Send + Sync>;
-pub(crate) type Checking = Pin<Box<dyn Future<Output = Result<bool, ResourceError>> + Send>>;
+/// Checks the configuration of the resource behind an instance.
+pub(crate) type Check = Box<dyn Fn(Arc<OpenInstance>) -> CheckFuture + Send + Sync>;
+pub(crate) type CheckFuture = Pin<Box<dyn Future<Output = Result<bool, ResourceError>> + Send>>;
 
-impl Again {
+impl ReopenRequest {
     /// Opens in `session` what was open at `last`. Never reaches a later resource at the same path, unless
     /// servers remove unused ones.
-    async fn open(&self, session: &Arc<dyn Session>, last: &Place) -> Result<Arc<Place>, ResourceError> {
+    async fn open(
+        &self,
+        session: &Arc<dyn Session>,
+        last: &OpenInstance,
+    ) -> Result<Arc<OpenInstance>, ResourceError> {
         let may_be_removed = self.is_removed_unused || last.is_unwritten;
         if may_be_removed || exists(session, &self.path).await?.is_some() {
             let open = if last.is_unwritten {
@@ -156,72 +165,81 @@ impl Again {
             let outcome = session.submit(open, &mut |_| ()).await?;
             let reply = unwritten::read_reply(&**session, &self.path, &outcome.body);
             if let Some((OpenReply::Opened { instance, resource }, is_unwritten)) = reply {
-                let place = Place::new(session.clone(), (instance, resource), self.close, is_unwritten);
-                if resource == last.resource || may_be_removed && self.accepts(&place).await? {
-                    return Ok(place);
+                let instance =
+                    OpenInstance::new(session.clone(), (instance, resource), self.close, is_unwritten);
+                let is_same_resource = resource == last.resource;
+                if is_same_resource || (may_be_removed && self.accepts(&instance).await?) {
+                    return Ok(instance);
                 }
             }
         }
-        Ok(last.missing_in(session, Missing::Deleted))
+        Ok(last.missing_in(session, Absence::Deleted))
     }
 
-    async fn accepts(&self, place: &Arc<Place>) -> Result<bool, ResourceError> {
+    async fn accepts(&self, instance: &Arc<OpenInstance>) -> Result<bool, ResourceError> {
         match self.is_as_configured.get() {
-            Some(check) => check(place.clone()).await,
+            Some(check) => check(instance.clone()).await,
             None => Ok(true),
         }
     }
 }
 
 /// A resource that its client opens again in each later session.
-pub(crate) struct Reopened {
+pub(crate) struct RecoveringInstance {
     client: Arc<dyn Session>,
-    place: Mutex<Arc<Place>>,
-    pub(crate) again: Arc<Again>,
+    current: Mutex<Arc<OpenInstance>>,
+    pub(crate) request: Arc<ReopenRequest>,
 }
 
 /// Pause before a resource is opened again that could not be opened.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl Reopened {
-    /// Returns `None` if the client has a later session than that of `place`.
-    pub(crate) fn new(client: Arc<Sessions>, place: Arc<Place>, again: Again) -> Option<Arc<Self>> {
-        let session = place.session.clone();
-        let again = Arc::new(again);
-        let reopened = Arc::new(Reopened { client: client.clone(), place: Mutex::new(place), again });
-        let renewal: Arc<dyn Renewal> = reopened.clone();
-        client.renew(&session, Arc::downgrade(&renewal)).then_some(reopened)
+impl RecoveringInstance {
+    /// Returns `None` if the client has a later session than that of `instance`.
+    pub(crate) fn new(
+        client: Arc<Sessions>,
+        instance: Arc<OpenInstance>,
+        request: ReopenRequest,
+    ) -> Option<Arc<Self>> {
+        let session = instance.session.clone();
+        let request = Arc::new(request);
+        let recovering =
+            Arc::new(RecoveringInstance { client: client.clone(), current: Mutex::new(instance), request });
+        let renewal: Arc<dyn Renewal> = recovering.clone();
+        client.renew(&session, Arc::downgrade(&renewal)).then_some(recovering)
     }
 
-    fn place(&self) -> MutexGuard<'_, Arc<Place>> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> MutexGuard<'_, Arc<OpenInstance>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Renewal for Reopened {
+impl Renewal for RecoveringInstance {
     fn opens_resource(&self) -> bool {
         true
     }
 
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
-        let again = self.again.clone();
-        let last = self.place().clone();
+        let request = self.request.clone();
+        let last = self.current().clone();
         // The program may drop its handles meanwhile, and with them the client.
-        let reopened = Arc::downgrade(&self);
+        let recovering = Arc::downgrade(&self);
         Box::pin(async move {
             while !session.state().is_final() {
-                let opened = match again.open(&session, &last).await {
+                let outcome = match request.open(&session, &last).await {
                     Err(ref error @ ResourceError::NotDone(why)) if error.is_denied() => {
-                        Ok(last.missing_in(&session, Missing::Denied(why)))
+                        Ok(last.missing_in(&session, Absence::Denied(why)))
                     }
-                    opened => opened,
+                    other => other,
                 };
-                let Some(reopened) = reopened.upgrade() else { return };
-                if let Ok(place) = opened {
-                    let last = std::mem::replace(&mut *reopened.place(), place);
-                    return drop(last);
+                let Some(recovering) = recovering.upgrade() else { return };
+                if let Ok(instance) = outcome {
+                    let last = std::mem::replace(&mut *recovering.current(), instance);
+                    // Dropping an instance uses its session, so the lock is released first.
+                    drop(last);
+                    return;
                 }
-                drop(reopened);
+                drop(recovering);
                 session.sleep_until(session.now() + PAUSE).await;
             }
         })

@@ -101,11 +101,13 @@ pub fn exists(
     path: &str,
 ) -> impl Future<Output = Result<Option<String>, ResourceError>> + Send + use<> {
     let path = &*full_path(path);
-    let asked = is_valid_path(path)
-        .then(|| session.query(Envelope::Exists(path.into()).encode(), Consistency::Linearizable));
-    let path: Arc<str> = path.into();
+    let query = if is_valid_path(path) {
+        Ok(session.query(Envelope::Exists(path.into()).encode(), Consistency::Linearizable))
+    } else {
+        Err(ResourceError::BadPath(path.into()))
+    };
     async move {
-        let outcome = asked.ok_or_else(|| ResourceError::BadPath(path.to_string()))?.await?;
+        let outcome = query?.await?;
         codec::from_bytes(&outcome.body).map_err(|_| ResourceError::Undecodable)
     }
 }

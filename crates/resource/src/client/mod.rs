@@ -1,7 +1,7 @@
 //! Runs on clients: what the handle of a resource is written with.
 //!
-//! A [`Handle`](crate::Handle) opens a resource, submits its operations and receives its events. If the client
-//! recovers, the handle opens the resource again in each later session.
+//! A [`Handle`](crate::Handle) opens a resource, submits its operations and receives its events. If the
+//! client recovers, the handle opens the resource again in each later session.
 
 pub(crate) mod call;
 pub(crate) mod configuration;

@@ -9,20 +9,21 @@ use std::time::Duration;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::{InstanceId, ResourceId};
 use atomix_session::{NotDone, Session, SessionError};
+use bytes::Bytes;
 
 use super::handle::Handle;
-use super::instance::{Again, Opened, Place, Reopened};
+use super::instance::{InstanceRef, OpenInstance, RecoveringInstance, ReopenRequest};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::path::full_path;
-use crate::registry::reconfiguration as reconfigured;
+
 use crate::state::operation::Operations;
 use crate::state::resource::{Resource, encoding_of};
 use crate::unwritten;
 
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
 /// or was upgraded, it takes a moment to commit the levels of its kinds.
-pub(crate) const LEVEL_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two attempts.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -41,63 +42,54 @@ pub struct Opening<R> {
 
 impl<R: Resource> Opening<R> {
     /// Submits the request immediately. While the kind has no level, the future repeats the request until
-    /// `patience` has passed.
+    /// `timeout` has passed.
     pub(crate) fn new(
         session: &Arc<dyn Session>,
         path: &str,
         configuration: &R::Configuration,
         sharing: Sharing,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
         let client = session.client();
         let path = Arc::<str>::from(full_path(path));
         let session = client.as_ref().map_or_else(|| session.clone(), |client| client.present());
-        let submitted = encoding_of::<R>().encode_request(&[], configuration, session.command_bytes()).map(
-            |configuration| {
-                let path = path.to_string();
-                let kind = R::KIND.into();
-                let open = OpenResource { path, kind, configuration, sharing };
-                let open = if R::IS_REMOVED_UNWRITTEN {
-                    unwritten::marked(open)
-                } else {
-                    Envelope::Open(open).encode()
-                };
-                (session.submit(open.clone(), &mut |_| ()), open)
-            },
-        );
-        let give_up = session.now() + patience;
-        let shown = path.clone();
+        let submitted = encode_opening::<R>(&path, configuration, sharing, session.command_bytes())
+            .map(|open| (session.submit(open.clone(), &mut |_| ()), open));
+        let give_up = session.now() + timeout;
+        let own_path = path.clone();
         let spawner = session.clone();
         let handle = Box::pin(async move {
             let (mut reply, open) = submitted.map_err(EncodingError::of_operation)?;
             let outcome = loop {
-                let again = match reply.of(client.clone()).await {
+                let retry_at = match reply.of(client.clone()).await {
                     Err(SessionError::NotDone(NotDone::UnknownKind)) => session.now() + LEVEL_PAUSE,
                     outcome => break outcome?,
                 };
-                if again >= give_up {
+                if retry_at >= give_up {
                     return Err(ResourceError::UnknownKind(R::KIND));
                 }
-                session.sleep_until(again).await;
+                session.sleep_until(retry_at).await;
                 reply = session.submit(open.clone(), &mut |_| ());
             };
             let close = R::Operations::CLOSE;
             let is_removed_unused = R::IS_REMOVED_UNUSED;
             let (reply, is_unwritten) =
                 unwritten::read_reply(&*session, &path, &outcome.body).ok_or(ResourceError::Undecodable)?;
-            let place = Place::new(session, opened::<R>(reply, path.to_string())?, close, is_unwritten);
+            let instance =
+                OpenInstance::new(session, instance_in::<R>(reply, path.to_string())?, close, is_unwritten);
             let Some(client) = client else {
-                return Ok(Handle::new(Opened::Once(place), None, path, sharing));
+                return Ok(Handle::new(InstanceRef::Single(instance), None, path, sharing));
             };
-            let open = if R::KEEPS_CONFIGURATION { reconfigured::reopening(&open) } else { open };
+            let open = if R::KEEPS_CONFIGURATION { unwritten::reopening_as_is(&open) } else { open };
             let is_as_configured = OnceLock::new();
-            let again = Again { path: path.clone(), open, close, is_removed_unused, is_as_configured };
+            let request =
+                ReopenRequest { path: path.clone(), open, close, is_removed_unused, is_as_configured };
             // The session may have ended meanwhile, and another one may have followed.
-            let reopened = Reopened::new(client.clone(), place, again);
-            let reopened = reopened.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
-            Ok(Handle::new(Opened::Again(reopened), Some(client), path, sharing))
+            let recovering = RecoveringInstance::new(client.clone(), instance, request);
+            let recovering = recovering.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
+            Ok(Handle::new(InstanceRef::Recovering(recovering), Some(client), path, sharing))
         });
-        Opening { path: shown, handle: Some(handle), session: Some(spawner), abandon: Self::abandon }
+        Opening { path: own_path, handle: Some(handle), session: Some(spawner), abandon: Self::abandon }
     }
 
     /// The request is under way, so the servers will open an instance. The client waits for it in the
@@ -116,8 +108,23 @@ impl<R> Drop for Opening<R> {
     }
 }
 
+/// Encodes the request that opens a resource. `most` is the limit for its configuration, in bytes.
+fn encode_opening<R: Resource>(
+    path: &str,
+    configuration: &R::Configuration,
+    sharing: Sharing,
+    most: usize,
+) -> Result<Bytes, EncodingError> {
+    let configuration = encoding_of::<R>().encode_request(&[], configuration, most)?;
+    let open = OpenResource { path: path.into(), kind: R::KIND.into(), configuration, sharing };
+    Ok(if R::IS_REMOVED_UNWRITTEN { unwritten::marked(open) } else { Envelope::Open(open).encode() })
+}
+
 /// Returns the instance that the servers have opened at `path`, and its resource.
-fn opened<R: Resource>(reply: OpenReply, path: String) -> Result<(InstanceId, ResourceId), ResourceError> {
+fn instance_in<R: Resource>(
+    reply: OpenReply,
+    path: String,
+) -> Result<(InstanceId, ResourceId), ResourceError> {
     match reply {
         OpenReply::Opened { instance, resource } => Ok((instance, resource)),
         OpenReply::WrongKind(found) => Err(ResourceError::WrongKind { path, wanted: R::KIND, found }),
@@ -133,7 +140,8 @@ impl<R: Resource> Future for Opening<R> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let handle = self.handle.as_mut().expect("an opening is not polled after its end");
         let opened = ready!(handle.as_mut().poll(cx));
-        (self.handle, self.session) = (None, None);
+        self.handle = None;
+        self.session = None;
         Poll::Ready(opened)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use atomix_session::{Renewing, Session};
 
 use super::handle::Handle;
-use super::instance::Place;
+use super::instance::OpenInstance;
 use crate::state::resource::Resource;
 
 /// Pause after a failed attempt to renew something.
@@ -15,19 +15,19 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// What a handle attaches to its open resource. It is attached when it is first used, and again in each later
 /// session of a client that recovers.
-pub struct Renewed<T>(Mutex<Option<(Arc<Place>, Arc<T>)>>);
+pub struct PerSession<T>(Mutex<Option<(Arc<OpenInstance>, Arc<T>)>>);
 
-impl<T> Renewed<T> {
+impl<T> PerSession<T> {
     /// Returns what is attached in the session of `handle`, which is [present](Handle::present). If there is
     /// nothing yet, `attach` makes it.
     pub fn of<R: Resource>(&self, handle: &Handle<R>, attach: impl FnOnce() -> T) -> Arc<T> {
-        let place = handle.place();
+        let instance = handle.open_instance();
         let mut attached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, attached)) = attached.as_ref().filter(|(at, _)| Arc::ptr_eq(at, &place)) {
+        if let Some((_, attached)) = attached.as_ref().filter(|(at, _)| Arc::ptr_eq(at, &instance)) {
             return attached.clone();
         }
         let new = Arc::new(attach());
-        let last = attached.replace((place, new.clone()));
+        let last = attached.replace((instance, new.clone()));
         drop(attached);
         // It may use its session when it is dropped.
         drop(last);
@@ -35,15 +35,15 @@ impl<T> Renewed<T> {
     }
 }
 
-impl<T> Default for Renewed<T> {
+impl<T> Default for PerSession<T> {
     fn default() -> Self {
-        Renewed(Mutex::new(None))
+        PerSession(Mutex::new(None))
     }
 }
 
-impl<T> fmt::Debug for Renewed<T> {
+impl<T> fmt::Debug for PerSession<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Renewed")
+        f.write_str("PerSession")
     }
 }
 

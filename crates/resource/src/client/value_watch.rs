@@ -22,7 +22,7 @@ use crate::state::resource::{Resource, encoding_of};
 
 /// The meaning of an event for a client that follows a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News<T> {
+pub enum WatchEvent<T> {
     /// The value has changed.
     Value(T),
     /// Nothing.
@@ -34,7 +34,7 @@ pub enum News<T> {
 /// The values of a resource, one after the other. Dropping this ends the watch.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
-pub struct Following<T> {
+pub struct ValueWatch<T> {
     values: Values<T>,
     /// Whether the [`Stream`] has returned its last item.
     is_over: bool,
@@ -109,7 +109,7 @@ impl<T> Stream for Values<T> {
     }
 }
 
-impl<T> Following<T> {
+impl<T> ValueWatch<T> {
     /// Waits for the next value. If the future is dropped, no value is lost.
     ///
     /// # Errors
@@ -118,7 +118,7 @@ impl<T> Following<T> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Polls for the next value, like [`Following::next`].
+    /// Polls for the next value, like [`ValueWatch::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, StreamEnd>> {
         self.values.poll(cx).map_err(StreamEnd::from)
     }
@@ -130,7 +130,7 @@ impl<T> Following<T> {
     }
 }
 
-impl<T> Stream for Following<T> {
+impl<T> Stream for ValueWatch<T> {
     type Item = Result<T, StreamEnd>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -144,7 +144,7 @@ impl<T> Stream for Following<T> {
     }
 }
 
-impl<T: Send + 'static> Following<T> {
+impl<T: Send + 'static> ValueWatch<T> {
     /// Immediately registers a watch with the command `watch`, whose reply is the present value. `read`
     /// interprets events. The command `U` ends the watch.
     ///
@@ -153,7 +153,7 @@ impl<T: Send + 'static> Following<T> {
     pub fn start<R, W, U>(
         handle: &Handle<R>,
         watch: &W,
-        read: fn(R::Event) -> News<T>,
+        read: fn(R::Event) -> WatchEvent<T>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
     where
         R: Resource + Apply<W> + Apply<U>,
@@ -163,14 +163,14 @@ impl<T: Send + 'static> Following<T> {
         Self::begin::<R, W, U>(handle, watch, read, Some)
     }
 
-    /// As [`Following::start`], for a command that replies no value. The first value is the next one.
+    /// As [`ValueWatch::start`], for a command that replies no value. The first value is the next one.
     ///
     /// # Errors
     /// As [`Handle::command`].
     pub fn later<R, W, U>(
         handle: &Handle<R>,
         watch: &W,
-        read: fn(R::Event) -> News<T>,
+        read: fn(R::Event) -> WatchEvent<T>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
     where
         R: Resource + Apply<W> + Apply<U>,
@@ -184,7 +184,7 @@ impl<T: Send + 'static> Following<T> {
     fn begin<R, W, U>(
         handle: &Handle<R>,
         watch: &W,
-        read: fn(R::Event) -> News<T>,
+        read: fn(R::Event) -> WatchEvent<T>,
         first: fn(W::Reply) -> Option<T>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T, R, W, U>
     where
@@ -194,7 +194,8 @@ impl<T: Send + 'static> Following<T> {
     {
         let recipe = Arc::new(Recipe::new::<W, U>(watch, read, first));
         let attempt = move |present: Handle<R>| recipe.watch(&present);
-        let (handle, values) = (handle.clone(), handle.in_open_session(attempt.clone()));
+        let handle = handle.clone();
+        let values = handle.in_open_session(attempt.clone());
         let resubscribe = Box::new(move |values| {
             let interruption = |stop: &Stop| match stop {
                 Stop::Lost(_) => Interruption::Gap,
@@ -203,7 +204,7 @@ impl<T: Send + 'static> Following<T> {
             Resubscribing::new(&handle, values, interruption, attempt)
                 .convert(|value| Ok(Some(value)), StreamEnd::from)
         });
-        async move { Ok(Following { values: values.await?, is_over: false, resubscribe }) }
+        async move { Ok(ValueWatch { values: values.await?, is_over: false, resubscribe }) }
     }
 }
 
@@ -212,7 +213,7 @@ struct Recipe<R: Resource, P, T> {
     /// The command is kept encoded, because its type need not be `Clone`, `Send` or `'static`.
     command: Result<Bytes, ResourceError>,
     register: Register<R, P>,
-    read: fn(R::Event) -> News<T>,
+    read: fn(R::Event) -> WatchEvent<T>,
     /// Makes the first value of the reply, if there is one.
     first: fn(P) -> Option<T>,
 }
@@ -221,7 +222,7 @@ struct Recipe<R: Resource, P, T> {
 type Register<R, P> = fn(&Handle<R>, &Bytes, Subscription) -> Result<(Watch, Call<P>), EncodingError>;
 
 impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recipe<R, P, T> {
-    fn new<W, U>(watch: &W, read: fn(R::Event) -> News<T>, first: fn(P) -> Option<T>) -> Self
+    fn new<W, U>(watch: &W, read: fn(R::Event) -> WatchEvent<T>, first: fn(P) -> Option<T>) -> Self
     where
         R: Apply<W> + Apply<U>,
         W: Operation<Reply = P>,
@@ -244,11 +245,11 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recip
         let first = self.first;
         let (mut feed, mut changes) = EventStream::unstarted(limits::STREAM_EVENTS);
         let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
-            Ok(News::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
-            Ok(News::Nothing) => {}
+            Ok(WatchEvent::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
+            Ok(WatchEvent::Nothing) => {}
             // The gap may concern only an earlier watch of this instance.
             Err(ResourceError::Lagged) => feed.push((index, Err(Stop::Lost(StreamEnd::Lagged)))),
-            Ok(News::End) => {
+            Ok(WatchEvent::End) => {
                 feed.push((index, Err(Stop::Finished)));
                 feed.end();
             }
@@ -298,8 +299,8 @@ impl Watch {
     }
 }
 
-impl<T: fmt::Debug> fmt::Debug for Following<T> {
+impl<T: fmt::Debug> fmt::Debug for ValueWatch<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Following").field("first", &self.values.first).finish_non_exhaustive()
+        f.debug_struct("ValueWatch").field("first", &self.values.first).finish_non_exhaustive()
     }
 }

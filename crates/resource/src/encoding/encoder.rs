@@ -51,6 +51,7 @@ impl Encoder {
     ///
     /// # Errors
     /// Also if the value is too large.
+    #[doc(hidden)]
     pub fn readable_value<T, Q>(self, value: &Q) -> Result<Bytes>
     where
         T: Serialize + DeserializeOwned,
@@ -80,6 +81,7 @@ impl Encoder {
     ///
     /// # Errors
     /// Also if the key is too large.
+    #[doc(hidden)]
     pub fn readable_key<T, Q>(self, key: &Q) -> Result<Bytes>
     where
         T: Serialize + DeserializeOwned,

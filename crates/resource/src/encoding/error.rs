@@ -46,6 +46,7 @@ impl EncodingError {
     /// If an [`Encoder`](super::Encoder) has stopped at its limit, returns how many bytes the value has at
     /// least.
     #[must_use]
+    #[doc(hidden)]
     pub fn exceeding_length(&self) -> Option<usize> {
         match self.cause {
             Cause::Length(length) => Some(length as usize),

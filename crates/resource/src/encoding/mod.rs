@@ -131,6 +131,7 @@ pub fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError>
 /// # Errors
 /// If the bytes hold no `T`, or exceed [`NESTING`](crate::limits::NESTING) or
 /// [`EMPTY_ITEMS`](crate::limits::EMPTY_ITEMS).
+#[doc(hidden)]
 pub fn decode_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     compact::decode(bytes, compact::Bounds::REPLY)
 }

@@ -23,13 +23,13 @@ type Key = (&'static str, &'static [&'static str]);
 /// The named types in the arguments and replies of operations.
 #[derive(Debug, Default)]
 pub struct Outline {
-    types: BTreeMap<Key, Named>,
+    types: BTreeMap<Key, NamedType>,
     /// The types that are being read, from the outermost to the innermost.
     open: Vec<&'static str>,
 }
 
 #[derive(Debug)]
-struct Named {
+struct NamedType {
     is_enum: bool,
     /// Name and content of each field or variant. The content is empty until it was read.
     members: Vec<(&'static str, String)>,
@@ -54,7 +54,7 @@ impl Outline {
     pub fn lines(&self) -> String {
         let mut lines = String::new();
         // The line of an operation has the types of its result.
-        for ((name, _), Named { is_enum, members, .. }) in
+        for ((name, _), NamedType { is_enum, members, .. }) in
             self.types.iter().filter(|((name, _), _)| *name != "Result")
         {
             let members = members.iter().map(|(name, content)| match (content.as_str(), is_enum) {
@@ -68,9 +68,9 @@ impl Outline {
         lines
     }
 
-    fn named(&mut self, key: Key, is_enum: bool) -> &mut Named {
+    fn named(&mut self, key: Key, is_enum: bool) -> &mut NamedType {
         let members = || key.1.iter().map(|member| (*member, String::new())).collect();
-        self.types.entry(key).or_insert_with(|| Named { is_enum, members: members(), reads: 0 })
+        self.types.entry(key).or_insert_with(|| NamedType { is_enum, members: members(), reads: 0 })
     }
 
     /// Notes what a field or variant contains.

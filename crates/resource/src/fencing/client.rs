@@ -1,4 +1,4 @@
-//! The client's side of fenced commands.
+//! Runs on clients: the forms of a fenced command, and the announcement that precedes it.
 
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};

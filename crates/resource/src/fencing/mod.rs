@@ -54,7 +54,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub(crate) use self::client::{Announcement, Form};
-pub(crate) use self::registry::{Checked, Tokens};
+pub(crate) use self::registry::{TokenCheck, Tokens};
 use crate::state::context::{CommandContext, Context};
 use crate::state::operation::{Apply, Operation};
 

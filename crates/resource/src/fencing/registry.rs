@@ -1,4 +1,4 @@
-//! The servers' side of fenced commands: the registry asks the lock, and applies the command in the same log
+//! Runs on servers: the registry asks the lock, and applies a fenced command in the same log
 //! entry.
 
 use atomix_protocol::envelope::{Envelope, Operation, OperationStatus};
@@ -35,7 +35,7 @@ impl Tokens {
 
 /// The answer of a lock about the token of the command that is being applied.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Checked {
+pub(crate) struct TokenCheck {
     pub(super) token: FencingToken,
     pub(super) answer: Result<(), FenceRefusal>,
 }
@@ -61,7 +61,9 @@ impl State {
         }
         for (resource, slot) in &self.resources {
             let held = guarded(|| slot.machine.held_tokens()).ok().flatten().unwrap_or_default();
-            self.tokens.latest.extend(held.into_iter().max().map(|latest| (*resource, latest)));
+            if let Some(latest) = held.into_iter().max() {
+                self.tokens.latest.insert(*resource, latest);
+            }
         }
     }
 
@@ -78,7 +80,8 @@ impl State {
         }
         // If the program's code panics here, no token counts as held.
         let held = guarded(|| slot.machine.held_tokens()).unwrap_or(Some(Vec::new()));
-        if held.is_none() && recorded.is_none() && is_guarded(slot.kind) {
+        let does_not_tell = held.is_none() && recorded.is_none() && is_guarded(slot.kind);
+        if does_not_tell {
             return None;
         }
         let held = held.unwrap_or_default();
@@ -119,7 +122,7 @@ impl Registry {
             Envelope::Operation(operation, body) if wire::is_marked(command) => {
                 let resource = self.state.instance_of(session, operation.instance)?;
                 let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;
-                let checked = Checked { token, answer: self.state.ask_lock(token)? };
+                let checked = TokenCheck { token, answer: self.state.ask_lock(token)? };
                 // The resource's `Fences` get the answer, because they must record the token for clients of
                 // earlier versions.
                 Some(self.command(cx, session, *operation, body, Some(checked)).into_bytes())

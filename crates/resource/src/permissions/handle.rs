@@ -98,11 +98,12 @@ impl DistributedPermissions {
         token: &AccessToken,
     ) -> impl Future<Output = Result<u64, CallError<PermissionRefusal>>> + Send + use<> {
         let fits = (SHORTEST_TOKEN..=AccessToken::LONGEST).contains(&token.expose().len());
-        let call = fits.then(|| self.handle.command(&AddToken { client: client.into(), hash: hash(token) }));
-        async move {
-            let call = call.ok_or(CallError::Refused(PermissionRefusal::BadToken))?;
-            call.await?.1.map_err(CallError::Refused)
-        }
+        let call = if fits {
+            Ok(self.handle.command(&AddToken { client: client.into(), hash: hash(token) }))
+        } else {
+            Err(CallError::Refused(PermissionRefusal::BadToken))
+        };
+        async move { call?.await?.1.map_err(CallError::Refused) }
     }
 
     /// Removes a token, and ends the sessions that use it. Returns whether it existed.

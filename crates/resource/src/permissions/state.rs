@@ -93,7 +93,8 @@ impl Permissions {
         if rules.len() > MOST {
             return Err(PermissionRefusal::TooMany);
         }
-        (self.rules, self.changed) = (rules, index);
+        self.rules = rules;
+        self.changed = index;
         Ok(true)
     }
 }
@@ -138,7 +139,8 @@ impl Apply<Remove> for Permissions {
 
 impl Apply<Clear> for Permissions {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        (self.rules, self.changed) = (Vec::new(), cx.index());
+        self.rules = Vec::new();
+        self.changed = cx.index();
     }
 }
 
@@ -149,7 +151,8 @@ impl Apply<AddToken> for Permissions {
         AddToken { client, hash }: AddToken,
     ) -> Result<u64, PermissionRefusal> {
         check_name(&client)?;
-        if client == ANONYMOUS || self.tokens.get(&hash).is_some_and(|known| known.client != client) {
+        let belongs_to_another = self.tokens.get(&hash).is_some_and(|known| known.client != client);
+        if client == ANONYMOUS || belongs_to_another {
             return Err(PermissionRefusal::BadToken);
         }
         if self.tokens.len() >= MOST && !self.tokens.contains_key(&hash) {

@@ -75,6 +75,20 @@ impl Registry {
         self.kinds.get(kind).is_some_and(|kind| kind.confirms_delivery && !self.may(client, kind.right, path))
     }
 
+    /// Counts the resources below the prefix of the rule that covers a client's opening. Without such a rule,
+    /// it counts all resources.
+    fn resources_under_rule(&self, client: &str, open: &OpenResource) -> u64 {
+        let right_of_kind = self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right);
+        let prefix_for = |right| self.permissions()?.prefix_for(client, right, &open.path);
+        let prefix = prefix_for(right_of_kind).or_else(|| prefix_for(Right::Read));
+        let Some(prefix) = prefix.filter(|prefix| *prefix != "/") else {
+            return self.state.resources.len() as u64;
+        };
+        let below = format!("{prefix}/");
+        let counted = counted_prefixes(&below).last();
+        counted.and_then(|prefix| self.state.below.get(prefix)).copied().unwrap_or(0)
+    }
+
     /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
     fn allows_body(
         &self,
@@ -150,25 +164,14 @@ impl Access for Registry {
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        let state = &self.state;
         let found = self.existing(&open);
-        let is_open = found.is_some_and(|found| {
-            open.sharing == Sharing::Shared && state.shared.contains_key(&(session, found))
-        });
-        let handles = (!is_open).then(|| state.handles.get(&session).copied().unwrap_or(0));
+        let is_open = open.sharing == Sharing::Shared
+            && found.is_some_and(|found| self.state.shared.contains_key(&(session, found)));
+        let handles =
+            if is_open { None } else { Some(self.state.handles.get(&session).copied().unwrap_or(0)) };
         // An operator must be able to add rules to a cluster that a client has filled.
-        let resources = (found.is_none() && open.path != PATH).then(|| {
-            let rights =
-                [self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right), Right::Read];
-            let prefix = rights
-                .into_iter()
-                .find_map(|right| self.permissions()?.prefix_for(client, right, &open.path));
-            let Some(prefix) = prefix.filter(|prefix| *prefix != "/") else {
-                return state.resources.len() as u64;
-            };
-            let below = format!("{prefix}/");
-            counted_prefixes(&below).last().and_then(|prefix| state.below.get(prefix)).copied().unwrap_or(0)
-        });
+        let adds_resource = found.is_none() && open.path != PATH;
+        let resources = if adds_resource { Some(self.resources_under_rule(client, &open)) } else { None };
         Some(Usage { handles, resources })
     }
 

@@ -1,4 +1,4 @@
-//! Hashes of a program's own resources, which servers compare to find differing copies (M6).
+//! Digests of a program's own resources: hashes that servers compare to detect divergence (M6).
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use imbl::OrdMap;
 
 use super::machine::Machine;
 use super::state::State;
-use super::stopped::{Stopped, guarded, is_guarded};
+use super::stopped::{StopRecord, guarded, is_guarded};
 use crate::registry::Registry;
 
 /// Up to this size, a state is hashed after each entry that uses it. So the servers find the first entry at
@@ -28,7 +28,7 @@ const KEPT: usize = 16_384;
 
 /// Computed hashes, and states that need one. This is not part of the replicated state.
 #[derive(Clone, Default)]
-pub(crate) struct Tracer {
+pub(crate) struct Digester {
     made: BTreeMap<TraceKey, u32>,
     /// Resources that were used since their state was hashed, with the entry and its time.
     used: OrdMap<ResourceId, (Index, ClusterTime)>,
@@ -38,7 +38,7 @@ pub(crate) struct Tracer {
     is_wrong: bool,
 }
 
-impl Tracer {
+impl Digester {
     /// Notes that an entry is about to use a resource. If an earlier entry used it, its state is hashed first
     /// if that is due.
     pub(crate) fn begin(&mut self, index: Index, time: ClusterTime, id: ResourceId, machine: &dyn Machine) {
@@ -78,7 +78,7 @@ impl Tracer {
                 return;
             }
         }
-        let mut hash = Hash::default();
+        let mut hash = Crc::default();
         // A state that can't be written is reported when a snapshot is due.
         let is_whole = matches!(guarded(|| machine.write(&mut hash)), Ok(Ok(())));
         if hash.size > SMALL {
@@ -100,15 +100,15 @@ impl Tracer {
 
 impl Traced for Registry {
     fn take_traces(&mut self, time: ClusterTime) -> (Vec<Trace>, bool) {
-        let State { tracer, resources, .. } = &mut self.state;
-        let used: Vec<_> = tracer.used.keys().copied().collect();
+        let State { digester, resources, .. } = &mut self.state;
+        let used: Vec<_> = digester.used.keys().copied().collect();
         for id in used {
             match resources.get(&id) {
-                Some(slot) => tracer.hash_if_due(id, time, &*slot.machine),
-                None => tracer.forget(id),
+                Some(slot) => digester.hash_if_due(id, time, &*slot.machine),
+                None => digester.forget(id),
             }
         }
-        (std::mem::take(&mut tracer.made).into_iter().collect(), !tracer.used.is_empty())
+        (std::mem::take(&mut digester.made).into_iter().collect(), !digester.used.is_empty())
     }
 
     fn path_of(&self, resource: ResourceId) -> Option<String> {
@@ -124,7 +124,7 @@ impl Traced for Registry {
             Some(stopped) => stopped.is_logged = true,
             None => {
                 // This program's code did not panic at that entry.
-                self.state.tracer.is_wrong |= since.is_some();
+                self.state.digester.is_wrong |= since.is_some();
                 self.state.stop(cx, *resource, *since, true, reason.clone());
             }
         }
@@ -132,7 +132,7 @@ impl Traced for Registry {
 
     fn unlogged_stops(&self) -> Vec<Stop> {
         let stopped = self.state.stopped.iter().filter(|(_, stopped)| !stopped.is_logged);
-        let stop = stopped.map(|(resource, Stopped { since, reason, .. })| Stop {
+        let stop = stopped.map(|(resource, StopRecord { since, reason, .. })| Stop {
             resource: *resource,
             since: *since,
             reason: reason.clone(),
@@ -150,22 +150,22 @@ impl Traced for Registry {
     }
 
     fn is_wrong(&self) -> bool {
-        self.state.tracer.is_wrong
+        self.state.digester.is_wrong
     }
 }
 
 /// Whether servers compare a kind.
-pub(crate) fn is_traced(cx: &EntryContext<'_>, kind: &str) -> bool {
+pub(crate) fn has_digests(cx: &EntryContext<'_>, kind: &str) -> bool {
     is_guarded(kind) && cx.level(AGREEMENT) > 0
 }
 
 #[derive(Default)]
-struct Hash {
+struct Crc {
     value: u32,
     size: u64,
 }
 
-impl Write for Hash {
+impl Write for Crc {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.value = crc32c::crc32c_append(self.value, bytes);
         self.size += bytes.len() as u64;
@@ -204,14 +204,14 @@ mod tests {
 
     /// Uses a resource every 100 ms, and returns the entries behind which its state was hashed.
     fn hashed(size: usize, uses: std::ops::Range<u64>) -> Vec<Trace> {
-        let mut tracer = Tracer::default();
+        let mut digester = Digester::default();
         let mut blob = Blob(vec![0; size]);
         for index in uses.clone() {
-            tracer.begin(Index(index), ClusterTime(index * 100), ResourceId(1), &blob);
+            digester.begin(Index(index), ClusterTime(index * 100), ResourceId(1), &blob);
             blob.0.fill(index as u8);
         }
-        tracer.hash_if_due(ResourceId(1), ClusterTime(uses.end * 100 + 10_000), &blob);
-        tracer.made.into_iter().collect()
+        digester.hash_if_due(ResourceId(1), ClusterTime(uses.end * 100 + 10_000), &blob);
+        digester.made.into_iter().collect()
     }
 
     #[test]
@@ -244,14 +244,14 @@ mod tests {
     /// After a start, all entries behind the snapshot are applied at once.
     #[test]
     fn m6_of_very_many_hashes_whole_ones_are_kept() {
-        let mut tracer = Tracer::default();
+        let mut digester = Digester::default();
         let count = 2 * KEPT as u64;
         for index in (1..=count).map(Index) {
-            (0..3).for_each(|effect| tracer.note_effects(index, ResourceId(1), &[effect]));
+            (0..3).for_each(|effect| digester.note_effects(index, ResourceId(1), &[effect]));
         }
-        let hashes: std::collections::BTreeSet<u32> = tracer.made.values().copied().collect();
-        assert_eq!((tracer.made.len(), hashes.len()), (KEPT, 1));
-        assert!(tracer.made.keys().all(|key| key.index.0 > count - KEPT as u64));
+        let hashes: std::collections::BTreeSet<u32> = digester.made.values().copied().collect();
+        assert_eq!((digester.made.len(), hashes.len()), (KEPT, 1));
+        assert!(digester.made.keys().all(|key| key.index.0 > count - KEPT as u64));
     }
 
     thread_local! {

@@ -1,10 +1,11 @@
-//! The state machine that hosts many resources (M1). Each resource has a path. When a session opens a
-//! resource, it gets an instance, which its operations name.
+//! Runs on servers: the state machine that hosts many resources (M1). Each resource has a path. When a
+//! session opens a resource, it gets an instance, which its operations name.
 
 mod access;
 mod digest;
 mod machine;
-pub(crate) mod reconfiguration;
+mod reconfiguration;
+mod snapshot;
 pub(crate) mod state;
 pub(crate) mod stopped;
 
@@ -26,11 +27,11 @@ use atomix_session::{
 };
 use bytes::Bytes;
 
-use self::digest::is_traced;
+use self::digest::has_digests;
 use self::machine::{Kind, unshared};
 use self::state::{Instance, Slot, State};
-use self::stopped::{Changed, Notification, guarded, is_guarded};
-use crate::fencing::{Checked, wire};
+use self::stopped::{CallOutcome, Notification, guarded, is_guarded};
+use crate::fencing::{TokenCheck, wire};
 use crate::path::is_valid_path;
 use crate::state::context::{Caller, CommandContext, QueryContext};
 use crate::state::operation::Reply;
@@ -138,8 +139,8 @@ impl Registry {
                 };
                 let id = ResourceId(cx.index().0);
                 let path = Arc::from(open.path.as_str());
-                if is_traced(cx, kind.name) {
-                    self.state.tracer.begin(cx.index(), cx.time(), id, &*machine);
+                if has_digests(cx, kind.name) {
+                    self.state.digester.begin(cx.index(), cx.time(), id, &*machine);
                 }
                 self.state.add_resource(id, Slot { path, kind: kind.name, machine })
             }
@@ -170,7 +171,7 @@ impl Registry {
         session: SessionId,
         operation: envelope::Operation,
         body: &Bytes,
-        checked: Option<Checked>,
+        checked: Option<TokenCheck>,
     ) -> Reply {
         let envelope::Operation { instance, number } = operation;
         let Some(resource) = self.state.instance_of(session, instance) else {
@@ -189,6 +190,7 @@ impl Registry {
         } else if let Some(kind) = self.state.deleted_kinds.get(&resource)
             && number <= cx.level(kind)
         {
+            // The resource was deleted, but its instances can still be closed.
             self.expect_known(cx.index(), kind, cx.level(kind), number);
             if self.closes(kind, number) {
                 self.state.close(instance);
@@ -201,18 +203,18 @@ impl Registry {
             machine.command(&mut CommandContext { context, caller }, number, body)
         });
         let reply = match reply {
-            Changed::Done(reply) => reply,
-            Changed::Stopped(reason) => Reply::stopped(&reason),
-            Changed::Missing => return Reply::refused(OperationStatus::Deleted),
+            CallOutcome::Done(reply) => reply,
+            CallOutcome::Stopped(reason) => Reply::stopped(&reason),
+            CallOutcome::Missing => return Reply::refused(OperationStatus::Deleted),
         };
         let slot = self.state.resources.get(&resource);
-        if self.state.unwritten.contains(resource)
-            && slot.is_some_and(|slot| slot.machine.has_written(number))
-        {
+        let is_first_write = self.state.unwritten.contains(resource)
+            && slot.is_some_and(|slot| slot.machine.has_written(number));
+        if is_first_write {
             self.state.unwritten.forget(resource);
         }
-        if slot.is_some_and(|slot| is_traced(cx, slot.kind)) {
-            self.state.tracer.note_effects(cx.index(), resource, reply.as_bytes());
+        if slot.is_some_and(|slot| has_digests(cx, slot.kind)) {
+            self.state.digester.note_effects(cx.index(), resource, reply.as_bytes());
         }
         reply
     }
@@ -266,15 +268,13 @@ impl Registry {
             .state
             .change(cx, resource, |machine, mut context| machine.delete(&mut context, delete.force));
         match deletion {
-            Changed::Done(Deletion::InUse) => DeleteReply::InUse,
-            Changed::Done(Deletion::Later) if self.state.alive.contains(&resource) => DeleteReply::Revoking,
+            CallOutcome::Done(Deletion::InUse) => DeleteReply::InUse,
+            CallOutcome::Done(Deletion::Later) if self.state.alive.contains(&resource) => {
+                DeleteReply::Revoking
+            }
             _ => {
-                if self
-                    .state
-                    .resources
-                    .get(&resource)
-                    .is_some_and(|slot| self.is_removed_unwritten(slot.kind))
-                {
+                let slot = self.state.resources.get(&resource);
+                if slot.is_some_and(|slot| self.is_removed_unwritten(slot.kind)) {
                     self.state.unwritten.note_deletion(resource);
                 }
                 self.state.remove(resource);
@@ -338,8 +338,8 @@ impl StateMachine for Registry {
                 let slot = found.and_then(|resource| self.state.resources.get(resource));
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
-            // `Open` and `Delete` are commands, not queries.
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            // `Open` and `Delete` are commands, not queries.
             _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }
     }
@@ -382,6 +382,7 @@ impl StateMachine for Registry {
                 self.state.ending.remove(&session);
                 return Slice::Done;
             };
+            // The resource learns of the end first. Its instances go afterwards.
             if cleaned == Some(resource) {
                 self.state.remove_instance(instance);
                 continue;
@@ -409,22 +410,22 @@ impl StateMachine for Registry {
 
     fn further_levels(&self) -> Vec<KindLevel> {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
-        let revisions: Vec<_> = self.kinds.values().filter_map(revision).collect();
-        let agreement = (!revisions.is_empty()).then(|| KindLevel { kind: AGREEMENT.into(), level: 1 });
-        let fencing = self.can_ask_locks().then(|| KindLevel { kind: wire::LEVEL.into(), level: 1 });
-        let oversize = (!revisions.is_empty()).then(|| KindLevel { kind: OVERSIZE.into(), level: 1 });
-        let unwritten =
-            self.can_remove_unwritten().then(|| KindLevel { kind: unwritten::LEVEL.into(), level: 1 });
-        let has_room = !self.is_before_event_room && !self.kinds.is_empty();
-        let room = has_room.then(|| KindLevel { kind: EVENT_ROOM.into(), level: 1 });
-        revisions
-            .into_iter()
-            .chain(room)
-            .chain(agreement)
-            .chain(oversize)
-            .chain(fencing)
-            .chain(unwritten)
-            .collect()
+        let mut levels: Vec<_> = self.kinds.values().filter_map(revision).collect();
+        let has_revisions = !levels.is_empty();
+        let has_event_room = !self.is_before_event_room && !self.kinds.is_empty();
+        let features = [
+            (EVENT_ROOM, has_event_room),
+            (AGREEMENT, has_revisions),
+            (OVERSIZE, has_revisions),
+            (wire::LEVEL, self.can_ask_locks()),
+            (unwritten::LEVEL, self.can_remove_unwritten()),
+        ];
+        for (feature, is_offered) in features {
+            if is_offered {
+                levels.push(KindLevel { kind: feature.into(), level: 1 });
+            }
+        }
+        levels
     }
 
     fn access(&self) -> Option<&dyn Access> {

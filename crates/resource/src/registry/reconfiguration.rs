@@ -5,14 +5,13 @@
 //! configuration. Programs rely on that. A client that recovers must not undo a later change of the
 //! configuration, so it [marks](crate::unwritten) its opening.
 
-use atomix_protocol::envelope::{Envelope, OpenResource};
-use bytes::Bytes;
+use atomix_protocol::envelope::OpenResource;
 
 use super::machine::unshared;
 use crate::registry::Registry;
 #[cfg(doc)]
 use crate::state::resource::Resource;
-use crate::unwritten::{is_marked, marked};
+use crate::unwritten::is_marked;
 
 impl Registry {
     /// Passes the configuration of an opening to its resource, if no session has the resource open. `command`
@@ -29,12 +28,4 @@ impl Registry {
             unshared(&mut slot.machine).opened_unused(&open.configuration);
         }
     }
-}
-
-/// Returns the opening that continues `open` in a later session.
-pub(crate) fn reopening(open: &Bytes) -> Bytes {
-    let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
-        unreachable!("a handle keeps the opening that it has encoded")
-    };
-    marked(open)
 }

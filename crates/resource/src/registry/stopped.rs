@@ -8,16 +8,19 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use atomix_protocol::{Index, SessionId};
-use atomix_session::TimerId;
+use atomix_protocol::stop::{ResumeReply, revision_of};
+use atomix_protocol::{Index, ResourceId, SessionId};
+use atomix_session::{Context as EntryContext, Slice, TimerId};
 use serde::{Deserialize, Serialize};
+
+use super::state::State;
 
 /// Longest reason, in characters.
 pub(crate) const REASON: usize = 1_000;
 
-/// A resource that has stopped.
+/// Why a resource has stopped, and what it needs to resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stopped {
+pub(crate) struct StopRecord {
     /// The error that each operation returns.
     pub(crate) reason: String,
     /// The entry at which its code panicked, if it did.
@@ -42,12 +45,65 @@ pub(crate) enum Notification {
 
 /// Outcome of a call that can change a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Changed<T> {
+pub(crate) enum CallOutcome<T> {
     Done(T),
     /// The resource has stopped, in this call or before. Nothing was changed.
     Stopped(String),
     /// There is no such resource.
     Missing,
+}
+
+impl State {
+    /// Stops a resource.
+    pub(crate) fn stop(
+        &mut self,
+        entry: &EntryContext<'_>,
+        resource: ResourceId,
+        since: Option<Index>,
+        is_logged: bool,
+        reason: String,
+    ) {
+        let Some(slot) = self.resources.get(&resource) else { return };
+        let revision = entry.level(&revision_of(slot.kind));
+        let stopped = StopRecord { reason, since, is_logged, revision, missed: Vec::new() };
+        self.stopped.insert(resource, stopped);
+    }
+
+    /// Notifies a resource. For a stopped resource, keeps the notification until it is resumed.
+    pub(crate) fn notify(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        notification: Notification,
+    ) -> Slice {
+        let outcome =
+            self.change(entry, resource, |machine, mut context| machine.notify(&mut context, notification));
+        match outcome {
+            CallOutcome::Done(slice) => {
+                // The notification may have ended the last state that kept an unused resource.
+                if !self.users.contains_key(&resource) {
+                    self.remove_idle(resource);
+                }
+                slice
+            }
+            CallOutcome::Missing => Slice::Done,
+            CallOutcome::Stopped(_) => {
+                if let Some(stopped) = self.stopped.get_mut(&resource) {
+                    stopped.missed.push(notification);
+                }
+                Slice::Done
+            }
+        }
+    }
+
+    /// Resumes a stopped resource, and delivers the notifications that it missed.
+    pub(crate) fn resume(&mut self, entry: &mut EntryContext<'_>, resource: ResourceId) -> ResumeReply {
+        let missed = self.stopped.remove(&resource).map(|stopped| stopped.missed);
+        for notification in missed.into_iter().flatten() {
+            while self.notify(entry, resource, notification) == Slice::More {}
+        }
+        if self.stopped.contains_key(&resource) { ResumeReply::StoppedAgain } else { ResumeReply::Resumed }
+    }
 }
 
 /// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this

@@ -13,7 +13,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::Encoding;
-use crate::fencing::Checked;
+use crate::fencing::TokenCheck;
 
 /// The receivers of an event.
 type Instances = Vec<(SessionId, InstanceId)>;
@@ -22,7 +22,7 @@ type Instances = Vec<(SessionId, InstanceId)>;
 ///
 /// Without this trait, [`Context`] would need a second lifetime parameter for [`atomix_session::Context`].
 /// Authors of resources would have to write it.
-pub(crate) trait Applying: fmt::Debug {
+pub(crate) trait AnyEntryContext: fmt::Debug {
     fn index(&self) -> Index;
     fn time(&self) -> ClusterTime;
     fn timers(&mut self) -> &mut Timers;
@@ -37,7 +37,7 @@ pub(crate) trait Applying: fmt::Debug {
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
 }
 
-impl Applying for atomix_session::Context<'_> {
+impl AnyEntryContext for atomix_session::Context<'_> {
     fn index(&self) -> Index {
         atomix_session::Context::index(self)
     }
@@ -85,7 +85,7 @@ impl Applying for atomix_session::Context<'_> {
 
 /// Work of one call of a resource, as far as [`Deadlines`](crate::parts::Deadlines) limits it.
 #[derive(Debug, Default)]
-pub(crate) struct Spent {
+pub(crate) struct Work {
     /// Number of deadlines that were due.
     pub(crate) deadlines: usize,
     /// Size of the published events.
@@ -95,13 +95,13 @@ pub(crate) struct Spent {
 /// What a resource can read and do while its state changes.
 #[derive(Debug)]
 pub struct Context<'a> {
-    pub(crate) entry: &'a mut dyn Applying,
+    pub(crate) entry: &'a mut dyn AnyEntryContext,
     /// Encoding of the resource's kind.
     pub(crate) encoding: Encoding,
     /// Whether a reply or an event may be too deep for its client to read.
     pub(crate) allows_oversize: bool,
     /// What this call of the resource has done so far.
-    pub(crate) spent: Spent,
+    pub(crate) work: Work,
     pub(crate) resource: ResourceId,
     /// Ids of all resources that exist.
     pub(crate) alive: &'a OrdSet<ResourceId>,
@@ -114,7 +114,7 @@ pub struct Context<'a> {
     /// Set to `true` if the resource grants a fencing token in this call.
     pub(crate) has_granted: &'a mut bool,
     /// The lock's answer about the token of the command, if the registry has asked.
-    pub(crate) checked: Option<Checked>,
+    pub(crate) checked: Option<TokenCheck>,
 }
 
 impl Context<'_> {
@@ -209,13 +209,13 @@ impl Context<'_> {
     /// client gets them all in one frame.
     pub(crate) fn event_bytes(&mut self) -> usize {
         let of_entry = usize::try_from(self.entry.entry_event_bytes()).unwrap_or(usize::MAX);
-        self.spent.event_bytes.max(of_entry)
+        self.work.event_bytes.max(of_entry)
     }
 
     fn encode<E: Serialize>(&mut self, event: &E) -> Bytes {
         let event =
             self.encoding.encode(event, self.allows_oversize).expect("the type of an event can be encoded");
-        self.spent.event_bytes += event.len();
+        self.work.event_bytes += event.len();
         event
     }
 
@@ -300,13 +300,6 @@ impl CommandContext<'_> {
     /// submits the command with [`Handle::command_delivered`](crate::Handle::command_delivered) (E6).
     pub fn confirm_delivery(&mut self) {
         self.context.entry.confirm_delivery();
-    }
-
-    /// Holds back the reply until the events of this command are acknowledged. Each session to which it
-    /// publishes has to acknowledge them, or to end (E6).
-    #[deprecated = "the reply holds back later commands of the client: use `confirm_delivery`, and `Handle::command_delivered`"]
-    pub fn hold_reply(&mut self) {
-        self.context.entry.hold_reply();
     }
 }
 

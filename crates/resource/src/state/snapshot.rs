@@ -13,8 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::compact::{self, Bounds};
-use crate::encoding::stack;
-use crate::encoding::{self, Encoding, EncodingError};
+use crate::encoding::{self, Encoding, EncodingError, stack};
 
 /// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
 /// same bytes both times.
@@ -56,7 +55,7 @@ pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write)
 /// that no replica writes are refused.
 pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, &'static str> {
     let value: T = compact::decode(bytes, Bounds::STORED).map_err(|_| "does not decode")?;
-    let mut rest = Expected(bytes);
+    let mut rest = Comparison(bytes);
     match write_value(&value, &mut rest) {
         Ok(()) if rest.0.is_empty() => Ok(value),
         _ => Err("does not have the form in which it is written"),
@@ -102,9 +101,9 @@ impl Write for Counter {
 }
 
 /// Compares the written bytes with the expected ones, and fails at the first difference.
-struct Expected<'a>(&'a [u8]);
+struct Comparison<'a>(&'a [u8]);
 
-impl Write for Expected<'_> {
+impl Write for Comparison<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 = self.0.strip_prefix(bytes).ok_or(io::ErrorKind::InvalidData)?;
         Ok(bytes.len())
@@ -188,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_failing_writer_is_reported() {
-        let error = write_value(&[0u8; 100][..], &mut Expected(&[1])).unwrap_err();
+        let error = write_value(&[0u8; 100][..], &mut Comparison(&[1])).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -1,4 +1,4 @@
-//! The client's side of turns.
+//! Runs on clients: the updates of a key, which wait for each other and for their turn.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -214,6 +214,8 @@ impl Update<'_> {
             let now = self.session.now();
             let attempt = Duration::from_micros(now.0.saturating_sub(self.attempted_at.0));
             let window = attempt.saturating_mul(1 << self.attempts.min(MOST_DOUBLINGS)).min(LONGEST_PAUSE);
+            // Clients that have collided must pause for different times, and need no source of randomness for
+            // it.
             let seed = self.session.id().0.rotate_left(40) ^ self.ticket.rotate_left(20) ^ now.0;
             let share = Xoshiro256PlusPlus::seed_from_u64(seed).next_u32();
             self.session.sleep_until(now + window * share / u32::MAX).await;

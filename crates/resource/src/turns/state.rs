@@ -1,4 +1,4 @@
-//! The servers' side of turns.
+//! Runs on servers: the queues for turns, as a part of a resource's state.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 
 /// The requests for turns at the keys of a resource. The earliest request of each key has the turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Written", into = "Written")]
+#[serde(from = "SnapshotForm", into = "SnapshotForm")]
 pub struct Turns {
     /// Each request with the index of its command.
     requests: OrdMap<Caller, (Index, TurnRequest)>,
@@ -34,22 +34,22 @@ pub struct Turns {
 
 /// [`Turns`] in a snapshot.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct SnapshotForm {
     #[serde(with = "crate::ordered")]
     requests: OrdMap<Caller, (Index, TurnRequest)>,
     ends: Deadlines<KeyHash>,
 }
 
-impl From<Written> for Turns {
-    fn from(Written { requests, ends }: Written) -> Self {
+impl From<SnapshotForm> for Turns {
+    fn from(SnapshotForm { requests, ends }: SnapshotForm) -> Self {
         let queues = requests.iter().map(|(caller, (index, request))| (request.key, *index, *caller));
         Turns { queues: queues.collect(), requests, ends }
     }
 }
 
-impl From<Turns> for Written {
+impl From<Turns> for SnapshotForm {
     fn from(Turns { requests, ends, .. }: Turns) -> Self {
-        Written { requests, ends }
+        SnapshotForm { requests, ends }
     }
 }
 
@@ -104,7 +104,9 @@ impl Turns {
                 self.begin(cx, request);
                 wake(cx, next, key);
             }
-            None => drop(self.ends.clear(cx, &key)),
+            None => {
+                self.ends.clear(cx, &key);
+            }
         }
     }
 
@@ -122,13 +124,17 @@ impl Turns {
         let callers = self.requests.range(Caller { session, ..FIRST }..).map(|(caller, _)| *caller);
         let ended: Vec<_> =
             callers.take_while(|caller| caller.session == session).take(PER_SLICE + 1).collect();
-        ended.iter().take(PER_SLICE).for_each(|caller| self.end(cx, *caller));
+        for caller in ended.iter().take(PER_SLICE) {
+            self.end(cx, *caller);
+        }
         if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }
     }
 
     /// Wakes all callers before the resource is deleted. Their next read reports the deletion.
     pub fn wake_all(&self, cx: &mut Context<'_>) {
-        self.queues.iter().for_each(|(key, _, caller)| wake(cx, *caller, *key));
+        for (key, _, caller) in &self.queues {
+            wake(cx, *caller, *key);
+        }
     }
 
     fn holder(&self, key: KeyHash) -> Option<Caller> {

@@ -18,12 +18,12 @@ const BLOCK_BITS: u32 = 12;
 #[derive(Clone, Debug)]
 pub struct DistributedIdGenerator {
     handle: Handle<Ids>,
-    reserved: Arc<Reserved>,
+    reserved: Arc<Reservation>,
 }
 
 /// The ids that a client has reserved at one generator.
 #[derive(Debug)]
-struct Reserved {
+struct Reservation {
     generator: Handle<Ids>,
     /// What is left of the last block.
     ids: Mutex<Range<u64>>,
@@ -69,7 +69,7 @@ impl ResourceHandle for DistributedIdGenerator {
     type State = Ids;
 
     fn from_handle(handle: Handle<Ids>) -> Self {
-        let create = || Arc::new(Reserved { generator: handle.clone(), ids: Mutex::default() });
+        let create = || Arc::new(Reservation { generator: handle.clone(), ids: Mutex::default() });
         DistributedIdGenerator { reserved: handle.shared(|reserved| &reserved.generator, create), handle }
     }
 }

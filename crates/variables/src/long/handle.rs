@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use atomix_resource::fencing::Fencing;
 use atomix_resource::{
-    CallError, Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, Sharing, open,
+    CallError, Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, ValueWatch, WatchEvent,
+    open,
 };
 
 use super::op::{Add, Get, LongEvent, Overflow, Set, Unwatch, Watch};
@@ -156,10 +157,10 @@ assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
 "#)]
     /// # Errors
     /// *not done*; *unknown*.
-    pub fn watch(&self) -> impl Future<Output = Result<Following<i64>, ResourceError>> + Send + use<> {
-        Following::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
-            LongEvent::Value(value) => News::Value(value),
-            LongEvent::Deleted => News::End,
+    pub fn watch(&self) -> impl Future<Output = Result<ValueWatch<i64>, ResourceError>> + Send + use<> {
+        ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
+            LongEvent::Value(value) => WatchEvent::Value(value),
+            LongEvent::Deleted => WatchEvent::End,
         })
     }
 }

@@ -107,7 +107,9 @@ impl Value {
         match keep_ms.filter(|_| value.is_some()) {
             _ if keeps_deadline => {}
             Some(keep) => self.expiry.set(cx, (), Duration::from_millis(keep)),
-            None => drop(self.expiry.clear(cx, &())),
+            None => {
+                self.expiry.clear(cx, &());
+            }
         }
         Written { is_done, before: self.replace(cx, value) }
     }
@@ -135,7 +137,9 @@ impl Apply<Renew> for Value {
         let exists = self.held.is_some();
         match keep_ms.filter(|_| exists) {
             Some(keep) => self.expiry.set(cx, (), Duration::from_millis(keep)),
-            None => drop(self.expiry.clear(cx, &())),
+            None => {
+                self.expiry.clear(cx, &());
+            }
         }
         exists
     }

@@ -15,9 +15,9 @@ const SOURCES: &[&str] = &[
     "variables/src",
     "atomix/src/atomix/mod.rs",
     "atomix/src/families.rs",
-    "resource/src/following.rs",
+    "resource/src/client/value_watch.rs",
     "resource/src/permissions/handle.rs",
-    "resource/src/stream",
+    "resource/src/client/stream",
 ];
 
 /// The source file of the handle that `#[resource]` generates.
@@ -45,7 +45,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("works without a cluster", "Fence::*"),
     (
         "is a part for authors of handles",
-        "Span::* Scope::* Core::* Feed::* EventStream::* Following::start Following::later Handle::* \
+        "Span::* Scope::* Core::* Feed::* EventStream::* ValueWatch::start ValueWatch::later Handle::* \
          Resubscribing::new Resubscribing::convert",
     ),
 ];

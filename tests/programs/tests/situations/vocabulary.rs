@@ -62,7 +62,7 @@ fn a_program_without_async_code() -> Result<(), Error> {
 fn all_that_has_next_is_a_stream() {
     fn stream<S: Stream + Send + Unpin>() {}
     stream::<Elections>();
-    stream::<Following<u32>>();
+    stream::<ValueWatch<u32>>();
     stream::<Values<u32>>();
     stream::<QueueStream<u32>>();
     stream::<Consumer<u32, u32>>();

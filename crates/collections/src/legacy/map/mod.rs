@@ -1,9 +1,9 @@
 //! The kind `map` of the first release. It is frozen: its operations, behaviour and snapshots never change.
 //!
-//! Maps that were created by the first release keep this kind. New maps are [tables](crate::map::table).
+//! Maps that were created by the first release keep this kind. New maps are tables.
 
+pub(crate) mod handle;
 pub mod op;
 mod state;
 
 pub use self::state::MapState;
-pub(crate) use self::state::page;

@@ -6,10 +6,9 @@ pub use atomix_resource::Version;
 use atomix_resource::{Index, Sequence, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
-/// Most watches of one map.
-pub const MOST_WATCHES: usize = 10_000;
+// Both kinds use these. Golden bytes keep their form.
+pub use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 
 /// Removes all keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,68 +73,4 @@ pub enum Scope {
     All,
     /// One key.
     Key(Bytes),
-}
-
-/// A change of a map. The index of the event is the version of the change. If several watches of an instance
-/// cover the change, the instance gets the event once.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MapEvent {
-    /// A key that was absent was set.
-    Added {
-        /// The key.
-        key: Bytes,
-        /// Its new entry.
-        entry: Entry,
-    },
-    /// A key that was present was set, perhaps to the same value.
-    Updated {
-        /// The key.
-        key: Bytes,
-        /// Its previous entry.
-        old: Entry,
-        /// Its new entry.
-        new: Entry,
-    },
-    /// A key was removed.
-    Removed {
-        /// The key.
-        key: Bytes,
-        /// Its previous entry.
-        old: Entry,
-    },
-    /// All keys were removed at once. Watches of a single key get this event only if the key was present.
-    Cleared,
-    /// The map was deleted. This is the last event.
-    Deleted,
-}
-
-/// The value of a key, with its version.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    /// The value.
-    pub value: Bytes,
-    /// Index of the command that wrote the value.
-    pub version: Index,
-}
-
-/// Some entries, in the order of their keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Page {
-    /// The entries.
-    pub entries: Vec<(Bytes, Entry)>,
-    /// Whether more entries follow the last one.
-    pub more: bool,
-}
-
-/// Why a map refused a command. The map is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum MapRefusal {
-    /// The encoded key is longer than [`KEY_BYTES`](crate::map::table::KEY_BYTES). In maps of the first release,
-    /// the limit is [`limits::KEY_BYTES`](atomix_resource::limits::KEY_BYTES).
-    #[error("the key is too long")]
-    KeyTooLong,
-    /// The map already has [`MOST_WATCHES`] watches.
-    #[error("the map has too many watches")]
-    TooManyWatches,
 }

@@ -16,12 +16,7 @@ use super::op::{
     Clear, ContainsKey, Entries, Entry, Get, Len, MOST_WATCHES, MapEvent, MapOperations, MapRefusal, Page,
     Put, PutIfAbsent, Remove, RemoveIf, Replace, ReplaceIf, Scope, Unwatch, Watch,
 };
-
-/// Size at which a page of [`Entries`] ends. The entry that reaches this size is still included. Even with
-/// the largest entry, a page stays far below the size of a frame.
-const PAGE_BYTES: usize = 256 << 10;
-/// Size that an entry adds to a page, besides its key and value.
-const ENTRY_BYTES: usize = 16;
+use crate::map::table::page;
 
 /// The entries of a map, and the clients that watch them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,36 +228,4 @@ impl Content for MapState {
     fn told(event: MapEvent) -> Fact<Bytes, Entry> {
         event.into()
     }
-}
-
-impl From<MapEvent> for Fact<Bytes, Entry> {
-    fn from(event: MapEvent) -> Self {
-        match event {
-            MapEvent::Added { key, entry: new } | MapEvent::Updated { key, new, .. } => {
-                Fact::Is(key, Some(new))
-            }
-            MapEvent::Removed { key, .. } => Fact::Is(key, None),
-            MapEvent::Cleared => Fact::Cleared,
-            MapEvent::Deleted => Fact::End,
-        }
-    }
-}
-
-impl From<Page> for Vec<(Bytes, Entry)> {
-    fn from(page: Page) -> Self {
-        page.entries
-    }
-}
-
-/// Returns a page of the first entries, at most `limit`. Tables use this function too.
-pub(crate) fn page(mut rest: impl Iterator<Item = (Bytes, Entry)>, limit: usize) -> Page {
-    let mut page = Page { entries: Vec::new(), more: false };
-    let mut bytes = 0;
-    while bytes < PAGE_BYTES && page.entries.len() < limit {
-        let Some((key, entry)) = rest.next() else { return page };
-        bytes += key.len() + entry.value.len() + ENTRY_BYTES;
-        page.entries.push((key, entry));
-    }
-    page.more = rest.next().is_some();
-    page
 }

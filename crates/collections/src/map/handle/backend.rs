@@ -7,41 +7,40 @@ use std::sync::Arc;
 use atomix_resource::fencing::{Fenceable, Fenced, FencingToken};
 use atomix_resource::turns::{Update, Updates};
 use atomix_resource::{
-    Apply, Call, Consistency, Effect, Handle, Index, Renewed, Resource, ResourceError, Sequence,
+    Apply, Call, Consistency, Effect, Handle, Index, PerSession, Resource, ResourceError, Sequence,
 };
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::dispatch::Watching;
+use super::dispatch::SessionWatches;
 use super::encoding::Encoding;
-use crate::legacy::map::op::{Entry, MapRefusal, Page};
-use crate::legacy::map::{MapState, op};
+use crate::legacy::map::{MapState, handle as legacy, op};
 use crate::map::error::{MapError, read_entry};
 use crate::map::table::op as table;
-use crate::map::table::op::{Range, RemoveRange, Scope, Write};
-use crate::map::table::{Span, Table, When, Written};
+use crate::map::table::op::{Entry, MapRefusal, Page, Range, RemoveRange, Scope, Write};
+use crate::map::table::{Span, Table, Written};
 
 /// The open resource. Clones share the instance.
 #[derive(Clone, Debug)]
-pub(super) enum Opened {
+pub(super) enum MapBackend {
     /// A table: the kind of all new maps.
     Table(Handle<Table>),
     /// A map that the first release created.
-    Earlier(Handle<MapState>),
+    Legacy(Handle<MapState>),
 }
 
 /// The future of a submitted write.
-pub(crate) type Sending<T> = Pin<Box<dyn Future<Output = Result<(Index, T), MapError>> + Send>>;
+pub(crate) type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), MapError>> + Send>>;
 
 /// A write of one key that was submitted.
-pub(crate) struct Submitted {
+pub(crate) struct PendingWrite {
     /// The index of the write, and whether the key was written.
-    pub(crate) reply: Sending<Written>,
+    pub(crate) reply: WriteFuture<Written>,
     key: Bytes,
     encoding: Encoding,
 }
 
-impl Submitted {
+impl PendingWrite {
     /// Waits for the reply, and returns the previous value of the key.
     pub(super) async fn before<V: DeserializeOwned>(self) -> Result<Option<V>, MapError> {
         let (_, written) = self.reply.await?;
@@ -51,34 +50,34 @@ impl Submitted {
     }
 }
 
-impl Opened {
+impl MapBackend {
     pub(super) fn encoding(&self) -> Encoding {
         match self {
-            Opened::Table(table) => Encoding::SelfDescribing(table.encoder()),
-            Opened::Earlier(map) => Encoding::Postcard(map.encoder()),
+            MapBackend::Table(table) => Encoding::SelfDescribing(table.encoder()),
+            MapBackend::Legacy(map) => Encoding::Postcard(map.encoder()),
         }
     }
 
     pub(super) fn path(&self) -> &str {
         match self {
-            Opened::Table(table) => table.path(),
-            Opened::Earlier(map) => map.path(),
+            MapBackend::Table(table) => table.path(),
+            MapBackend::Legacy(map) => map.path(),
         }
     }
 
     /// See [`Handle::for_fencing`].
     pub(super) fn for_fencing(&self) -> Self {
         match self {
-            Opened::Table(table) => Opened::Table(table.for_fencing()),
-            Opened::Earlier(map) => Opened::Earlier(map.for_fencing()),
+            MapBackend::Table(table) => MapBackend::Table(table.for_fencing()),
+            MapBackend::Legacy(map) => MapBackend::Legacy(map.for_fencing()),
         }
     }
 
     /// What passes the events of this session to streams.
-    pub(super) fn watching(&self, watching: &Renewed<Watching>) -> Arc<Watching> {
+    pub(super) fn watching(&self, watching: &PerSession<SessionWatches>) -> Arc<SessionWatches> {
         match self {
-            Opened::Table(table) => watching.of(table, || Watching::new(table)),
-            Opened::Earlier(map) => watching.of(map, || Watching::new(map)),
+            MapBackend::Table(table) => watching.of(table, || SessionWatches::new(table)),
+            MapBackend::Legacy(map) => watching.of(map, || SessionWatches::new(map)),
         }
     }
 
@@ -88,72 +87,50 @@ impl Opened {
         fence: Option<FencingToken>,
         write: Write,
         keeps_deadline: bool,
-    ) -> Submitted {
+    ) -> PendingWrite {
         let key = write.key.clone();
-        Submitted { key, encoding: self.encoding(), reply: self.write(fence, write, keeps_deadline) }
+        PendingWrite { key, encoding: self.encoding(), reply: self.write(fence, write, keeps_deadline) }
     }
 
-    fn write(&self, fence: Option<FencingToken>, write: Write, keeps_deadline: bool) -> Sending<Written> {
-        let map = match self {
-            Opened::Table(table) if keeps_deadline => {
+    fn write(&self, fence: Option<FencingToken>, write: Write, keeps_deadline: bool) -> WriteFuture<Written> {
+        match self {
+            MapBackend::Table(table) if keeps_deadline => {
                 let Write { key, value, when, keep_ms } = write;
-                return sent(table, fence, table::WriteKeeping { key, value, when, keep_ms }, |written| {
-                    written
-                });
+                sent(table, fence, table::WriteKeeping { key, value, when, keep_ms }, |written| written)
             }
-            Opened::Table(table) => return sent(table, fence, write, |written| written),
-            Opened::Earlier(map) => map,
-        };
-        let Write { key, value, when, keep_ms } = write;
-        if keep_ms.is_some() {
-            return Box::pin(ready(Err(self.has_no_ranges())));
-        }
-        let done_if_held = |before: Option<Entry>| Ok(Written { done: before.is_some(), before });
-        let done_if = |done| Ok(Written { done, before: None });
-        match (value, when) {
-            (Some(value), When::Always) => {
-                sent(map, fence, op::Put { key, value }, |before| Ok(Written { done: true, before: before? }))
-            }
-            (Some(value), When::Absent) => sent(map, fence, op::PutIfAbsent { key, value }, |held| {
-                held.map(|before| Written { done: before.is_none(), before })
-            }),
-            (Some(value), When::Present) => sent(map, fence, op::Replace { key, value }, done_if_held),
-            (Some(value), When::Version(version)) => {
-                sent(map, fence, op::ReplaceIf { key, version, value }, done_if)
-            }
-            (None, When::Version(version)) => sent(map, fence, op::RemoveIf { key, version }, done_if),
-            (None, _) => sent(map, fence, op::Remove { key }, done_if_held),
+            MapBackend::Table(table) => sent(table, fence, write, |written| written),
+            MapBackend::Legacy(map) => legacy::write(map, fence, write),
         }
     }
 
-    pub(super) fn clear(&self, fence: Option<FencingToken>) -> Sending<Written> {
+    pub(super) fn clear(&self, fence: Option<FencingToken>) -> WriteFuture<Written> {
         let cleared = |()| Ok(Written { done: true, before: None });
         match self {
-            Opened::Table(table) => sent(table, fence, table::Clear {}, cleared),
-            Opened::Earlier(map) => sent(map, fence, op::Clear, cleared),
+            MapBackend::Table(table) => sent(table, fence, table::Clear {}, cleared),
+            MapBackend::Legacy(map) => sent(map, fence, op::Clear, cleared),
         }
     }
 
     pub(super) fn get(&self, key: Bytes, consistency: Consistency) -> Call<Option<Entry>> {
         match self {
-            Opened::Table(table) => table.query(&table::Get { key }, consistency),
-            Opened::Earlier(map) => map.query(&op::Get { key }, consistency),
+            MapBackend::Table(table) => table.query(&table::Get { key }, consistency),
+            MapBackend::Legacy(map) => map.query(&op::Get { key }, consistency),
         }
     }
 
     /// See [`Updates::of`].
     pub(super) fn updates(&self) -> Arc<Updates> {
         match self {
-            Opened::Table(table) => Updates::of(table),
-            Opened::Earlier(map) => Updates::of(map),
+            MapBackend::Table(table) => Updates::of(table),
+            MapBackend::Legacy(map) => Updates::of(map),
         }
     }
 
     /// See [`Updates::begin`].
     pub(super) async fn begin_update<'a>(&'a self, updates: &'a Updates, key: &[u8]) -> Update<'a> {
         match self {
-            Opened::Table(table) => updates.begin(table.session(), key).await,
-            Opened::Earlier(map) => updates.begin(map.session(), key).await,
+            MapBackend::Table(table) => updates.begin(table.session(), key).await,
+            MapBackend::Legacy(map) => updates.begin(map.session(), key).await,
         }
     }
 
@@ -164,24 +141,24 @@ impl Opened {
         key: Bytes,
     ) -> Result<Option<Entry>, ResourceError> {
         match self {
-            Opened::Table(table) => {
+            MapBackend::Table(table) => {
                 update.read(table, &table::Get { key: key.clone() }, &table::GetToUpdate { key }).await
             }
-            Opened::Earlier(map) => update.read_without_turn(map, &op::Get { key }).await,
+            MapBackend::Legacy(map) => update.read_without_turn(map, &op::Get { key }).await,
         }
     }
 
     pub(super) fn contains(&self, key: Bytes, consistency: Consistency) -> Call<bool> {
         match self {
-            Opened::Table(table) => table.query(&table::Contains { key }, consistency),
-            Opened::Earlier(map) => map.query(&op::ContainsKey { key }, consistency),
+            MapBackend::Table(table) => table.query(&table::Contains { key }, consistency),
+            MapBackend::Legacy(map) => map.query(&op::ContainsKey { key }, consistency),
         }
     }
 
     pub(super) fn len(&self, consistency: Consistency) -> Call<u64> {
         match self {
-            Opened::Table(table) => table.query(&table::Len {}, consistency),
-            Opened::Earlier(map) => map.query(&op::Len, consistency),
+            MapBackend::Table(table) => table.query(&table::Len {}, consistency),
+            MapBackend::Legacy(map) => map.query(&op::Len, consistency),
         }
     }
 
@@ -192,30 +169,23 @@ impl Opened {
         last: Option<&Bytes>,
         consistency: Consistency,
     ) -> Result<Call<Page>, MapError> {
-        let Range { span, is_backwards, limit } = range;
         match self {
-            Opened::Table(table) => {
+            MapBackend::Table(table) => {
+                let Range { span, is_backwards, limit } = range;
                 let span = last.map_or_else(|| span.clone(), |last| span.beyond(last, *is_backwards));
                 let range = Range { span, is_backwards: *is_backwards, limit: *limit };
                 Ok(table.query(&range, consistency))
             }
-            Opened::Earlier(map) if !is_backwards && *span == Span::default() => {
-                Ok(map.query(&op::Entries { after: last.cloned() }, consistency))
-            }
-            Opened::Earlier(_) => Err(self.has_no_ranges()),
+            MapBackend::Legacy(map) => legacy::page(map, range, last, consistency),
         }
     }
 
     /// Removes the first entries of a range, and returns them.
-    pub(super) fn remove_range(&self, fence: Option<FencingToken>, span: &Span) -> Sending<Page> {
+    pub(super) fn remove_range(&self, fence: Option<FencingToken>, span: &Span) -> WriteFuture<Page> {
         match self {
-            Opened::Table(table) => sent(table, fence, RemoveRange { span: span.clone() }, Ok),
-            Opened::Earlier(_) => Box::pin(ready(Err(self.has_no_ranges()))),
+            MapBackend::Table(table) => sent(table, fence, RemoveRange { span: span.clone() }, Ok),
+            MapBackend::Legacy(map) => Box::pin(ready(Err(legacy::unsupported(map)))),
         }
-    }
-
-    pub(super) fn has_no_ranges(&self) -> MapError {
-        MapError::EarlierMap(self.path().into())
     }
 
     /// Registers for changes. `numbered` gets the sequence number of the registration before any event can
@@ -225,33 +195,27 @@ impl Opened {
         scope: Scope,
         numbered: impl FnMut(Sequence),
     ) -> Result<Call<Result<Option<Entry>, MapRefusal>>, MapError> {
-        let map = match self {
-            Opened::Table(table) => return Ok(table.command_numbered(&table::Watch { scope }, numbered)),
-            Opened::Earlier(map) => map,
-        };
-        let scope = match scope {
-            Scope::All => op::Scope::All,
-            Scope::Key(key) => op::Scope::Key(key),
-            Scope::Span(_) => return Err(self.has_no_ranges()),
-        };
-        Ok(map.command_numbered(&op::Watch { scope }, numbered))
+        match self {
+            MapBackend::Table(table) => Ok(table.command_numbered(&table::Watch { scope }, numbered)),
+            MapBackend::Legacy(map) => legacy::watch(map, scope, numbered),
+        }
     }
 
     pub(super) fn unwatch(&self, watch: Sequence) {
         match self {
-            Opened::Table(table) => table.command_detached(&table::Unwatch { watch }),
-            Opened::Earlier(map) => map.command_detached(&op::Unwatch { watch }),
+            MapBackend::Table(table) => table.command_detached(&table::Unwatch { watch }),
+            MapBackend::Legacy(map) => map.command_detached(&op::Unwatch { watch }),
         }
     }
 }
 
 /// Submits a write immediately.
-pub(super) fn sent<R, O, T>(
+pub(crate) fn sent<R, O, T>(
     handle: &Handle<R>,
     fence: Option<FencingToken>,
     operation: O,
     written: impl FnOnce(O::Reply) -> Result<T, MapRefusal> + Send + 'static,
-) -> Sending<T>
+) -> WriteFuture<T>
 where
     T: Send + 'static,
     R: Apply<O> + Apply<Fenced<O>> + Resource,

@@ -15,15 +15,15 @@ use serde::de::DeserializeOwned;
 
 #[cfg(doc)]
 use super::DistributedMap;
-use super::backend::Opened;
-use super::dispatch::Received;
+use super::backend::MapBackend;
+use super::dispatch::IndexedEvent;
 use super::encoding::Encoding;
 use super::read::read_pair;
-use super::watch::{Registered, Registration, Subscriber};
+use super::watch::{Registration, ServerWatch, Subscriber};
 use super::{Versioned, example};
-use crate::legacy::map::op::{Entry, MapEvent, Page, Version};
+use crate::map::Version;
 use crate::map::error::WatchEnd;
-use crate::map::table::op::Scope;
+use crate::map::table::op::{Entry, MapEvent, Page, Scope};
 
 /// A change of a map, or an entry that [`MapStream::current_first`] adds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub struct MapStream<K, V> {
     is_current_first: bool,
     /// `None` once the stream has ended.
     registration: Option<Registration>,
-    events: EventStream<Received>,
+    events: EventStream<IndexedEvent>,
     /// An event that was taken from `events`, and that is not to be returned yet.
     peeked: Option<(Index, MapEvent)>,
     /// The watched key, if it is one.
@@ -101,7 +101,7 @@ enum Phase {
     /// Current entries. The next page is being read: the first one, or the one after the key `shown`.
     Reading { page: Call<Page>, shown: Option<Bytes> },
     /// The entries of a page.
-    Showing(Showing),
+    Showing(CurrentPage),
 }
 
 /// A page of current entries.
@@ -116,7 +116,7 @@ enum Phase {
 /// - If the change is later than the page, it waits until this page has been returned.
 ///
 /// So what the stream has returned always adds up to a state that the returned keys had.
-struct Showing {
+struct CurrentPage {
     /// Index at which the page was read. All events up to this index have arrived before the page.
     at: Index,
     /// Last key of the earlier pages. `None` if there are none.
@@ -126,7 +126,7 @@ struct Showing {
     more_behind: Option<Bytes>,
 }
 
-impl Showing {
+impl CurrentPage {
     fn concerns(&self, event: &MapEvent) -> bool {
         self.shown.as_ref().is_some_and(|shown| match event {
             MapEvent::Added { key, .. } | MapEvent::Updated { key, .. } | MapEvent::Removed { key, .. } => {
@@ -140,11 +140,11 @@ impl Showing {
 impl<K, V> MapStream<K, V> {
     pub(super) fn new(
         subscriber: Subscriber,
-        Registered { registration, events, holds }: Registered,
+        ServerWatch { registration, events, holds }: ServerWatch,
     ) -> Self {
         let key = if let Scope::Key(key) = &subscriber.scope { Some(key.clone()) } else { None };
         MapStream {
-            encoding: subscriber.opened.encoding(),
+            encoding: subscriber.backend.encoding(),
             subscriber,
             is_current_first: false,
             registration: Some(registration),
@@ -180,7 +180,7 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
                 let entries = entries.into_iter();
                 // This entry includes exactly the changes that the stream has returned. With index zero, no
                 // later change is dropped.
-                Phase::Showing(Showing { at: Index::ZERO, shown: None, entries, more_behind: None })
+                Phase::Showing(CurrentPage { at: Index::ZERO, shown: None, entries, more_behind: None })
             }
             (None, Some(registration)) => match registration.page(None) {
                 Ok(page) => Phase::Reading { page, shown: None },
@@ -226,12 +226,12 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
                 Ok(if is_current_first { stream.current_first() } else { stream })
             }
         };
-        match self.subscriber.opened.clone() {
-            Opened::Table(table) => Resubscribing::new(&table, self, interruption, move |present| {
-                subscribe(Opened::Table(present))
+        match self.subscriber.backend.clone() {
+            MapBackend::Table(table) => Resubscribing::new(&table, self, interruption, move |present| {
+                subscribe(MapBackend::Table(present))
             }),
-            Opened::Earlier(map) => Resubscribing::new(&map, self, interruption, move |present| {
-                subscribe(Opened::Earlier(present))
+            MapBackend::Legacy(map) => Resubscribing::new(&map, self, interruption, move |present| {
+                subscribe(MapBackend::Legacy(present))
             }),
         }
     }
@@ -282,7 +282,7 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
                     let more_behind = page.entries.last().filter(|_| page.more).map(|(key, _)| key.clone());
                     let shown = shown.take();
                     let entries = page.entries.into_iter();
-                    self.phase = Phase::Showing(Showing { at, shown, entries, more_behind });
+                    self.phase = Phase::Showing(CurrentPage { at, shown, entries, more_behind });
                 }
                 Phase::Showing(_) => {
                     if let Some(change) = self.show()? {
@@ -422,7 +422,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Stream for MapStream<K, V> {
 impl<K, V> fmt::Debug for MapStream<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MapStream")
-            .field("map", &self.subscriber.opened)
+            .field("map", &self.subscriber.backend)
             .field("events", &self.events)
             .field("end", &self.end)
             .finish_non_exhaustive()

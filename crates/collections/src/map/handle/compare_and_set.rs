@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedMap, example};
-use crate::legacy::map::op::Entry;
 use crate::map::error::{MapError, read_entry};
 use crate::map::table::When;
+use crate::map::table::op::Entry;
 
 /// What becomes of an entry.
 enum Next<T> {
@@ -85,7 +85,7 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
         Q: Serialize + ?Sized,
     {
         self.exchange(key, |key, held| {
-            let encoding = self.opened.encoding();
+            let encoding = self.backend.encoding();
             let is_absent = held.is_none();
             let before = held.map(|held| read_entry(encoding, key, held)).transpose()?;
             let new = match change(before) {
@@ -116,8 +116,8 @@ assert!(!map.replace_value("a", &1, &3).await?);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let new = self.opened.encoding().value::<V, V>(new)?;
-        let old = self.opened.encoding().value::<V, V>(old)?;
+        let new = self.backend.encoding().value::<V, V>(new)?;
+        let old = self.backend.encoding().value::<V, V>(old)?;
         self.exchange_equal(key, old, Some(new)).await
     }
 
@@ -137,7 +137,7 @@ assert!(map.remove_value("a", &1).await?);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let old = self.opened.encoding().value::<V, V>(old)?;
+        let old = self.backend.encoding().value::<V, V>(old)?;
         self.exchange_equal(key, old, None).await
     }
 
@@ -145,7 +145,7 @@ assert!(map.remove_value("a", &1).await?);
     where
         Q: Serialize + ?Sized,
     {
-        let encoding = self.opened.encoding();
+        let encoding = self.backend.encoding();
         self.exchange(key, |key, held| {
             let is_equal = match held {
                 None => false,
@@ -165,10 +165,10 @@ assert!(map.remove_value("a", &1).await?);
     where
         Q: Serialize + ?Sized,
     {
-        let key = self.opened.encoding().new_key::<K, Q>(key)?;
-        let mut update = self.opened.begin_update(&self.updates, &key).await;
+        let key = self.backend.encoding().new_key::<K, Q>(key)?;
+        let mut update = self.backend.begin_update(&self.updates, &key).await;
         loop {
-            let held = self.opened.get_to_update(&mut update, key.clone()).await?;
+            let held = self.backend.get_to_update(&mut update, key.clone()).await?;
             let next = decide(&key, held.as_ref()).map_err(|error| error.of_call_that_is(Effect::NotDone))?;
             let (value, result) = match next {
                 Next::Write(value, result) => (value, result),

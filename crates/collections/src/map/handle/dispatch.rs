@@ -13,16 +13,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use atomix_resource::stream::Feed;
 use atomix_resource::{Handle, Index, Resource, Subscription};
 
-use crate::legacy::map::op::MapEvent;
 use crate::map::error::WatchEnd;
-use crate::map::table::op::Scope;
+use crate::map::table::op::{MapEvent, Scope};
 use crate::map::table::spans::Spans;
 
 /// The index of an event, and the event. An error takes the place of an event that can't be read.
-pub(super) type Received = (Index, Result<MapEvent, WatchEnd>);
+pub(super) type IndexedEvent = (Index, Result<MapEvent, WatchEnd>);
 
 /// The streams of an open map in one session. The map's clones and streams share this.
-pub(super) struct Watching {
+pub(super) struct SessionWatches {
     inputs: Arc<Mutex<Inputs>>,
     _dispatcher: Arc<dyn Any + Send + Sync>,
 }
@@ -35,7 +34,7 @@ struct Dispatcher<R> {
     _events: Subscription,
 }
 
-impl Watching {
+impl SessionWatches {
     /// `handle` is [present](Handle::present).
     pub(super) fn new<R: Resource<Event = MapEvent>>(handle: &Handle<R>) -> Self {
         let create = || {
@@ -47,11 +46,11 @@ impl Watching {
             Arc::new(Dispatcher { handle: handle.clone(), inputs, _events: events })
         };
         let dispatcher = handle.shared(|dispatcher: &Dispatcher<R>| &dispatcher.handle, create);
-        Watching { inputs: dispatcher.inputs.clone(), _dispatcher: dispatcher }
+        SessionWatches { inputs: dispatcher.inputs.clone(), _dispatcher: dispatcher }
     }
 
     /// Adds a stream, and returns its number.
-    pub(super) fn add(&self, scope: &Scope, feed: Feed<Received>) -> u64 {
+    pub(super) fn add(&self, scope: &Scope, feed: Feed<IndexedEvent>) -> u64 {
         let mut inputs = locked(&self.inputs);
         inputs.last += 1;
         let number = inputs.last;
@@ -80,7 +79,7 @@ impl Watching {
 #[derive(Default)]
 struct Inputs {
     /// The streams by what they watch, each with its number.
-    feeds: BTreeMap<Scope, BTreeMap<u64, Feed<Received>>>,
+    feeds: BTreeMap<Scope, BTreeMap<u64, Feed<IndexedEvent>>>,
     /// The watched ranges. Invariant: derived from `feeds`.
     spans: Spans,
     /// Number of the last stream.
@@ -93,16 +92,22 @@ struct Sink(Arc<Mutex<Inputs>>);
 
 impl Sink {
     /// Passes an event of this length to all streams that cover its key. They share the bytes of the event.
-    fn receive(&self, received: Received, bytes: usize) {
+    fn receive(&self, received: IndexedEvent, bytes: usize) {
         let Inputs { feeds, spans, .. } = &mut *locked(&self.0);
-        let push = |same: &mut BTreeMap<u64, Feed<Received>>| {
-            same.values_mut().for_each(|feed| feed.push_sized(received.clone(), bytes));
+        let push = |same: &mut BTreeMap<u64, Feed<IndexedEvent>>| {
+            for feed in same.values_mut() {
+                feed.push_sized(received.clone(), bytes);
+            }
         };
         match &received.1 {
             Ok(
                 MapEvent::Added { key, .. } | MapEvent::Updated { key, .. } | MapEvent::Removed { key, .. },
             ) => {
-                let mut push_to = |scope: Scope| feeds.get_mut(&scope).into_iter().for_each(push);
+                let mut push_to = |scope: Scope| {
+                    if let Some(same) = feeds.get_mut(&scope) {
+                        push(same);
+                    }
+                };
                 push_to(Scope::All);
                 push_to(Scope::Key(key.clone()));
                 spans.containing(key, &mut |span| push_to(Scope::Span(span.clone())));

@@ -9,13 +9,13 @@ use imbl::ordmap::DiffItem;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::backend::{Opened, Submitted};
+use super::backend::{MapBackend, PendingWrite};
 use super::read::{read_key, read_pair};
 use super::view::MapView;
 use super::{DistributedMap, example};
-use crate::legacy::map::op::Entry;
 use crate::map::error::MapError;
 use crate::map::table::When;
+use crate::map::table::op::Entry;
 
 /// Most writes under way.
 const OUTSTANDING: usize = 256;
@@ -63,7 +63,7 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
         old: &DistributedMap<K, V>,
     ) -> impl Future<Output = Result<Copying<K, V>, MapError>> + Send + use<K, V> {
         let view = old.view();
-        let old = old.opened.clone();
+        let old = old.backend.clone();
         let new = self.clone();
         async move {
             let mut copying = Copying { old, view: view.await?, new, copied: vec![OrdMap::new()] };
@@ -76,7 +76,7 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
 /// A map that is being copied. [`DistributedMap::copy_from`] returns it.
 #[must_use = "later changes of the old map are copied only by `catch_up` and `finish`"]
 pub struct Copying<K, V> {
-    old: Opened,
+    old: MapBackend,
     view: MapView<K, V>,
     new: DistributedMap<K, V>,
     /// What the old map held at the last complete copy, and at each incomplete one since. A key of the new
@@ -118,7 +118,7 @@ where
     }
 
     /// Submits the write that copies one change.
-    fn submit(&self, change: DiffItem<'_, '_, Bytes, Entry>) -> Result<Submitted, MapError> {
+    fn submit(&self, change: DiffItem<'_, '_, Bytes, Entry>) -> Result<PendingWrite, MapError> {
         match change {
             DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
                 let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
@@ -144,7 +144,7 @@ where
 /// The writes of one [`Copying::catch_up`].
 #[derive(Default)]
 struct Writes {
-    outstanding: VecDeque<Submitted>,
+    outstanding: VecDeque<PendingWrite>,
     /// Number of writes that have taken effect, or may have.
     effective: usize,
     /// The first error.

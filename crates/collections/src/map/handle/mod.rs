@@ -1,6 +1,7 @@
-//! The handle that users call. It encodes operations, waits for their outcome, and decodes the replies.
+//! Runs on clients: the handle that users call. It encodes operations, waits for their outcome, and decodes
+//! the replies. Each further subject, such as ranges or watches, adds its methods in a file of its own.
 
-mod backend;
+pub(crate) mod backend;
 pub(super) mod changes;
 mod compare_and_set;
 mod dispatch;
@@ -22,21 +23,21 @@ pub use atomix_resource::Versioned;
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Consistency, Effect, Lifetime, Renewed, ResourceError, Session, Sharing, limits, open,
+    Consistency, Effect, Handle, Lifetime, PerSession, ResourceError, Session, Sharing, limits, open,
 };
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::backend::{Opened, Submitted};
-use self::dispatch::Watching;
+use self::backend::{MapBackend, PendingWrite};
+use self::dispatch::SessionWatches;
 use self::range::{KeyRange, Read};
-use super::error::MapError;
-use super::table::op::Write;
-use super::table::{Span, When};
 #[cfg(doc)]
-use crate::legacy::map::op::MapRefusal;
-use crate::legacy::map::op::{Entry, Version};
+use super::MapRefusal;
+use super::Version;
+use super::error::MapError;
+use super::table::op::{Entry, Write};
+use super::table::{Span, Table, When};
 
 /// Makes a complete doc example out of some lines. The lines can use an empty `map` over a loop-back session.
 macro_rules! example {
@@ -65,7 +66,7 @@ use example;
 /// Keys can be given in a borrowed form that has the same encoding, such as `&str` for `String`. So can
 /// values.
 pub struct DistributedMap<K, V> {
-    opened: Opened,
+    backend: MapBackend,
     consistency: Consistency,
     /// Most changes in the queue of a stream.
     queue: usize,
@@ -73,7 +74,7 @@ pub struct DistributedMap<K, V> {
     /// How long entries live that this handle writes.
     lifetime: Lifetime,
     updates: Arc<Updates>,
-    watching: Arc<Renewed<Watching>>,
+    watching: Arc<PerSession<SessionWatches>>,
     types: PhantomData<fn() -> (K, V)>,
 }
 
@@ -155,14 +156,14 @@ assert_eq!(map.get("a").await?, Some(2));
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         // The lock is lost with the session. An earlier server would notice that only after a write of the
         // next holder.
-        let opened = self.opened.for_fencing();
-        DistributedMap { fence: Some(guard.fencing_token()), opened, ..self.clone() }
+        let backend = self.backend.for_fencing();
+        DistributedMap { fence: Some(guard.fencing_token()), backend, ..self.clone() }
     }
 
     /// Returns the path of the map.
     #[must_use]
     pub fn path(&self) -> &str {
-        self.opened.path()
+        self.backend.path()
     }
 
     /// Sets a key. Returns its previous value.
@@ -394,17 +395,17 @@ assert!(map.is_empty().await?);
     /// # Errors
     /// *not done*; *unknown*.
     pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
-        let clear = self.opened.clear(self.fence);
+        let clear = self.backend.clear(self.fence);
         async move { clear.await.map(|_| ()) }
     }
 
     /// Encodes key and value, and submits the write immediately.
-    pub(crate) fn set<Q, W>(&self, key: &Q, value: &W, when: When) -> Result<Submitted, ResourceError>
+    pub(crate) fn set<Q, W>(&self, key: &Q, value: &W, when: When) -> Result<PendingWrite, ResourceError>
     where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let encoding = self.opened.encoding();
+        let encoding = self.backend.encoding();
         let key = encoding.new_key::<K, Q>(key)?;
         let value = encoding.value::<V, W>(value)?;
         Ok(self.submit(key, Some(value), when))
@@ -415,17 +416,17 @@ assert!(map.is_empty().await?);
         &self,
         key: &Q,
         when: When,
-    ) -> Result<Submitted, ResourceError> {
-        let key = self.opened.encoding().key(key)?;
+    ) -> Result<PendingWrite, ResourceError> {
+        let key = self.backend.encoding().key(key)?;
         Ok(self.submit(key, None, when))
     }
 
     /// Submits the write or the removal of an encoded key immediately.
-    fn submit(&self, key: Bytes, value: Option<Bytes>, when: When) -> Submitted {
+    fn submit(&self, key: Bytes, value: Option<Bytes>, when: When) -> PendingWrite {
         let Lifetime { keep_ms, keeps_deadline } =
             if value.is_some() { self.lifetime } else { Lifetime::default() };
         let may_replace = when != When::Absent;
-        self.opened.submit(self.fence, Write { key, value, when, keep_ms }, keeps_deadline && may_replace)
+        self.backend.submit(self.fence, Write { key, value, when, keep_ms }, keeps_deadline && may_replace)
     }
 
     /// Removes the keys of a range, and returns what `read` makes of their entries.
@@ -435,7 +436,7 @@ assert!(map.is_empty().await?);
         read: Read<T>,
     ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
         let removed = self.remove_in_steps(span, |entry| entry);
-        let encoding = self.opened.encoding();
+        let encoding = self.backend.encoding();
         async move {
             let removed = removed.await?.into_iter().map(|(key, entry)| read(encoding, &key, &entry));
             removed.collect::<Result<_, _>>().map_err(|error| error.of_call_that_is(Effect::Done))
@@ -449,9 +450,9 @@ assert!(map.is_empty().await?);
         span: Result<Span, ResourceError>,
         keep: fn((Bytes, Entry)) -> T,
     ) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<K, V, T> {
-        let opened = self.opened.clone();
+        let backend = self.backend.clone();
         let fence = self.fence;
-        let first = span.map(|span| (opened.remove_range(fence, &span), span));
+        let first = span.map(|span| (backend.remove_range(fence, &span), span));
         async move {
             let (mut removing, span) = first?;
             let mut all = Vec::new();
@@ -465,18 +466,23 @@ assert!(map.is_empty().await?);
                 if !page.more {
                     return Ok(all);
                 }
-                removing = opened.remove_range(fence, &span);
+                removing = backend.remove_range(fence, &span);
             }
         }
     }
 }
 
-impl<K, V> From<Opened> for DistributedMap<K, V> {
-    fn from(opened: Opened) -> Self {
+/// Returns a map over a table of any kind.
+pub(crate) fn table_map<K, V>(table: Handle<Table>) -> DistributedMap<K, V> {
+    MapBackend::Table(table).into()
+}
+
+impl<K, V> From<MapBackend> for DistributedMap<K, V> {
+    fn from(backend: MapBackend) -> Self {
         DistributedMap {
             watching: Arc::default(),
-            updates: opened.updates(),
-            opened,
+            updates: backend.updates(),
+            backend,
             consistency: Consistency::default(),
             queue: limits::STREAM_EVENTS,
             fence: None,
@@ -489,7 +495,7 @@ impl<K, V> From<Opened> for DistributedMap<K, V> {
 impl<K, V> Clone for DistributedMap<K, V> {
     fn clone(&self) -> Self {
         DistributedMap {
-            opened: self.opened.clone(),
+            backend: self.backend.clone(),
             watching: self.watching.clone(),
             updates: self.updates.clone(),
             ..*self
@@ -500,7 +506,7 @@ impl<K, V> Clone for DistributedMap<K, V> {
 impl<K, V> fmt::Debug for DistributedMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DistributedMap")
-            .field("opened", &self.opened)
+            .field("backend", &self.backend)
             .field("consistency", &self.consistency)
             .field("fence", &self.fence)
             .finish_non_exhaustive()

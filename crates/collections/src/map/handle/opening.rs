@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use atomix_resource::{Handle, Replaced, ResourceError, ResourceHandle, Session, Sharing};
+use atomix_resource::{CurrentOrLegacy, Handle, ResourceError, ResourceHandle, Session, Sharing};
 
 use super::DistributedMap;
-use super::backend::Opened;
+use super::backend::MapBackend;
 use crate::legacy::map::MapState;
 
 /// [`from_handle`](ResourceHandle::from_handle) wraps a map of the first release.
@@ -14,7 +14,7 @@ impl<K, V> ResourceHandle for DistributedMap<K, V> {
     type State = MapState;
 
     fn from_handle(handle: Handle<MapState>) -> Self {
-        Opened::Earlier(handle).into()
+        MapBackend::Legacy(handle).into()
     }
 
     fn open_at(
@@ -23,11 +23,11 @@ impl<K, V> ResourceHandle for DistributedMap<K, V> {
         (): &(),
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
-        let opening = Replaced::open(session, path, sharing);
+        let opening = CurrentOrLegacy::open(session, path, sharing);
         async move {
             Ok(match opening.await? {
-                Replaced::Current(table) => Opened::Table(table).into(),
-                Replaced::Earlier(map) => Opened::Earlier(map).into(),
+                CurrentOrLegacy::Current(table) => MapBackend::Table(table).into(),
+                CurrentOrLegacy::Legacy(map) => MapBackend::Legacy(map).into(),
             })
         }
     }

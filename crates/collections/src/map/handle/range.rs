@@ -14,12 +14,11 @@ use bytes::Bytes;
 use futures_core::Stream;
 use serde::Serialize;
 
-use super::backend::Opened;
+use super::backend::MapBackend;
 use super::encoding::{Encoding, selecting_key};
-use crate::legacy::map::op::{Entry, Page};
 use crate::map::error::MapError;
 use crate::map::table::Span;
-use crate::map::table::op::Range;
+use crate::map::table::op::{Entry, Page, Range};
 
 /// A range of keys: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, two [`Bound`]s, or a [`Prefix`].
 ///
@@ -84,7 +83,7 @@ pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
 /// returned exactly once.
 #[must_use = "nothing is read before the first entry is awaited"]
 pub struct Entries<T> {
-    opened: Opened,
+    backend: MapBackend,
     consistency: Consistency,
     /// What is left to read.
     range: Result<Range, ResourceError>,
@@ -98,14 +97,14 @@ pub struct Entries<T> {
 
 impl<T> Entries<T> {
     pub(super) fn new(
-        opened: Opened,
+        backend: MapBackend,
         consistency: Consistency,
         span: Result<Span, ResourceError>,
         read: Read<T>,
     ) -> Self {
         let range = span.map(|span| Range { span, is_backwards: false, limit: u64::MAX });
         let page = Vec::new().into_iter();
-        Entries { opened, consistency, range, reading: None, page, last: None, is_over: false, read }
+        Entries { backend, consistency, range, reading: None, page, last: None, is_over: false, read }
     }
 
     /// Returns the last entry first.
@@ -150,13 +149,13 @@ impl<T> Entries<T> {
             while let Some(entry) = poll_fn(|cx| self.poll(cx)).await {
                 all.push(entry?);
             }
-            all.iter().map(|(key, entry)| (self.read)(self.opened.encoding(), key, entry)).collect()
+            all.iter().map(|(key, entry)| (self.read)(self.backend.encoding(), key, entry)).collect()
         }
     }
 
     /// Asks for the next page.
     fn ask(&self) -> Result<Call<Page>, MapError> {
-        self.opened.page(self.range.as_ref().map_err(Clone::clone)?, self.last.as_ref(), self.consistency)
+        self.backend.page(self.range.as_ref().map_err(Clone::clone)?, self.last.as_ref(), self.consistency)
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<(Bytes, Entry), MapError>>> {
@@ -197,7 +196,7 @@ impl<T> Stream for Entries<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let next = ready!(self.poll(cx));
-        let read = |(key, entry)| (self.read)(self.opened.encoding(), &key, &entry);
+        let read = |(key, entry)| (self.read)(self.backend.encoding(), &key, &entry);
         Poll::Ready(next.map(|next| next.and_then(read)))
     }
 }

@@ -11,9 +11,9 @@ use serde::de::DeserializeOwned;
 use super::encoding::Encoding;
 use super::range::{Entries, KeyRange, Prefix, Read};
 use super::{DistributedMap, Versioned, example};
-use crate::legacy::map::op::Entry;
 use crate::map::error::{MapError, read_entry, unreadable};
 use crate::map::table::Span;
+use crate::map::table::op::Entry;
 
 /// Reads, with the consistency of the handle.
 impl<K, V> DistributedMap<K, V>
@@ -107,7 +107,7 @@ assert!(map.contains_key("a").await?);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.contains(self.opened.encoding().key(key))
+        self.contains(self.backend.encoding().key(key))
     }
 
     /// Returns the number of keys.
@@ -121,7 +121,7 @@ assert_eq!(map.len().await?, 1);
     /// # Errors
     /// *not done*.
     pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
-        let len = self.opened.len(self.consistency);
+        let len = self.backend.len(self.consistency);
         async move { Ok(len.await?.1) }
     }
 
@@ -153,8 +153,8 @@ assert_eq!(map.entries().await?, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
     ///
     /// # Errors
     /// [`MapError::Unreadable`] names the first entry that does not decode. No entry is returned then; the
-    /// stream of [`DistributedMap::watch`] with [`current_first`](crate::map::MapStream::current_first) returns
-    /// the others. *not done*.
+    /// stream of [`DistributedMap::watch`] with [`current_first`](crate::map::MapStream::current_first)
+    /// returns the others. *not done*.
     pub fn entries(&self) -> impl Future<Output = Result<Vec<(K, V)>, MapError>> + Send + use<K, V> {
         self.of_span(Ok(Span::default()), read_pair).all()
     }
@@ -192,18 +192,18 @@ assert_eq!(map.starting_with("eu/").all().await?, [("eu/paris".to_owned(), 1)]);
         &self,
         key: Result<Bytes, ResourceError>,
     ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
-        let contains = key.map(|key| self.opened.contains(key, self.consistency));
+        let contains = key.map(|key| self.backend.contains(key, self.consistency));
         async move { Ok(contains?.await?.1) }
     }
 
     pub(crate) fn of_span<T>(&self, span: Result<Span, ResourceError>, read: Read<T>) -> Entries<T> {
-        Entries::new(self.opened.clone(), self.consistency, span, read)
+        Entries::new(self.backend.clone(), self.consistency, span, read)
     }
 
-    fn entry<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Reading<V>, ResourceError> {
-        let encoding = self.opened.encoding();
+    fn entry<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<ReadFuture<V>, ResourceError> {
+        let encoding = self.backend.encoding();
         let key = encoding.key(key)?;
-        let get = self.opened.get(key.clone(), self.consistency);
+        let get = self.backend.get(key.clone(), self.consistency);
         Ok(Box::pin(async move {
             let Some(entry) = get.await?.1 else { return Ok(None) };
             let value = read_entry(encoding, &key, &entry)?;
@@ -213,7 +213,7 @@ assert_eq!(map.starting_with("eu/").all().await?, [("eu/paris".to_owned(), 1)]);
 }
 
 /// The future of a read entry.
-type Reading<V> = Pin<Box<dyn Future<Output = Result<Option<Versioned<V>>, MapError>> + Send>>;
+type ReadFuture<V> = Pin<Box<dyn Future<Output = Result<Option<Versioned<V>>, MapError>> + Send>>;
 
 /// Decodes an entry of a map.
 pub(super) fn read_pair<K, V>(encoding: Encoding, key: &Bytes, entry: &Entry) -> Result<(K, V), MapError>

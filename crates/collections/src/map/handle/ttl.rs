@@ -8,8 +8,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::backend::{Opened, sent};
+use super::backend::{MapBackend, sent};
 use super::{DistributedMap, example};
+use crate::legacy::map::handle::unsupported;
 use crate::map::error::MapError;
 use crate::map::table::op::{Renew, TimeLeft};
 
@@ -20,8 +21,8 @@ where
     V: Serialize + DeserializeOwned,
 {
     /// Returns the same map, but with writes whose entries live at least this long. Then the servers remove
-    /// them, and watches get a [`MapChange::Removed`](crate::map::MapChange::Removed). While the cluster has no
-    /// leader, time stands still.
+    /// them, and watches get a [`MapChange::Removed`](crate::map::MapChange::Removed). While the cluster has
+    /// no leader, time stands still.
     ///
     /// A later write of the key ends the earlier deadline, unless its handle is
     /// [`keeping_ttl`](DistributedMap::keeping_ttl).
@@ -95,7 +96,7 @@ assert!(map.ttl("a").await?.remaining() > Some(Duration::from_secs(50)));
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.time_left(self.opened.encoding().key(key))
+        self.time_left(self.backend.encoding().key(key))
     }
 
     /// Lets the entry of a key live for `ttl` from now, whichever deadline it had. Returns whether there is
@@ -121,7 +122,7 @@ assert!(map.renew("a", hour).await?);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.set_deadline(self.opened.encoding().key(key), Some(ttl))
+        self.set_deadline(self.backend.encoding().key(key), Some(ttl))
     }
 
     /// Ends the deadline of a key's entry, so that it stays. Returns whether there is such an entry.
@@ -139,7 +140,7 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.set_deadline(self.opened.encoding().key(key), None)
+        self.set_deadline(self.backend.encoding().key(key), None)
     }
 
     pub(crate) fn with_lifetime(&self, lifetime: Lifetime) -> Self {
@@ -153,9 +154,9 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
         &self,
         key: Result<Bytes, ResourceError>,
     ) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<K, V> {
-        let call = key.map_err(MapError::from).and_then(|key| match &self.opened {
-            Opened::Table(table) => Ok(table.command(&TimeLeft { key })),
-            Opened::Earlier(_) => Err(self.opened.has_no_ranges()),
+        let call = key.map_err(MapError::from).and_then(|key| match &self.backend {
+            MapBackend::Table(table) => Ok(table.command(&TimeLeft { key })),
+            MapBackend::Legacy(map) => Err(unsupported(map)),
         });
         async move { call?.reply().await }
     }
@@ -167,9 +168,9 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
         ttl: Option<Duration>,
     ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
         let keep_ms = ttl.and_then(|ttl| Lifetime::of(ttl).keep_ms);
-        let call = key.map_err(MapError::from).and_then(|key| match &self.opened {
-            Opened::Table(table) => Ok(sent(table, self.fence, Renew { key, keep_ms }, Ok)),
-            Opened::Earlier(_) => Err(self.opened.has_no_ranges()),
+        let call = key.map_err(MapError::from).and_then(|key| match &self.backend {
+            MapBackend::Table(table) => Ok(sent(table, self.fence, Renew { key, keep_ms }, Ok)),
+            MapBackend::Legacy(map) => Err(unsupported(map)),
         });
         async move { Ok(call?.await?.1) }
     }

@@ -10,14 +10,14 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::backend::Opened;
+use super::backend::MapBackend;
 use super::encoding::Encoding;
 use super::read::read_pair;
 use super::{DistributedMap, example};
 use crate::legacy::map::MapState;
-use crate::legacy::map::op::Entry;
 use crate::map::error::{MapError, read_entry};
 use crate::map::table::Table;
+use crate::map::table::op::Entry;
 
 impl<K, V> DistributedMap<K, V>
 where
@@ -35,12 +35,12 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
     /// # Errors
     /// *not done*; *unknown*, after which it is harmless to call this again.
     pub fn view(&self) -> impl Future<Output = Result<MapView<K, V>, MapError>> + Send + use<K, V> {
-        let opened = self.opened.clone();
-        let encoding = self.opened.encoding();
+        let backend = self.backend.clone();
+        let encoding = self.backend.encoding();
         async move {
-            let copy = match opened {
-                Opened::Table(table) => Copy::Table(View::new(table).await?),
-                Opened::Earlier(map) => Copy::Earlier(View::new(map).await?),
+            let copy = match backend {
+                MapBackend::Table(table) => ViewBackend::Table(View::new(table).await?),
+                MapBackend::Legacy(map) => ViewBackend::Legacy(View::new(map).await?),
             };
             Ok(MapView { allows_old: false, copy, encoding, types: PhantomData })
         }
@@ -61,15 +61,15 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 pub struct MapView<K, V> {
     /// Whether reads succeed after the view has ended.
     allows_old: bool,
-    copy: Copy,
+    copy: ViewBackend,
     encoding: Encoding,
     types: PhantomData<fn() -> (K, V)>,
 }
 
 #[derive(Clone, Debug)]
-enum Copy {
+enum ViewBackend {
     Table(View<Table>),
-    Earlier(View<MapState>),
+    Legacy(View<MapState>),
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
@@ -124,8 +124,8 @@ impl<K, V> MapView<K, V> {
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         match &self.copy {
-            Copy::Table(view) => view.is_confirmed(),
-            Copy::Earlier(view) => view.is_confirmed(),
+            ViewBackend::Table(view) => view.is_confirmed(),
+            ViewBackend::Legacy(view) => view.is_confirmed(),
         }
     }
 
@@ -144,8 +144,8 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
     #[must_use]
     pub fn end(&self) -> Option<ResourceError> {
         match &self.copy {
-            Copy::Table(view) => view.end(),
-            Copy::Earlier(view) => view.end(),
+            ViewBackend::Table(view) => view.end(),
+            ViewBackend::Legacy(view) => view.end(),
         }
     }
 
@@ -161,8 +161,8 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
     /// [`ResourceError::Deleted`]; *not done*.
     pub async fn refresh(&self) -> Result<(), ResourceError> {
         match &self.copy {
-            Copy::Table(view) => view.refresh().await,
-            Copy::Earlier(view) => view.refresh().await,
+            ViewBackend::Table(view) => view.refresh().await,
+            ViewBackend::Legacy(view) => view.refresh().await,
         }
     }
 
@@ -184,8 +184,8 @@ assert!(!view.has_changed());
     /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](MapView::end).
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         match &self.copy {
-            Copy::Table(view) => view.changed().await,
-            Copy::Earlier(view) => view.changed().await,
+            ViewBackend::Table(view) => view.changed().await,
+            ViewBackend::Legacy(view) => view.changed().await,
         }
     }
 
@@ -193,16 +193,16 @@ assert!(!view.has_changed());
     #[must_use]
     pub fn has_changed(&self) -> bool {
         match &self.copy {
-            Copy::Table(view) => view.has_changed(),
-            Copy::Earlier(view) => view.has_changed(),
+            ViewBackend::Table(view) => view.has_changed(),
+            ViewBackend::Legacy(view) => view.has_changed(),
         }
     }
 
     /// Marks all changes so far as seen by this clone.
     pub fn mark_unchanged(&self) {
         match &self.copy {
-            Copy::Table(view) => view.mark_unchanged(),
-            Copy::Earlier(view) => view.mark_unchanged(),
+            ViewBackend::Table(view) => view.mark_unchanged(),
+            ViewBackend::Legacy(view) => view.mark_unchanged(),
         }
     }
 
@@ -210,16 +210,16 @@ assert!(!view.has_changed());
     fn readable(&self) -> Result<OrdMap<Bytes, Entry>, ResourceError> {
         match &self.copy {
             _ if self.allows_old => Ok(self.held()),
-            Copy::Table(view) => view.try_values(),
-            Copy::Earlier(view) => view.try_values(),
+            ViewBackend::Table(view) => view.try_values(),
+            ViewBackend::Legacy(view) => view.try_values(),
         }
     }
 
     /// The encoded entries.
     pub(super) fn held(&self) -> OrdMap<Bytes, Entry> {
         match &self.copy {
-            Copy::Table(view) => view.values(),
-            Copy::Earlier(view) => view.values(),
+            ViewBackend::Table(view) => view.values(),
+            ViewBackend::Legacy(view) => view.values(),
         }
     }
 }

@@ -5,22 +5,21 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use atomix_resource::stream::EventStream;
-use atomix_resource::{Call, Consistency, Renewed, ResourceError, Sequence};
+use atomix_resource::{Call, Consistency, PerSession, ResourceError, Sequence};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::backend::Opened;
+use super::backend::MapBackend;
 use super::changes::MapStream;
-use super::dispatch::{Received, Watching};
+use super::dispatch::{IndexedEvent, SessionWatches};
 use super::range::KeyRange;
 use super::{DistributedMap, example};
-#[cfg(doc)]
-use crate::legacy::map::op::MapRefusal;
-use crate::legacy::map::op::{Entry, Page};
 use crate::map::error::MapError;
 use crate::map::table::Span;
-use crate::map::table::op::{Range, Scope};
+#[cfg(doc)]
+use crate::map::table::op::MapRefusal;
+use crate::map::table::op::{Entry, Page, Range, Scope};
 
 /// Watching for changes.
 impl<K, V> DistributedMap<K, V>
@@ -74,7 +73,7 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.watch_scope(self.opened.encoding().key(key).map(Scope::Key))
+        self.watch_scope(self.backend.encoding().key(key).map(Scope::Key))
     }
 
     /// Watches a range of keys. Once this has returned the stream, every later change of them arrives.
@@ -103,10 +102,10 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
         &self,
         scope: Result<Scope, ResourceError>,
     ) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
-        let opened = self.opened.clone();
+        let backend = self.backend.clone();
         let watching = self.watching.clone();
         let queue = self.queue;
-        let subscriber = scope.map(|scope| Subscriber { opened, watching, queue, scope });
+        let subscriber = scope.map(|scope| Subscriber { backend, watching, queue, scope });
         let submitted = subscriber.map(|subscriber| (subscriber.register_in_open_session(), subscriber));
         async move {
             let (registered, subscriber) = submitted?;
@@ -118,47 +117,47 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
 /// All that is needed to register a watch, in this session or a later one.
 #[derive(Clone)]
 pub(super) struct Subscriber {
-    pub(super) opened: Opened,
-    watching: Arc<Renewed<Watching>>,
+    pub(super) backend: MapBackend,
+    watching: Arc<PerSession<SessionWatches>>,
     /// Most changes in the queue of the stream.
     queue: usize,
     pub(super) scope: Scope,
 }
 
 /// A watch that the servers have registered.
-pub(super) struct Registered {
+pub(super) struct ServerWatch {
     pub(super) registration: Registration,
-    pub(super) events: EventStream<Received>,
+    pub(super) events: EventStream<IndexedEvent>,
     /// The entry of the watched key at the registration, if the watch is about one key.
     pub(super) holds: Option<Entry>,
 }
 
 /// The outcome of a registration. The inner error is a refusal, which another session would get too.
-type Outcome = Result<Result<Registered, MapError>, ResourceError>;
+type Outcome = Result<Result<ServerWatch, MapError>, ResourceError>;
 
 impl Subscriber {
     fn register_in_open_session(&self) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
         let this = self.clone();
-        match &self.opened {
-            Opened::Table(table) => {
-                Box::pin(table.in_open_session(move |present| this.register(Opened::Table(present))))
+        match &self.backend {
+            MapBackend::Table(table) => {
+                Box::pin(table.in_open_session(move |present| this.register(MapBackend::Table(present))))
             }
-            Opened::Earlier(map) => {
-                Box::pin(map.in_open_session(move |present| this.register(Opened::Earlier(present))))
+            MapBackend::Legacy(map) => {
+                Box::pin(map.in_open_session(move |present| this.register(MapBackend::Legacy(present))))
             }
         }
     }
 
     /// Immediately registers the watch in the session of `present`.
-    pub(super) fn register(&self, present: Opened) -> impl Future<Output = Outcome> + Send + use<> {
+    pub(super) fn register(&self, present: MapBackend) -> impl Future<Output = Outcome> + Send + use<> {
         let (feed, mut events) = EventStream::unstarted(self.queue);
         let watching = present.watching(&self.watching);
         // Add the stream before the command is submitted. Otherwise it could miss the first events.
         let number = watching.add(&self.scope, feed);
         let mut registration =
-            Registration { opened: present, watch: None, scope: self.scope.clone(), number, watching };
-        let Registration { opened, watch, scope, .. } = &mut registration;
-        let call = opened.watch(scope.clone(), |sequence| *watch = Some(sequence));
+            Registration { backend: present, watch: None, scope: self.scope.clone(), number, watching };
+        let Registration { backend, watch, scope, .. } = &mut registration;
+        let call = backend.watch(scope.clone(), |sequence| *watch = Some(sequence));
         async move {
             let reply = match call {
                 Ok(call) => call.await,
@@ -169,28 +168,28 @@ impl Subscriber {
             }
             let (at, holds) = reply?;
             events.start_after(at);
-            Ok(holds.map(|holds| Registered { registration, events, holds }).map_err(MapError::Refused))
+            Ok(holds.map(|holds| ServerWatch { registration, events, holds }).map_err(MapError::Refused))
         }
     }
 }
 
 /// The registration of a stream. Dropping it ends the watch, on any thread and without a runtime.
 pub(super) struct Registration {
-    opened: Opened,
+    backend: MapBackend,
     /// Sequence number of the command that registered the watch. `None` if the servers have no watch to
     /// remove.
     pub(super) watch: Option<Sequence>,
     scope: Scope,
     /// Number of the stream in `watching`.
     number: u64,
-    watching: Arc<Watching>,
+    watching: Arc<SessionWatches>,
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         self.watching.remove(&self.scope, self.number);
         if let Some(watch) = self.watch {
-            self.opened.unwatch(watch);
+            self.backend.unwatch(watch);
         }
     }
 }
@@ -204,6 +203,6 @@ impl Registration {
             Scope::All | Scope::Key(_) => Span::default(),
         };
         let range = Range { span, is_backwards: false, limit: u64::MAX };
-        self.opened.page(&range, last, Consistency::Sequential)
+        self.backend.page(&range, last, Consistency::Sequential)
     }
 }

@@ -13,4 +13,5 @@ mod tests;
 
 pub use self::op::{KEY_BYTES, TableOperations, When, Written};
 pub use self::span::Span;
+pub(crate) use self::state::page::page;
 pub use self::state::{Maps, MultiMaps, Sets, Table, TableKind};

@@ -1,18 +1,22 @@
 //! The operations of a table. Wire format: a released operation never changes, and a new one gets the next
 //! number.
 //!
-//! Entries, pages, events and refusals have the form that the first release gave them.
+//! Entries, pages, events and refusals have the form that the first release gave them, because its kind
+//! of map uses them too.
 
 use atomix_resource::turns::{Turn, TurnRequest};
-use atomix_resource::{Index, Sequence, Ttl, operations};
+use atomix_resource::{Fact, Index, Sequence, Ttl, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 use super::span::Span;
-use crate::legacy::map::op::{Entry, MapRefusal, Page};
 
 /// Longest key. It is above that of the first release, because keys now hold the types of their parts.
 pub const KEY_BYTES: usize = 256 << 10;
+
+/// Most watches of one map.
+pub const MOST_WATCHES: usize = 10_000;
 
 operations! {
     /// The operations of a table.
@@ -106,5 +110,88 @@ impl Scope {
             Scope::Key(watched) => watched == key,
             Scope::Span(span) => span.contains(key),
         }
+    }
+}
+
+/// A change of a map. The index of the event is the version of the change. If several watches of an instance
+/// cover the change, the instance gets the event once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MapEvent {
+    /// A key that was absent was set.
+    Added {
+        /// The key.
+        key: Bytes,
+        /// Its new entry.
+        entry: Entry,
+    },
+    /// A key that was present was set, perhaps to the same value.
+    Updated {
+        /// The key.
+        key: Bytes,
+        /// Its previous entry.
+        old: Entry,
+        /// Its new entry.
+        new: Entry,
+    },
+    /// A key was removed.
+    Removed {
+        /// The key.
+        key: Bytes,
+        /// Its previous entry.
+        old: Entry,
+    },
+    /// All keys were removed at once. Watches of a single key get this event only if the key was present.
+    Cleared,
+    /// The map was deleted. This is the last event.
+    Deleted,
+}
+
+/// The value of a key, with its version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The value.
+    pub value: Bytes,
+    /// Index of the command that wrote the value.
+    pub version: Index,
+}
+
+/// Some entries, in the order of their keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The entries.
+    pub entries: Vec<(Bytes, Entry)>,
+    /// Whether more entries follow the last one.
+    pub more: bool,
+}
+
+/// Why a map refused a command. The map is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MapRefusal {
+    /// The encoded key is longer than [`KEY_BYTES`](crate::map::KEY_BYTES). In maps of the first release,
+    /// the limit is [`limits::KEY_BYTES`](atomix_resource::limits::KEY_BYTES).
+    #[error("the key is too long")]
+    KeyTooLong,
+    /// The map already has [`MOST_WATCHES`] watches.
+    #[error("the map has too many watches")]
+    TooManyWatches,
+}
+
+impl From<MapEvent> for Fact<Bytes, Entry> {
+    fn from(event: MapEvent) -> Self {
+        match event {
+            MapEvent::Added { key, entry: new } | MapEvent::Updated { key, new, .. } => {
+                Fact::Is(key, Some(new))
+            }
+            MapEvent::Removed { key, .. } => Fact::Is(key, None),
+            MapEvent::Cleared => Fact::Cleared,
+            MapEvent::Deleted => Fact::End,
+        }
+    }
+}
+
+impl From<Page> for Vec<(Bytes, Entry)> {
+    fn from(page: Page) -> Self {
+        page.entries
     }
 }

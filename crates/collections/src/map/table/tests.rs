@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::op::*;
 use super::*;
-use crate::legacy::map::op::Entry;
+use crate::map::table::op::Entry;
 use crate::{DistributedMap, MapChange, WatchEnd, register};
 
 #[track_caller]

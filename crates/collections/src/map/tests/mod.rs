@@ -31,6 +31,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::*;
+use crate::legacy::map::MapState;
 use crate::legacy::map::op::{Entries, *};
 use crate::register;
 

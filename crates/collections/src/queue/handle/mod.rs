@@ -1,4 +1,5 @@
-//! The handle of a queue.
+//! Runs on clients: the handle of a queue. The handle of a task queue is in `tasks`, with its `worker` and
+//! its `schedule`.
 
 pub(super) mod schedule;
 pub(super) mod taken;

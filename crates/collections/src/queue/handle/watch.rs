@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use atomix_resource::{Following, Handle, News, Resubscribing};
+use atomix_resource::{Handle, Resubscribing, ValueWatch, WatchEvent};
 use bytes::Bytes;
 use futures_core::Stream;
 use serde::de::DeserializeOwned;
@@ -35,7 +35,7 @@ fn decode<T: DeserializeOwned>(change: QueueChange<Bytes>) -> Result<QueueChange
 ///
 /// As a [`Stream`], it returns [`QueueError::Ended`] once, and then ends.
 pub struct QueueStream<T> {
-    changes: Following<QueueChange<Bytes>>,
+    changes: ValueWatch<QueueChange<Bytes>>,
     types: PhantomData<fn() -> T>,
 }
 
@@ -44,11 +44,11 @@ impl<T: DeserializeOwned> QueueStream<T> {
     pub(super) fn start(
         queue: &Handle<Queue>,
     ) -> impl Future<Output = Result<Self, QueueError>> + Send + use<T> {
-        let changes = Following::later::<_, _, Unwatch>(queue, &Watch {}, |event| match event {
-            QueueEvent::Added(value) => News::Value(QueueChange::Added(value)),
-            QueueEvent::Removed(value) => News::Value(QueueChange::Removed(value)),
-            QueueEvent::Grant(_) => News::Nothing,
-            QueueEvent::Deleted => News::End,
+        let changes = ValueWatch::later::<_, _, Unwatch>(queue, &Watch {}, |event| match event {
+            QueueEvent::Added(value) => WatchEvent::Value(QueueChange::Added(value)),
+            QueueEvent::Removed(value) => WatchEvent::Value(QueueChange::Removed(value)),
+            QueueEvent::Grant(_) => WatchEvent::Nothing,
+            QueueEvent::Deleted => WatchEvent::End,
         });
         async move { Ok(QueueStream { changes: changes.await?, types: PhantomData }) }
     }

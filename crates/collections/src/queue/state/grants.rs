@@ -22,6 +22,9 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 /// return for ever to a program that drops its worker after a timeout.
 const FREE_INTERRUPTIONS: u32 = 3;
 
+/// Bytes that a handed-out item counts beside its value.
+const ITEM_BYTES: usize = 64;
+
 /// The right of a request to a task.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Grant {
@@ -64,7 +67,7 @@ impl Queue {
         // While a task is due, others wait only if one entry could not serve them all, if their sessions are
         // congested, or if they can't decode it.
         let is_first = self.takers.first(cx).is_none()
-            || self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none();
+            || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
         if is_first && let Some(item) = self.hand_out(cx, taker, claim) {
             return Verdict::Granted(Given::Item(item));
         }
@@ -75,7 +78,9 @@ impl Queue {
             Wait::Forever => None,
         };
         self.takers.join(cx, taker, (), limit);
-        self.extension.claims.extend(claim.map(|reader| (taker, reader)));
+        if let Some(reader) = claim {
+            self.extension.claims.insert(taker, reader);
+        }
         if self.is_extended() {
             self.serve(cx);
         }
@@ -100,19 +105,23 @@ impl Queue {
         let mut bytes = 0;
         while self.has_task(cx) {
             let Some(taker) = self.next_taker(cx) else {
-                if self.takers.commands().any(|taker| !is_reachable(cx, &taker)) {
-                    self.rest = self.rest.or_else(|| Some(cx.set_timer_after(CONGESTION_PAUSE)));
+                let has_unreachable_taker = self.takers.commands().any(|taker| !is_reachable(cx, &taker));
+                if has_unreachable_taker && self.rest.is_none() {
+                    self.rest = Some(cx.set_timer_after(CONGESTION_PAUSE));
                 }
                 break;
             };
             if bytes >= BYTES_PER_ENTRY {
-                self.rest = self.rest.or_else(|| Some(cx.set_timer(cx.time())));
+                // The next entry goes on at once.
+                if self.rest.is_none() {
+                    self.rest = Some(cx.set_timer(cx.time()));
+                }
                 break;
             }
             self.takers.leave(cx, taker);
             let claim = self.extension.claims.remove(&taker);
             if let Some(item) = self.hand_out(cx, taker, claim) {
-                bytes += item.value.len() + 64;
+                bytes += item.value.len() + ITEM_BYTES;
                 decide(cx, taker, Verdict::Granted(Given::Item(item)));
             }
         }
@@ -167,7 +176,9 @@ impl Queue {
 
     pub(super) fn grant(&mut self, owner: Caller, grant: Grant) {
         self.owners.insert(grant.task, owner);
-        self.tokens.extend(grant.lease.map(|lease| lease.token));
+        if let Some(lease) = grant.lease {
+            self.tokens.insert(lease.token);
+        }
         self.grants.insert(owner, grant);
     }
 
@@ -203,7 +214,9 @@ impl Queue {
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
         let is_interrupted = because == Returned::GivenBack && grant.is_claim();
-        if because == Returned::Cancelled || is_interrupted && task.interrupt() <= FREE_INTERRUPTIONS {
+        let is_free_interruption = is_interrupted && task.interrupt() <= FREE_INTERRUPTIONS;
+        if because == Returned::Cancelled || is_free_interruption {
+            // This does not count as an attempt.
             task.item.attempts = task.item.attempts.saturating_sub(1);
             self.waiting.insert(grant.task, task);
         } else if grant.is_claim() {
@@ -241,6 +254,7 @@ impl Queue {
             return false;
         };
         let left = match self.waiting.remove(id) {
+            // The worker is late, but no other one has taken the task.
             Some(mut task) => {
                 task.pardon();
                 task.details.due = task.details.due.min(cx.time());
@@ -250,7 +264,8 @@ impl Queue {
             None => self.late.remaining(&owner, cx.time()),
         };
         if let Some(left) = left {
-            self.late.set(cx, owner, left.max(by).min(lease.left(cx.time()).unwrap_or(Duration::MAX)));
+            let until_limit = lease.left(cx.time()).unwrap_or(Duration::MAX);
+            self.late.set(cx, owner, left.max(by).min(until_limit));
         }
         true
     }

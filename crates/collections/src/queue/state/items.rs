@@ -100,7 +100,8 @@ impl Apply<Leave> for Queue {
 
 impl Apply<Remove> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { value }: Remove) -> bool {
-        self.find_value(&value).and_then(|id| self.remove_waiting(cx, id)).is_some()
+        let Some(id) = self.find_value(&value) else { return false };
+        self.remove_waiting(cx, id).is_some()
     }
 }
 
@@ -115,14 +116,18 @@ impl Apply<Clear> for Queue {
 
 impl Apply<Revive> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Revive { item: id }: Revive) -> bool {
-        if self.dead.get(&id).and_then(Task::key).is_some_and(|key| self.keys.contains_key(key)) {
+        let key = self.dead.get(&id).and_then(Task::key);
+        let is_key_taken = key.is_some_and(|key| self.keys.contains_key(key));
+        if is_key_taken {
             return false;
         }
         let Some(mut task) = self.dead.remove(&id) else { return false };
         task.item.attempts = 0;
         // A late worker may have buried the task during its backoff.
         task.details.due = task.details.due.min(cx.time());
-        self.keys.extend(task.key().map(|key| (key.to_owned(), id)));
+        if let Some(key) = task.key() {
+            self.keys.insert(key.to_owned(), id);
+        }
         self.waiting.insert(id, task);
         self.serve(cx);
         true

@@ -1,17 +1,8 @@
-//! The replicated state of a queue.
+//! Runs on servers: the replicated state of a queue.
 //!
 //! A queue is *extended* from its first operation of task queues on. Until then it behaves exactly as in
 //! released servers, and its snapshot has their bytes. No earlier server applies such an operation, so none
 //! can differ afterwards.
-//!
-//! | file | content |
-//! |---|---|
-//! | this one | the state, and how tasks enter and leave it |
-//! | `task`, `waiting` | a task; the order in which tasks are handed out |
-//! | `grants` | handing tasks out, and taking them back |
-//! | `items`, `tasks` | the operations of plain queues; those of task queues |
-//! | `schedules` | the ticks that have their tasks |
-//! | `snapshot` | the form in snapshots |
 
 mod grants;
 mod items;
@@ -33,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use self::grants::Grant;
 use self::task::Task;
-use self::waiting::Waiting;
+use self::waiting::WaitingTasks;
 use super::op::{
     BATCH_TASKS, Done, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned,
     ScheduleRecord, Unwatch, Watch,
@@ -49,7 +40,7 @@ const PER_SLICE: usize = 128;
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     settings: QueueSettings,
-    waiting: Waiting,
+    waiting: WaitingTasks,
     /// Invariant: each of these tasks has an owner.
     in_hand: OrdMap<Index, Task>,
     dead: OrdMap<Index, Task>,
@@ -114,9 +105,13 @@ impl Resource for Queue {
     }
 
     fn opened_unused(&mut self, settings: Option<QueueSettings>) {
-        if let Some(settings) = settings.filter(|_| self.is_extended() && self.len() == 0) {
+        if let Some(settings) = settings
+            && self.is_extended()
+            && self.len() == 0
+        {
             self.settings.limits = settings.limits;
-            (self.extension.is_timing_declared, self.extension.is_configured) = (false, false);
+            self.extension.is_timing_declared = false;
+            self.extension.is_configured = false;
         }
     }
 
@@ -137,7 +132,8 @@ impl Resource for Queue {
         for owner in &owners {
             // A worker whose client closes has stopped in good order.
             let is_orderly = is_closed && self.grants.get(owner).is_some_and(Grant::is_claim);
-            self.take_back(cx, *owner, if is_orderly { Returned::GivenBack } else { Returned::SessionEnded });
+            let because = if is_orderly { Returned::GivenBack } else { Returned::SessionEnded };
+            self.take_back(cx, *owner, because);
         }
         for submitter in &submitters {
             self.forget(*submitter);
@@ -148,8 +144,12 @@ impl Resource for Queue {
         let waits = self.takers.end_session(cx, session);
         let watches = self.watchers.end_session(session);
         self.serve(cx);
-        let is_done = owners.len().max(submitters.len()).max(claims.len()) < PER_SLICE;
-        if is_done && (waits, watches) == (Slice::Done, Slice::Done) { Slice::Done } else { Slice::More }
+        let has_full_slice = owners.len().max(submitters.len()).max(claims.len()) >= PER_SLICE;
+        if has_full_slice || waits == Slice::More || watches == Slice::More {
+            Slice::More
+        } else {
+            Slice::Done
+        }
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
@@ -162,6 +162,7 @@ impl Resource for Queue {
         while let Some(owner) = self.late.next_due(cx, timer) {
             self.time_is_up(cx, owner);
         }
+        // The alarm only has to be cleared: `serve` hands out what has become due.
         while self.extension.alarm.next_due(cx, timer).is_some() {}
         self.serve(cx);
     }
@@ -182,8 +183,8 @@ impl Resource for Queue {
     }
 
     fn is_idle(&self) -> bool {
-        let keeps_settings =
-            self.extension.is_configured || self.is_extended() && self.settings != QueueSettings::default();
+        let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
+        let keeps_settings = self.extension.is_configured || has_own_settings;
         self.len() == 0 && self.takers.is_empty() && !keeps_settings && self.extension.schedules.is_empty()
     }
 
@@ -241,7 +242,9 @@ impl Queue {
     fn add(&mut self, cx: &mut Context<'_>, task: Task) -> Index {
         let id = self.next_number(cx);
         self.watchers.tell(cx, [()], &QueueEvent::Added(task.item.value.clone()));
-        self.keys.extend(task.key().map(|key| (key.to_owned(), id)));
+        if let Some(key) = task.key() {
+            self.keys.insert(key.to_owned(), id);
+        }
         self.waiting.insert(id, task);
         id
     }

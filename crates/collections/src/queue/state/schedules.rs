@@ -51,7 +51,8 @@ impl Apply<Tick> for Queue {
         if task.is_none() || record.covered.is_empty() {
             record.text = text;
         }
-        if let Some(task) = task.filter(|_| span.from < span.to && !record.covers(span.to)) {
+        let is_new_tick = span.from < span.to && !record.covers(span.to);
+        if is_new_tick && let Some(task) = task {
             let submitted = self.enqueue(cx, vec![task], Some(span.to))?;
             if submitted.iter().any(|task| task.is_new) {
                 record.last_tick = Some(span.to);

@@ -16,7 +16,7 @@ use crate::queue::settings::{Limits, QueueSettings, Timing};
 /// The form of a queue. For writing, `M` and `D` borrow the tasks, so that a large queue is not copied.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Queue", bound(deserialize = "M: Deserialize<'de>, D: Deserialize<'de>"))]
-struct Written<M, D> {
+struct SnapshotForm<M, D> {
     settings: Limits,
     ready: M,
     #[serde(with = "ordered")]
@@ -31,11 +31,11 @@ struct Written<M, D> {
     submitted: OrdMap<Caller, Index>,
     watchers: Watchers<()>,
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
-    extended: Option<Extended<D>>,
+    extended: Option<ExtensionForm<D>>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Extended<D> {
+struct ExtensionForm<D> {
     timing: Timing,
     extension: Extension,
     #[serde(with = "ordered")]
@@ -75,13 +75,13 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
-        let extended = self.is_extended().then(|| Extended {
+        let extended = self.is_extended().then(|| ExtensionForm {
             timing: self.settings.timing,
             extension: self.extension.clone(),
             leases: leases.map(|(owner, grant)| (*owner, *grant)).collect(),
             details: [self.waiting.tasks(), &self.in_hand, &self.dead].map(DetailsOf),
         });
-        let written = Written {
+        let written = SnapshotForm {
             settings: self.settings.limits,
             ready: ItemsOf(self.waiting.tasks()),
             in_hand: in_hand.collect(),
@@ -100,9 +100,9 @@ impl Serialize for Queue {
 
 impl<'de> Deserialize<'de> for Queue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let written = Written::<Items, Vec<Details>>::deserialize(deserializer)?;
-        let Extended { timing, extension, leases, details: [of_waiting, of_in_hand, of_dead] } =
-            written.extended.unwrap_or_else(|| Extended {
+        let written = SnapshotForm::<Items, Vec<Details>>::deserialize(deserializer)?;
+        let ExtensionForm { timing, extension, leases, details: [of_waiting, of_in_hand, of_dead] } =
+            written.extended.unwrap_or_else(|| ExtensionForm {
                 timing: Timing::default(),
                 extension: Extension::default(),
                 leases: OrdMap::new(),

@@ -23,12 +23,12 @@ pub(super) struct Details {
     /// Time from which a worker can get the task. It is also the task's place among those of its priority.
     pub(super) due: ClusterTime,
     pub(super) priority: i8,
-    rare: Option<Box<Rare>>,
+    rare: Option<Box<RareDetails>>,
 }
 
 /// The details that most tasks lack.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Rare {
+struct RareDetails {
     key: Option<String>,
     tick: Option<u64>,
     /// The last errors with their times, oldest first.
@@ -75,12 +75,12 @@ impl Task {
         task.details.due = now.plus(Duration::from_millis(new.delay_ms));
         task.details.priority = new.priority;
         if new.key.is_some() || tick.is_some() {
-            *task.rare() = Rare { key: new.key, tick, ..Rare::default() };
+            *task.rare() = RareDetails { key: new.key, tick, ..RareDetails::default() };
         }
         task
     }
 
-    fn rare(&mut self) -> &mut Rare {
+    fn rare(&mut self) -> &mut RareDetails {
         self.details.rare.get_or_insert_default()
     }
 
@@ -151,7 +151,8 @@ impl Task {
     pub(super) fn forget_decliners(&mut self) {
         if !self.decliners().is_empty() {
             let rare = self.rare();
-            (rare.decliners, rare.declines) = (Decliners::default(), 0);
+            rare.decliners = Decliners::default();
+            rare.declines = 0;
         }
     }
 }

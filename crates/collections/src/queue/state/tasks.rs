@@ -33,7 +33,8 @@ impl Queue {
             return Err(Rejected::NameTooLong);
         }
         let new_keys: BTreeSet<&str> = keys().filter(|key| !self.keys.contains_key(*key)).collect();
-        let new = tasks.len() - keys().count() + new_keys.len();
+        let without_key = tasks.len() - keys().count();
+        let new = without_key + new_keys.len();
         if new > 0 && !self.has_room_for(new) {
             return Err(Rejected::Full);
         }
@@ -88,7 +89,8 @@ impl Apply<Declare> for Queue {
             && wanted.limits == self.settings.limits
             && !self.extension.is_timing_declared
         {
-            (self.settings, self.extension.is_timing_declared) = (wanted, true);
+            self.settings = wanted;
+            self.extension.is_timing_declared = true;
         }
         self.settings.into()
     }
@@ -98,7 +100,8 @@ impl Apply<Configure> for Queue {
     fn apply(&mut self, _: &mut CommandContext<'_>, Configure { settings }: Configure) {
         self.extend();
         self.settings = settings.into();
-        (self.extension.is_timing_declared, self.extension.is_configured) = (true, true);
+        self.extension.is_timing_declared = true;
+        self.extension.is_configured = true;
     }
 }
 
@@ -150,7 +153,8 @@ impl Apply<Fail> for Queue {
 impl Apply<Cancel> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Cancel { task }: Cancel) -> bool {
         self.extend();
-        self.select(&task).and_then(|id| self.remove_waiting(cx, id)).is_some()
+        let Some(id) = self.select(&task) else { return false };
+        self.remove_waiting(cx, id).is_some()
     }
 }
 

@@ -16,23 +16,23 @@ use crate::queue::op::Reader;
 
 /// The place of a task in the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct SortKey {
     priority: Reverse<i8>,
     decliners: Decliners,
     due: ClusterTime,
     id: Index,
 }
 
-impl Place {
+impl SortKey {
     fn of(id: Index, task: &Task) -> Self {
         let priority = Reverse(task.details.priority);
         let due = task.details.due;
-        Place { priority, decliners: task.decliners(), due, id }
+        SortKey { priority, decliners: task.decliners(), due, id }
     }
 
     /// Returns the last possible place of this lane at a time.
     fn last_at(self, due: ClusterTime) -> Self {
-        Place { due, id: Index(u64::MAX), ..self }
+        SortKey { due, id: Index(u64::MAX), ..self }
     }
 
     fn end_of_lane(self) -> Self {
@@ -42,13 +42,13 @@ impl Place {
 
 /// The tasks that wait.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct WaitingTasks {
     tasks: OrdMap<Index, Task>,
     /// Invariant: derived from `tasks`.
-    order: OrdSet<Place>,
+    order: OrdSet<SortKey>,
 }
 
-impl Waiting {
+impl WaitingTasks {
     pub(super) fn len(&self) -> usize {
         self.tasks.len()
     }
@@ -59,27 +59,28 @@ impl Waiting {
     }
 
     pub(super) fn insert(&mut self, id: Index, task: Task) {
-        self.order.insert(Place::of(id, &task));
+        self.order.insert(SortKey::of(id, &task));
         self.tasks.insert(id, task);
     }
 
     pub(super) fn remove(&mut self, id: Index) -> Option<Task> {
         let task = self.tasks.remove(&id)?;
-        self.order.remove(&Place::of(id, &task));
+        self.order.remove(&SortKey::of(id, &task));
         Some(task)
     }
 
     /// Returns the first place of each lane, from the highest priority down.
-    fn heads(&self) -> impl Iterator<Item = Place> {
-        let next = |head: &Place| self.order.range((Excluded(head.end_of_lane()), Unbounded)).next().copied();
+    fn heads(&self) -> impl Iterator<Item = SortKey> {
+        let next =
+            |head: &SortKey| self.order.range((Excluded(head.end_of_lane()), Unbounded)).next().copied();
         successors(self.order.get_min().copied(), next)
     }
 
     /// Returns the task that a reader gets next. [`Reader::ANY`] gets a task if any reader does.
     pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
         // A task that other readers can't decode goes first, because only this one may be able to.
-        let rank = |head: &Place| (!head.decliners.welcomes(reader), head.due, head.id);
-        let mut best: Option<Place> = None;
+        let rank = |head: &SortKey| (!head.decliners.welcomes(reader), head.due, head.id);
+        let mut best: Option<SortKey> = None;
         for head in self.heads() {
             if best.is_some_and(|best| best.priority != head.priority) {
                 break;

@@ -14,7 +14,7 @@ use crate::election::op::Stand;
 use crate::election::state::Election;
 use crate::error::LockError;
 use crate::guard::Leadership;
-use crate::guard::contender::{Contender, Requested};
+use crate::guard::contender::{Contender, PendingGuard};
 use crate::guard::inner::Usage;
 
 /// The candidacy of a client. Dropping it withdraws the candidacy, but does not end a leadership.
@@ -35,7 +35,7 @@ enum Step {
     /// The client is no candidate. It registers when the program asks for the next leadership.
     Idle,
     /// The client is a candidate.
-    Standing(Requested),
+    Standing(PendingGuard),
     /// A request has failed. The future ends when the client can register again.
     Recovering(Pin<Box<dyn Future<Output = Result<(), Denied>> + Send>>),
 }
@@ -83,7 +83,8 @@ leadership = elections.next().await?;
 assert!(leadership.epoch() > first);
 "#)]
     /// # Errors
-    /// As [`DistributedLeaderElection::on_election`](crate::election::DistributedLeaderElection::on_election).
+    /// As
+    /// [`DistributedLeaderElection::on_election`](crate::election::DistributedLeaderElection::on_election).
     #[expect(clippy::should_implement_trait, reason = "it returns a future, as the `next` of all streams")]
     #[track_caller]
     pub fn next(&mut self) -> impl Future<Output = Result<Leadership, LockError>> + Send {

@@ -1,11 +1,12 @@
-//! The handle of an election.
+//! Runs on clients: the handle of an election.
 
 pub(super) mod candidacy;
 
 use std::sync::Arc;
 
 use atomix_resource::{
-    Consistency, Following, Handle, News, ResourceError, ResourceHandle, Session, SessionId, Sharing, open,
+    Consistency, Handle, ResourceError, ResourceHandle, Session, SessionId, Sharing, ValueWatch, WatchEvent,
+    open,
 };
 
 use self::candidacy::Elections;
@@ -92,11 +93,13 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
 "#)]
     /// # Errors
     /// As [`DistributedLeaderElection::on_election`].
-    pub fn watch(&self) -> impl Future<Output = Result<Following<Option<Leader>>, LockError>> + Send + use<> {
-        let leaders = Following::start::<_, _, Unwatch>(self.0.handle(), &Watch {}, |event| match event {
-            ElectionEvent::Leader(leader) => News::Value(leader),
-            ElectionEvent::Grant(_) => News::Nothing,
-            ElectionEvent::Deleted => News::End,
+    pub fn watch(
+        &self,
+    ) -> impl Future<Output = Result<ValueWatch<Option<Leader>>, LockError>> + Send + use<> {
+        let leaders = ValueWatch::start::<_, _, Unwatch>(self.0.handle(), &Watch {}, |event| match event {
+            ElectionEvent::Leader(leader) => WatchEvent::Value(leader),
+            ElectionEvent::Grant(_) => WatchEvent::Nothing,
+            ElectionEvent::Deleted => WatchEvent::End,
         });
         async move { Ok(leaders.await?) }
     }

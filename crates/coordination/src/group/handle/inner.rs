@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use atomix_resource::grant::Requests;
 use atomix_resource::{
-    Bytes, Call, Handle, Index, Renewal, Renewed, Renewing, ResourceError, Session, Subscription, keep_trying,
+    Bytes, Call, Handle, Index, PerSession, Renewal, Renewing, ResourceError, Session, Subscription,
+    keep_trying,
 };
 use tokio::sync::watch;
 
@@ -24,19 +25,19 @@ pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// One opening of a group. A handle shares it with its clones, members and streams.
 ///
 /// The membership ends when all openings are dropped through which the program has joined.
-pub(super) struct Opened {
+pub(super) struct GroupInner {
     pub(super) client: Arc<GroupClient>,
 }
 
-impl Opened {
+impl GroupInner {
     pub(super) fn new(handle: Handle<Group>) -> Arc<Self> {
         let client = handle.shared(GroupClient::handle, || GroupClient::new(handle.clone()));
-        Arc::new(Opened { client })
+        Arc::new(GroupInner { client })
     }
 
     /// Returns an opening that keeps the present membership, and every later one.
     pub(super) fn for_serving(&self) -> Arc<Self> {
-        let opened = Arc::new(Opened { client: self.client.clone() });
+        let opened = Arc::new(GroupInner { client: self.client.clone() });
         self.client.update(|membership| membership.servers.push(Arc::downgrade(&opened)));
         opened
     }
@@ -59,7 +60,7 @@ impl Opened {
         });
         let call = handle.command_delivered(join);
         drop(order);
-        let mut joining = Joining { client: self.client.clone(), how, data, is_decided: false };
+        let mut joining = PendingJoin { client: self.client.clone(), how, data, is_decided: false };
         async move {
             let reply = call.await;
             joining.is_decided = reply.as_ref().err().is_none_or(ResourceError::is_not_done);
@@ -77,7 +78,7 @@ impl Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for GroupInner {
     fn drop(&mut self) {
         self.client.settle();
     }
@@ -92,7 +93,7 @@ pub(super) struct GroupClient {
     /// commands.
     rejoin: Mutex<Option<Rejoin>>,
     /// Subscription to the end of the membership.
-    ends: Renewed<Subscription>,
+    ends: PerSession<Subscription>,
 }
 
 /// The command by which a client joins again after a recovery.
@@ -100,10 +101,10 @@ struct Rejoin {
     /// The group in that session.
     handle: Handle<Group>,
     /// `None` once the renewal waits for it.
-    submitted: Option<Submitted>,
+    submitted: Option<JoinCall>,
 }
 
-struct Submitted {
+struct JoinCall {
     call: Call<Result<String, JoinRefusal>>,
     how: How,
     data: Data,
@@ -118,7 +119,7 @@ impl GroupClient {
             view: SharedView::default(),
             membership: Arc::default(),
             rejoin: Mutex::default(),
-            ends: Renewed::default(),
+            ends: PerSession::default(),
         });
         if let Some(client) = group.handle().session().client() {
             let renewal: Weak<dyn Renewal> = Arc::downgrade(&(group.clone() as Arc<dyn Renewal>));
@@ -163,7 +164,7 @@ impl GroupClient {
         if let Some((join, data, left)) = due {
             self.follow_dismissals(handle);
             // A recovering client does not wait for the other clients, because a silent one would delay it.
-            let submitted = Submitted { call: handle.command(&join), how: join.how, data, left };
+            let submitted = JoinCall { call: handle.command(&join), how: join.how, data, left };
             *rejoin = Some(Rejoin { handle: handle.clone(), submitted: Some(submitted) });
         }
         rejoin
@@ -187,11 +188,11 @@ impl GroupClient {
         let data = self.update(|membership| membership.number(bytes.clone()));
         let call = handle.command_delivered(&SetData { data: bytes.clone() });
         drop(order);
-        let mut writing = Writing { client: self.clone(), data, is_decided: false };
+        let mut writing = PendingWrite { client: self.clone(), data, is_decided: false };
         async move {
             let reply = call.await;
             writing.is_decided = reply.as_ref().err().is_none_or(ResourceError::is_not_done);
-            let Writing { client, data, .. } = &writing;
+            let PendingWrite { client, data, .. } = &writing;
             if reply?.1 {
                 client.update(|membership| membership.accept(data));
                 return Ok(Ok(()));
@@ -234,7 +235,8 @@ impl GroupClient {
                     membership.departed = before.or(departed);
                 } else if is_refused {
                     // It is still a member.
-                    (membership.joined, membership.departed) = (before, departed);
+                    membership.joined = before;
+                    membership.departed = departed;
                 } else if reply.is_ok() && membership.joining == 0 {
                     membership.may_be_listed = false;
                 }
@@ -282,7 +284,7 @@ impl GroupClient {
         }
         let handle = self.handle().present();
         let submitted = self.in_order(&handle).as_mut().and_then(|rejoin| rejoin.submitted.take());
-        let Some(Submitted { call, how, data, left }) = submitted else { return true };
+        let Some(JoinCall { call, how, data, left }) = submitted else { return true };
         let reply = call.await;
         let mut rejoin = self.lock_order();
         let is_over = self.update(|membership| {
@@ -325,14 +327,14 @@ impl Renewal for GroupClient {
 
 /// A pending join. Dropping it before its outcome is known leaves the group, unless the client is a member
 /// otherwise.
-struct Joining {
+struct PendingJoin {
     client: Arc<GroupClient>,
     how: How,
     data: Data,
     is_decided: bool,
 }
 
-impl Drop for Joining {
+impl Drop for PendingJoin {
     fn drop(&mut self) {
         self.client.update(|membership| {
             membership.joining -= 1;
@@ -353,13 +355,13 @@ impl Drop for Joining {
 }
 
 /// A pending change of the data. It takes effect even if it is dropped, so a recovery must not undo it.
-struct Writing {
+struct PendingWrite {
     client: Arc<GroupClient>,
     data: Data,
     is_decided: bool,
 }
 
-impl Drop for Writing {
+impl Drop for PendingWrite {
     fn drop(&mut self) {
         if !self.is_decided {
             self.client.update(|membership| membership.doubt(&self.data));

@@ -10,7 +10,7 @@ use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::grant::{Denied, Queued};
 use serde::de::DeserializeOwned;
 
-use super::inner::Opened;
+use super::inner::GroupInner;
 use super::serve::Task;
 use crate::group::error::{GroupError, output};
 use crate::group::op::{Cancel, Execute, Listed, Status, TaskEnd};
@@ -18,14 +18,14 @@ use crate::group::state::Group;
 
 /// A member of a group, as it was when this client last heard of it.
 pub struct GroupMember<M = ()> {
-    group: Arc<Opened>,
+    group: Arc<GroupInner>,
     id: String,
     listed: Listed,
     data: PhantomData<fn() -> M>,
 }
 
 impl<M> GroupMember<M> {
-    pub(super) fn new(group: Arc<Opened>, id: String, listed: Listed) -> Self {
+    pub(super) fn new(group: Arc<GroupInner>, id: String, listed: Listed) -> Self {
         GroupMember { group, id, listed, data: PhantomData }
     }
 
@@ -55,8 +55,8 @@ impl<M> GroupMember<M> {
     /// Has the member run a task, and returns the output.
     ///
     /// Dropping the future cancels a task that the member does not have yet. Otherwise the task goes on, but
-    /// it [gives way](crate::group::DistributedMembershipGroup::serve) to tasks that a caller waits for. So does a
-    /// task whose caller's session ends. For a task that needs no waiting caller, use
+    /// it [gives way](crate::group::DistributedMembershipGroup::serve) to tasks that a caller waits for. So
+    /// does a task whose caller's session ends. For a task that needs no waiting caller, use
     /// [`GroupMember::schedule`] with a delay of zero.
     ///
     /// # Errors

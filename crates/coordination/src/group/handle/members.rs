@@ -13,7 +13,7 @@ use atomix_resource::{
     Handle, LocalTime, ResourceError, Resubscribing, Subscription, View, ViewChange, ViewChanges,
 };
 
-use super::inner::Opened;
+use super::inner::GroupInner;
 use super::member::GroupMember;
 use crate::group::error::GroupError;
 use crate::group::op::Listed;
@@ -85,7 +85,7 @@ impl SharedView {
 /// After a recovery, or if the client was too slow, the copy catches up by itself. While the program holds
 /// it, a join of another client waits until this client has heard of it.
 pub struct Members<M> {
-    group: Arc<Opened>,
+    group: Arc<GroupInner>,
     shared: Arc<View<Group>>,
     /// A clone of `shared`, which remembers the changes that this value has reported.
     view: View<Group>,
@@ -94,7 +94,7 @@ pub struct Members<M> {
 
 impl<M> Members<M> {
     /// Copies the members. The handles of a client share the copy.
-    pub(super) async fn of(group: Arc<Opened>) -> Result<Self, GroupError> {
+    pub(super) async fn of(group: Arc<GroupInner>) -> Result<Self, GroupError> {
         let shared = group.client.view.get(group.client.handle()).await?;
         let view = View::clone(&shared);
         view.mark_unchanged();
@@ -206,7 +206,7 @@ pub struct MemberStream<M, T = GroupMember<M>> {
 
 /// Makes the items of a stream from the changes of a view.
 struct Selection<M, T> {
-    group: Arc<Opened>,
+    group: Arc<GroupInner>,
     /// Lets further streams find the copy.
     _view: Arc<View<Group>>,
     select: fn(MemberChange<M>) -> Option<T>,

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use atomix_resource::{Bytes, Handle, Index, InstanceId, Session};
 
-use super::inner::Opened;
+use super::inner::GroupInner;
 use crate::group::op::{How, Join, Leaving};
 use crate::group::state::Group;
 
@@ -20,7 +20,7 @@ pub(super) struct Joined {
     /// Index at which it has joined.
     pub(super) since: Index,
     /// The handles through which the program has joined.
-    pub(super) holders: Vec<Weak<Opened>>,
+    pub(super) holders: Vec<Weak<GroupInner>>,
 }
 
 impl Joined {
@@ -75,7 +75,7 @@ pub(super) struct Membership {
     /// Whether the cluster may list this client as a member.
     pub(super) may_be_listed: bool,
     /// The calls of `serve`. Each keeps the membership, as a holder does.
-    pub(super) servers: Vec<Weak<Opened>>,
+    pub(super) servers: Vec<Weak<GroupInner>>,
     /// Number of the last data.
     numbered: u64,
     /// The last data that the cluster has accepted.
@@ -136,7 +136,7 @@ impl Membership {
     /// Ends the membership if the program holds nothing that keeps it. Returns how the client has to leave
     /// then.
     pub(super) fn settle(&mut self) -> Option<Leaving> {
-        let is_alive = |opened: &Weak<Opened>| opened.strong_count() > 0;
+        let is_alive = |opened: &Weak<GroupInner>| opened.strong_count() > 0;
         self.servers.retain(is_alive);
         if self.joining > 0 {
             return None;

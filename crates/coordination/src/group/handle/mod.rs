@@ -1,4 +1,5 @@
-//! The handle of a group.
+//! Runs on clients: the handle of a group, the client's membership, its view of the members, and the tasks
+//! that it sends and serves.
 
 mod inner;
 pub(super) mod member;
@@ -20,7 +21,7 @@ use atomix_resource::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::inner::{Opened, PAUSE};
+use self::inner::{GroupInner, PAUSE};
 use self::member::GroupMember;
 use self::members::{MemberChange, MemberStream, Members};
 use self::serve::{Server, Tasks};
@@ -36,7 +37,7 @@ use super::state::{Group, is_last_page};
 /// A client is a member as long as it [serves](Self::serve), or has a handle with which it has joined. A
 /// clone or a [`GroupMember`] of that handle counts too.
 pub struct DistributedMembershipGroup<M = ()> {
-    group: Arc<Opened>,
+    group: Arc<GroupInner>,
     forget_after: Option<Duration>,
     data: PhantomData<fn() -> M>,
 }
@@ -296,7 +297,7 @@ impl<M: Serialize + DeserializeOwned> ResourceHandle for DistributedMembershipGr
     type State = Group;
 
     fn from_handle(handle: Handle<Group>) -> Self {
-        let group = Opened::new(handle);
+        let group = GroupInner::new(handle);
         DistributedMembershipGroup { group, forget_after: None, data: PhantomData }
     }
 }

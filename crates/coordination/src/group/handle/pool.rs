@@ -154,7 +154,9 @@ impl Pool {
             state.is_over = true;
             slots = std::mem::take(&mut state.slots);
         });
-        slots.into_values().for_each(|slot| discard(slot.work));
+        for slot in slots.into_values() {
+            discard(slot.work);
+        }
     }
 }
 

@@ -147,7 +147,9 @@ impl Schedule {
             return BTreeSet::new();
         }
         let mut by_name: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
-        self.running.values().for_each(|entry| by_name.entry(&entry.name).or_default().push(entry));
+        for entry in self.running.values() {
+            by_name.entry(&entry.name).or_default().push(entry);
+        }
         by_name.retain(|_, entries| {
             entries.len() * self.handlers >= AT_ONCE && entries.iter().all(|entry| self.is_long(entry))
         });

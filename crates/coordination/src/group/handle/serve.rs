@@ -251,7 +251,9 @@ impl Driver {
         for (task, may_have_run) in decisions.stop {
             self.pool.put(task, Box::pin(finish(self.handle.clone(), task, TaskEnd::Lost { may_have_run })));
         }
-        decisions.start.into_iter().for_each(|assignment| self.start(assignment));
+        for assignment in decisions.start {
+            self.start(assignment);
+        }
         if let Some(stalls) = decisions.report {
             self.report(stalls);
         }

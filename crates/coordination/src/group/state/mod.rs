@@ -1,4 +1,4 @@
-//! The replicated state of a group: its members, and the clients that watch.
+//! Runs on servers: the replicated state of a group, with its members and the clients that watch.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -37,7 +37,7 @@ const PER_SLICE: usize = 128;
 const PAGE_BYTES: usize = 64 << 10;
 
 /// Returns whether a page of members has room left, so that no member follows it.
-fn is_last_page(page: &[(String, Listed)]) -> bool {
+pub(super) fn is_last_page(page: &[(String, Listed)]) -> bool {
     page.iter().map(|(id, member)| id.len() + member.data.len() + MEMBER_BYTES).sum::<usize>() < PAGE_BYTES
 }
 
@@ -82,7 +82,7 @@ struct Client {
 /// The tasks that an instance runs. The first two variants have the bytes of an `Option`, which earlier
 /// servers write.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-enum Serves {
+pub(super) enum Serves {
     #[default]
     Nothing,
     /// The instance has sent no [`Report`](super::op::Report). Servers of all versions treat it alike.
@@ -107,11 +107,11 @@ impl Serves {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Serving {
+pub(super) struct Serving {
     /// The [`Serve`] command.
-    serve: Sequence,
+    pub(super) serve: Sequence,
     /// Names of the tasks.
-    names: BTreeSet<String>,
+    pub(super) names: BTreeSet<String>,
 }
 
 impl Member {
@@ -125,7 +125,7 @@ impl Member {
 }
 
 /// The instance of a caller.
-fn place(caller: Caller) -> (SessionId, InstanceId) {
+fn instance_of(caller: Caller) -> (SessionId, InstanceId) {
     (caller.session, caller.instance)
 }
 
@@ -161,8 +161,8 @@ impl Group {
     /// unfinished tasks are lost.
     fn detach(&mut self, cx: &mut Context<'_>, id: &str) {
         let Some(client) = self.members.get(id).map(|member| member.client) else { return };
-        if self.member_of(place(client)).as_deref() == Some(id) {
-            self.update(place(client), |client| client.member = None);
+        if self.member_of(instance_of(client)).as_deref() == Some(id) {
+            self.update(instance_of(client), |client| client.member = None);
             self.abandon_in_hand(cx, id, client);
             self.lose_in_hand(cx, id);
         }
@@ -273,7 +273,7 @@ impl Apply<Join> for Group {
         Join { how, data }: Join,
     ) -> Result<String, JoinRefusal> {
         let client = cx.caller();
-        let present = self.member_of(place(client));
+        let present = self.member_of(instance_of(client));
         let before = match &how {
             How::Again { before, .. } => Some(*before),
             _ => None,
@@ -299,23 +299,25 @@ impl Apply<Join> for Group {
             return Err(JoinRefusal::IsMember(other));
         }
         let earlier = self.members.get(&id);
-        let was_there =
-            earlier.is_some_and(|earlier| place(earlier.client) != place(client) || earlier.was_there);
-        let earlier =
-            earlier.map(|earlier| earlier.client).filter(|earlier| place(*earlier) != place(client));
-        let was_alive = earlier.filter(|earlier| self.member_of(place(*earlier)).as_ref() == Some(&id));
+        let was_there = earlier
+            .is_some_and(|earlier| instance_of(earlier.client) != instance_of(client) || earlier.was_there);
+        let earlier = earlier
+            .map(|earlier| earlier.client)
+            .filter(|earlier| instance_of(*earlier) != instance_of(client));
+        // Another client that is this member now must give way.
+        let replaced = earlier.filter(|earlier| self.member_of(instance_of(*earlier)).as_ref() == Some(&id));
         let member = Member { data, client, persistence, status: Status::Alive, before, was_there };
         if !self.put(cx, &id, member) {
             return Err(JoinRefusal::Full);
         }
-        if let Some(earlier) = was_alive {
-            self.update(place(earlier), |earlier| earlier.member = None);
+        if let Some(earlier) = replaced {
+            self.update(instance_of(earlier), |earlier| earlier.member = None);
             self.abandon_in_hand(cx, &id, earlier);
             self.lose_in_hand(cx, &id);
             cx.publish([earlier], &GroupEvent::Dismissed);
         }
         self.forget.clear(cx, &id);
-        self.update(place(client), |client| client.member = Some(id.clone()));
+        self.update(instance_of(client), |client| client.member = Some(id.clone()));
         self.hand_out(cx, &id);
         cx.confirm_delivery();
         Ok(id)
@@ -324,11 +326,8 @@ impl Apply<Join> for Group {
 
 impl Apply<SetData> for Group {
     fn apply(&mut self, cx: &mut CommandContext<'_>, SetData { data }: SetData) -> bool {
-        let id = self.member_of(place(cx.caller()));
-        let Some((id, member)) = id.and_then(|id| self.members.get(&id).cloned().map(|member| (id, member)))
-        else {
-            return false;
-        };
+        let Some(id) = self.member_of(instance_of(cx.caller())) else { return false };
+        let Some(member) = self.members.get(&id).cloned() else { return false };
         cx.confirm_delivery();
         self.put(cx, &id, Member { data, ..member })
     }
@@ -336,7 +335,7 @@ impl Apply<SetData> for Group {
 
 impl Apply<Leave> for Group {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { how }: Leave) -> bool {
-        let Some(id) = self.member_of(place(cx.caller())) else { return false };
+        let Some(id) = self.member_of(instance_of(cx.caller())) else { return false };
         let stays = match how {
             Leaving::Gone => false,
             Leaving::Stays => true,
@@ -353,9 +352,11 @@ impl Apply<Leave> for Group {
 
 impl Apply<Remove> for Group {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { id }: Remove) -> bool {
-        let client = self.members.get(&id).filter(|member| member.status == Status::Alive);
-        let client = client.map(|member| member.client);
-        cx.publish(client, &GroupEvent::Dismissed);
+        if let Some(member) = self.members.get(&id)
+            && member.status == Status::Alive
+        {
+            cx.publish([member.client], &GroupEvent::Dismissed);
+        }
         self.remove(cx, &id)
     }
 }

@@ -1,7 +1,5 @@
 //! The table of a group's unfinished tasks, with its indexes and limits.
 
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
-
 use std::collections::BTreeSet;
 
 use atomix_resource::parts::Deadlines;
@@ -19,12 +17,12 @@ const TASK_BYTES: usize = 64 << 20;
 const IN_HAND: usize = 256;
 /// Most bytes of these tasks. A single task may be larger.
 const IN_HAND_BYTES: usize = 1 << 20;
-/// The member of [held](Stage::Held) tasks. No member has this id.
+/// The member of [held](TaskStage::Held) tasks. No member has this id.
 pub(super) const NO_MEMBER: &str = "";
 
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "Written")]
+#[serde(from = "SnapshotForm")]
 pub(super) struct Tasks {
     #[serde(with = "atomix_resource::ordered")]
     pub(super) all: OrdMap<Index, Task>,
@@ -38,12 +36,12 @@ pub(super) struct Tasks {
     /// Size of all tasks that are not held.
     bytes: usize,
     #[serde(skip)]
-    derived: Derived,
+    indexes: Indexes,
 }
 
 /// [`Tasks`] in a snapshot.
 #[derive(Deserialize)]
-struct Written {
+struct SnapshotForm {
     #[serde(with = "atomix_resource::ordered")]
     all: OrdMap<Index, Task>,
     by_member: ByMember,
@@ -53,49 +51,61 @@ struct Written {
     bytes: usize,
 }
 
-impl From<Written> for Tasks {
-    fn from(Written { all, by_member, calls, due, bytes }: Written) -> Self {
-        let mut derived = Derived::default();
-        all.iter().for_each(|(index, task)| derived.add(*index, task));
-        Tasks { all, by_member, calls, due, bytes, derived }
+impl From<SnapshotForm> for Tasks {
+    fn from(SnapshotForm { all, by_member, calls, due, bytes }: SnapshotForm) -> Self {
+        let mut indexes = Indexes::default();
+        for (index, task) in &all {
+            indexes.add(*index, task);
+        }
+        Tasks { all, by_member, calls, due, bytes, indexes }
     }
 }
 
 /// The indexes that snapshots do not contain.
 #[derive(Clone, Debug, Default)]
-struct Derived {
+struct Indexes {
     /// The waiting tasks, by member and name.
     waiting: OrdSet<(String, String, Index)>,
     orphans: OrdSet<Index>,
     held_bytes: usize,
 }
 
-impl Derived {
+impl Indexes {
     fn add(&mut self, index: Index, task: &Task) {
         match task.stage {
-            Stage::Waiting => drop(self.waiting.insert((task.to.clone(), task.name.clone(), index))),
-            Stage::Orphaned => drop(self.orphans.insert(index)),
-            Stage::Held => self.held_bytes += task.size(),
-            Stage::InHand | Stage::Delayed => {}
+            TaskStage::Waiting => {
+                self.waiting.insert((task.to.clone(), task.name.clone(), index));
+            }
+            TaskStage::Orphaned => {
+                self.orphans.insert(index);
+            }
+            TaskStage::Held => self.held_bytes += task.size(),
+            TaskStage::InHand | TaskStage::Delayed => {}
         }
     }
 
     fn remove(&mut self, index: Index, task: &Task) {
         match task.stage {
-            Stage::Waiting => drop(self.waiting.remove(&(task.to.clone(), task.name.clone(), index))),
-            Stage::Orphaned => drop(self.orphans.remove(&index)),
-            Stage::Held => self.held_bytes -= task.size(),
-            Stage::InHand | Stage::Delayed => {}
+            TaskStage::Waiting => {
+                self.waiting.remove(&(task.to.clone(), task.name.clone(), index));
+            }
+            TaskStage::Orphaned => {
+                self.orphans.remove(&index);
+            }
+            TaskStage::Held => self.held_bytes -= task.size(),
+            TaskStage::InHand | TaskStage::Delayed => {}
         }
     }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct ByMember(#[serde(with = "atomix_resource::ordered")] OrdMap<(String, Stage, Index), usize>);
+pub(super) struct ByMember(
+    #[serde(with = "atomix_resource::ordered")] OrdMap<(String, TaskStage, Index), usize>,
+);
 
 impl ByMember {
     /// The tasks of a member at a stage, with their sizes.
-    pub(super) fn at(&self, id: &str, stage: Stage) -> impl Iterator<Item = (Index, usize)> + '_ {
+    pub(super) fn at(&self, id: &str, stage: TaskStage) -> impl Iterator<Item = (Index, usize)> + '_ {
         let range = (id.to_owned(), stage, Index::ZERO)..=(id.to_owned(), stage, Index(u64::MAX));
         self.0.range(range).map(|((_, _, task), size)| (*task, *size))
     }
@@ -108,7 +118,7 @@ pub(super) struct Task {
     pub(super) name: String,
     pub(super) body: Bytes,
     pub(super) is_scheduled: bool,
-    pub(super) stage: Stage,
+    pub(super) stage: TaskStage,
 }
 
 impl Task {
@@ -117,13 +127,14 @@ impl Task {
     }
 
     pub(super) fn has_reached_member(&self) -> bool {
-        matches!(self.stage, Stage::InHand | Stage::Held)
+        matches!(self.stage, TaskStage::InHand | TaskStage::Held)
     }
 }
 
-/// The last two stages occur only after a [`Report`](crate::group::op::Report), so earlier servers never read them.
+/// The last two stages occur only after a [`Report`](crate::group::op::Report), so earlier servers never read
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Stage {
+pub(in crate::group) enum TaskStage {
     /// The member has the task.
     InHand,
     /// The task waits for the member.
@@ -155,10 +166,10 @@ impl Load {
 
 impl Tasks {
     pub(super) fn add(&mut self, index: Index, task: Task) {
-        if task.stage != Stage::Held {
+        if task.stage != TaskStage::Held {
             self.bytes += task.size();
         }
-        self.derived.add(index, &task);
+        self.indexes.add(index, &task);
         self.by_member.0.insert((task.to.clone(), task.stage, index), task.size());
         self.calls.insert(task.call, index);
         self.all.insert(index, task);
@@ -168,14 +179,14 @@ impl Tasks {
         let task = self.all.remove(&index)?;
         self.calls.remove(&task.call);
         let size = self.by_member.0.remove(&(task.to.clone(), task.stage, index)).unwrap_or(0);
-        if task.stage != Stage::Held {
+        if task.stage != TaskStage::Held {
             self.bytes -= size;
         }
-        self.derived.remove(index, &task);
+        self.indexes.remove(index, &task);
         Some(task)
     }
 
-    pub(super) fn set_stage(&mut self, index: Index, stage: Stage) {
+    pub(super) fn set_stage(&mut self, index: Index, stage: TaskStage) {
         if let Some(task) = self.take(index) {
             self.add(index, Task { stage, ..task });
         }
@@ -184,18 +195,18 @@ impl Tasks {
     /// Keeps the output of a task for its caller. The task no longer depends on its member.
     pub(super) fn hold(&mut self, index: Index, output: Bytes) {
         if let Some(task) = self.take(index) {
-            self.add(index, Task { to: NO_MEMBER.into(), body: output, stage: Stage::Held, ..task });
+            self.add(index, Task { to: NO_MEMBER.into(), body: output, stage: TaskStage::Held, ..task });
         }
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        self.derived.held_bytes
+        self.indexes.held_bytes
     }
 
     /// Returns whether a further task fits into the group. Removes orphaned tasks until it does.
     pub(super) fn make_room(&mut self, size: usize) -> bool {
         while self.all.len() >= TASKS || self.bytes + size > TASK_BYTES {
-            let Some(orphan) = self.derived.orphans.get_max().copied() else { return false };
+            let Some(orphan) = self.indexes.orphans.get_max().copied() else { return false };
             self.take(orphan);
         }
         true
@@ -214,7 +225,7 @@ impl Tasks {
             let is_stuck = || self.all.get(index).is_some_and(|task| stalls.handlers.contains(&task.name));
             stalls.tasks.contains(index) || !stalls.handlers.is_empty() && is_stuck()
         };
-        let in_hand = self.by_member.at(id, Stage::InHand);
+        let in_hand = self.by_member.at(id, TaskStage::InHand);
         let moving = in_hand.filter(|(index, _)| !stalls.is_some_and(|stalls| is_stalled(index, stalls)));
         moving.fold(Load::default(), |load, (_, size)| load.with(size))
     }
@@ -229,7 +240,7 @@ impl Tasks {
         let first = |stage| self.by_member.at(id, stage).next().map(|(index, _)| index);
         let stuck = stalls.map(|stalls| &stalls.handlers).filter(|stuck| !stuck.is_empty());
         let index = match stuck {
-            None => first(Stage::Waiting).or_else(|| first(Stage::Orphaned)),
+            None => first(TaskStage::Waiting).or_else(|| first(TaskStage::Orphaned)),
             Some(stuck) => names.difference(stuck).filter_map(|name| self.first_named(id, name)).min(),
         }?;
         Some((index, self.all.get(&index)?))
@@ -237,6 +248,6 @@ impl Tasks {
 
     fn first_named(&self, id: &str, name: &str) -> Option<Index> {
         let key = |index| (id.to_owned(), name.to_owned(), index);
-        self.derived.waiting.range(key(Index::ZERO)..=key(Index(u64::MAX))).next().map(|(_, _, index)| *index)
+        self.indexes.waiting.range(key(Index::ZERO)..=key(Index(u64::MAX))).next().map(|(_, _, index)| *index)
     }
 }

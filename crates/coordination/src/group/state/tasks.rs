@@ -1,14 +1,12 @@
 //! The unfinished tasks of a group. Only one instance gets a task, and only once.
 
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
-
 use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Verdict};
 use atomix_resource::{Apply, Bytes, Caller, CommandContext, Context, Index, SessionId, TimerId, limits};
 
-use super::table::{NO_MEMBER, Stage, Task};
-use super::{Group, Serves, Serving, place};
+use super::table::{NO_MEMBER, Task, TaskStage};
+use super::{Group, Serves, Serving, instance_of};
 use crate::group::op::{
     Cancel, Execute, Finish, GroupEvent, Report, Serve, Stalls, Status, StopServing, TaskEnd, TaskRefusal,
 };
@@ -45,7 +43,7 @@ impl Group {
 
     /// Ends the unfinished tasks of a member. They may have run, so no other member gets them.
     pub(super) fn lose_in_hand(&mut self, cx: &mut Context<'_>, id: &str) {
-        let in_hand: Vec<_> = self.tasks.by_member.at(id, Stage::InHand).collect();
+        let in_hand: Vec<_> = self.tasks.by_member.at(id, TaskStage::InHand).collect();
         for (task, _) in in_hand {
             self.end_task(cx, task, &TaskEnd::Lost { may_have_run: true });
         }
@@ -59,7 +57,7 @@ impl Group {
         concerned: impl Fn(&Task) -> bool,
         end: &TaskEnd,
     ) {
-        let stages = [Stage::Waiting, Stage::Delayed, Stage::Orphaned];
+        let stages = [TaskStage::Waiting, TaskStage::Delayed, TaskStage::Orphaned];
         let all =
             stages.into_iter().flat_map(|stage| self.tasks.by_member.at(id, stage)).map(|(task, _)| task);
         let lost: Vec<Index> = all.filter(|task| self.tasks.all.get(task).is_some_and(&concerned)).collect();
@@ -84,7 +82,7 @@ impl Group {
                 self.release_held(cx);
                 continue;
             }
-            self.tasks.set_stage(task, Stage::Waiting);
+            self.tasks.set_stage(task, TaskStage::Waiting);
             if let Some(to) = self.tasks.all.get(&task).map(|task| task.to.clone()) {
                 self.hand_out(cx, &to);
             }
@@ -106,7 +104,7 @@ impl Group {
                 continue;
             }
             // The room that stalls leave is only for tasks that a caller waits for.
-            let is_orphan = waiting.stage == Stage::Orphaned;
+            let is_orphan = waiting.stage == TaskStage::Orphaned;
             let load = if is_orphan { whole } else { moving };
             if !load.has_room_for(waiting.size()) {
                 return;
@@ -116,7 +114,7 @@ impl Group {
             let serve = serving.serve;
             let name = waiting.name.clone();
             let body = waiting.body.clone();
-            self.tasks.set_stage(task, Stage::InHand);
+            self.tasks.set_stage(task, TaskStage::InHand);
             cx.publish([client], &GroupEvent::Task { serve, task, name, body });
             if is_orphan {
                 self.abandon(cx, task, client);
@@ -127,12 +125,12 @@ impl Group {
     /// Returns the tasks that a client runs, unless its session has ended.
     fn serving(&self, cx: &Context<'_>, client: Caller) -> Option<&Serving> {
         let lives = !cx.has_ended(client.session);
-        self.clients.get(&place(client)).filter(|_| lives)?.serves.serving()
+        self.clients.get(&instance_of(client)).filter(|_| lives)?.serves.serving()
     }
 
     /// Returns the last report of a client. Without one, its tasks are treated as earlier servers treat them.
     fn stalls(&self, client: Caller) -> Option<&Stalls> {
-        self.clients.get(&place(client))?.serves.stalls()
+        self.clients.get(&instance_of(client))?.serves.stalls()
     }
 
     /// Tells the client that has a task that no caller waits for it.
@@ -144,13 +142,15 @@ impl Group {
 
     /// Abandons all tasks of a client that is no longer the member `id`.
     pub(super) fn abandon_in_hand(&self, cx: &mut Context<'_>, id: &str, client: Caller) {
-        self.tasks.by_member.at(id, Stage::InHand).for_each(|(task, _)| self.abandon(cx, task, client));
+        for (task, _) in self.tasks.by_member.at(id, TaskStage::InHand) {
+            self.abandon(cx, task, client);
+        }
     }
 
     /// Makes a task give way, because its caller waits no more. A scheduled task needs no caller.
     fn give_way(&mut self, cx: &mut Context<'_>, index: Index) {
         let Some(task) = self.tasks.all.get(&index) else { return };
-        if task.stage == Stage::Held {
+        if task.stage == TaskStage::Held {
             self.tasks.take(index);
             return;
         }
@@ -159,9 +159,9 @@ impl Group {
             return;
         }
         match task.stage {
-            Stage::InHand => self.abandon(cx, index, client),
-            Stage::Waiting => self.tasks.set_stage(index, Stage::Orphaned),
-            Stage::Delayed | Stage::Orphaned | Stage::Held => {}
+            TaskStage::InHand => self.abandon(cx, index, client),
+            TaskStage::Waiting => self.tasks.set_stage(index, TaskStage::Orphaned),
+            TaskStage::Delayed | TaskStage::Orphaned | TaskStage::Held => {}
         }
     }
 
@@ -192,7 +192,7 @@ impl Group {
     fn release_held(&mut self, cx: &mut Context<'_>) {
         let mut released = Vec::new();
         let mut bytes = 0;
-        for (index, size) in self.tasks.by_member.at(NO_MEMBER, Stage::Held) {
+        for (index, size) in self.tasks.by_member.at(NO_MEMBER, TaskStage::Held) {
             if bytes >= RELEASED_BYTES {
                 break;
             }
@@ -228,8 +228,8 @@ impl Apply<Serve> for Group {
             return false;
         }
         let serving = Serving { serve: client.sequence, names: names.into_iter().collect() };
-        self.update(place(client), |client| client.serves = Serves::Legacy(serving));
-        if let Some(id) = self.member_of(place(client)) {
+        self.update(instance_of(client), |client| client.serves = Serves::Legacy(serving));
+        if let Some(id) = self.member_of(instance_of(client)) {
             self.hand_out(cx, &id);
         }
         true
@@ -242,8 +242,8 @@ impl Apply<Report> for Group {
         let Some(serving) = self.serving(cx, client).filter(|serving| serving.serve == serve).cloned() else {
             return;
         };
-        self.update(place(client), |client| client.serves = Serves::Reporting(serving, stalls));
-        if let Some(id) = self.member_of(place(client)) {
+        self.update(instance_of(client), |client| client.serves = Serves::Reporting(serving, stalls));
+        if let Some(id) = self.member_of(instance_of(client)) {
             self.hand_out(cx, &id);
         }
     }
@@ -252,11 +252,12 @@ impl Apply<Report> for Group {
 impl Apply<StopServing> for Group {
     fn apply(&mut self, cx: &mut CommandContext<'_>, StopServing { serve }: StopServing) {
         let client = cx.caller();
-        if self.serving(cx, client).is_none_or(|serving| serving.serve != serve) {
+        let is_current = self.serving(cx, client).is_some_and(|serving| serving.serve == serve);
+        if !is_current {
             return;
         }
-        let member = self.member_of(place(client));
-        self.update(place(client), |client| client.serves = Serves::Nothing);
+        let member = self.member_of(instance_of(client));
+        self.update(instance_of(client), |client| client.serves = Serves::Nothing);
         if let Some(id) = member {
             self.lose_in_hand(cx, &id);
             // Scheduled tasks wait until it serves again.
@@ -275,14 +276,15 @@ impl Apply<Execute> for Group {
             Some(TaskRefusal::Dead | TaskRefusal::NotServed) if is_scheduled => None,
             refusal => refusal,
         };
-        let size = name.len() + body.len();
-        if let Some(refusal) = refusal.or_else(|| (!self.tasks.make_room(size)).then_some(TaskRefusal::Busy))
-        {
+        if let Some(refusal) = refusal {
             return Verdict::Granted(TaskEnd::Refused(refusal));
+        }
+        if !self.tasks.make_room(name.len() + body.len()) {
+            return Verdict::Granted(TaskEnd::Refused(TaskRefusal::Busy));
         }
         let index = cx.index();
         let call = cx.caller();
-        let stage = if is_scheduled { Stage::Delayed } else { Stage::Waiting };
+        let stage = if is_scheduled { TaskStage::Delayed } else { TaskStage::Waiting };
         self.tasks.add(index, Task { to: to.clone(), call, name, body, is_scheduled, stage });
         if is_scheduled {
             self.tasks.due.set(cx, index, Duration::from_millis(after_ms));
@@ -295,11 +297,12 @@ impl Apply<Execute> for Group {
 
 impl Apply<Finish> for Group {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Finish { task, end }: Finish) -> bool {
-        let member = self.member_of(place(cx.caller()));
-        let found = self.tasks.all.get(&task).filter(|found| found.stage == Stage::InHand);
-        let Some(id) = found.map(|found| found.to.clone()).filter(|to| Some(to) == member.as_ref()) else {
+        let Some(id) = self.member_of(instance_of(cx.caller())) else { return false };
+        let has_task =
+            self.tasks.all.get(&task).is_some_and(|found| found.stage == TaskStage::InHand && found.to == id);
+        if !has_task {
             return false;
-        };
+        }
         match end {
             TaskEnd::Done(output)
                 if output.len() >= LARGE_OUTPUT_BYTES && self.stalls(cx.caller()).is_some() =>

@@ -234,7 +234,7 @@ fn a_member_serves_on_earlier_servers_and_uses_their_upgrade() {
 
 #[test]
 fn bytes_of_a_report_and_of_what_it_adds_to_snapshots() {
-    use crate::group::state::table::Stage;
+    use crate::group::state::table::TaskStage;
     use crate::group::state::{Serves, Serving};
 
     let stalls = Stalls { handlers: ["h".into()].into(), tasks: [Index(300)].into() };
@@ -245,6 +245,6 @@ fn bytes_of_a_report_and_of_what_it_adds_to_snapshots() {
     let serving = Serving { serve: Sequence(7), names: ["n".into()].into() };
     let legacy = postcard::to_allocvec(&[Serves::Nothing, Serves::Legacy(serving.clone())]).unwrap();
     assert_eq!(legacy, postcard::to_allocvec(&[None, Some(&serving)]).unwrap());
-    let state = (Serves::Reporting(serving, stalls), Stage::Orphaned, Stage::Held);
+    let state = (Serves::Reporting(serving, stalls), TaskStage::Orphaned, TaskStage::Held);
     assert_eq!(postcard::to_allocvec(&state).unwrap(), b"\x02\x07\x01\x01n\x01\x01h\x01\xac\x02\x03\x04");
 }

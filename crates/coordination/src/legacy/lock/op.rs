@@ -1,8 +1,11 @@
 //! The operations and events of a lock of the first release.
 
 pub use atomix_resource::grant::Wait;
-use atomix_resource::{Index, Sequence, SessionId, operations};
+use atomix_resource::{Index, Sequence, operations};
 use serde::{Deserialize, Serialize};
+
+// Both kinds use it. Golden bytes keep its form.
+pub use crate::lock::operations::Inspection;
 
 /// Returns the holder and the length of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,15 +48,6 @@ pub enum Acquired {
     QueueFull,
     /// Refused: the lock is being deleted.
     Deleting,
-}
-
-/// The reply to [`Inspect`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Inspection {
-    /// The session that holds the lock, and its token.
-    pub holder: Option<(SessionId, Index)>,
-    /// Number of waiting requests.
-    pub waiting: u64,
 }
 
 /// What a client learns about its requests.

@@ -1,55 +1,55 @@
-//! An open lock of either kind, and the names of the first release.
+//! The open resource behind a lock: the current kind, or that of the first release.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use atomix_resource::{Call, Consistency, Handle, Replaced, ResourceError, ResourceHandle, Session, Sharing};
+use atomix_resource::{
+    Call, Consistency, CurrentOrLegacy, Handle, ResourceError, ResourceHandle, Session, Sharing,
+};
 
-use crate::error::LockError;
-use crate::guard::LockGuard;
-use crate::guard::contender::{Contender, Requested};
-use crate::guard::wait_limit::Patience;
+use super::DistributedLock;
+use crate::guard::contender::{Contender, PendingGuard};
+use crate::guard::wait_limit::WaitLimit;
 use crate::legacy::lock::{LockState, op};
-use crate::lock::handle::{Attempt, DistributedLock};
-use crate::lock::operations::{Acquire, Inspect};
+
+use crate::lock::operations::{Acquire, Inspect, Inspection};
 use crate::lock::state::Lock;
 
 /// The open resource behind a lock.
 #[derive(Clone, Debug)]
-pub(crate) enum Opened {
+pub(super) enum LockBackend {
     Current(Arc<Contender<Lock>>),
     /// A lock that the first release created.
-    Earlier(Arc<Contender<LockState>>),
+    Legacy(Arc<Contender<LockState>>),
 }
 
-impl Opened {
-    pub(crate) fn path(&self) -> &str {
+impl LockBackend {
+    pub(super) fn path(&self) -> &str {
         match self {
-            Opened::Current(lock) => lock.handle().path(),
-            Opened::Earlier(lock) => lock.handle().path(),
+            LockBackend::Current(lock) => lock.handle().path(),
+            LockBackend::Legacy(lock) => lock.handle().path(),
         }
     }
 
-    pub(crate) fn session(&self) -> &Arc<dyn Session> {
+    pub(super) fn session(&self) -> &Arc<dyn Session> {
         match self {
-            Opened::Current(lock) => lock.handle().session(),
-            Opened::Earlier(lock) => lock.handle().session(),
+            LockBackend::Current(lock) => lock.handle().session(),
+            LockBackend::Legacy(lock) => lock.handle().session(),
         }
     }
 
-    pub(crate) fn inspect(&self) -> Call<op::Inspection> {
+    pub(super) fn inspect(&self) -> Call<Inspection> {
         match self {
-            Opened::Current(lock) => lock.handle().query(&Inspect {}, Consistency::Linearizable),
-            Opened::Earlier(lock) => lock.handle().query(&op::Inspect, Consistency::Linearizable),
+            LockBackend::Current(lock) => lock.handle().query(&Inspect {}, Consistency::Linearizable),
+            LockBackend::Legacy(lock) => lock.handle().query(&op::Inspect, Consistency::Linearizable),
         }
     }
 
     /// Submits a request immediately.
     #[track_caller]
-    pub(crate) fn request(&self, Patience { wait, until }: Patience) -> Requested {
+    pub(super) fn request(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
         match self {
-            Opened::Current(lock) => lock.request(&Acquire { wait }, until),
-            Opened::Earlier(lock) => lock.request(&op::Acquire { wait }, until),
+            LockBackend::Current(lock) => lock.request(&Acquire { wait }, until),
+            LockBackend::Legacy(lock) => lock.request(&op::Acquire { wait }, until),
         }
     }
 }
@@ -58,7 +58,7 @@ impl ResourceHandle for DistributedLock {
     type State = LockState;
 
     fn from_handle(handle: Handle<LockState>) -> Self {
-        DistributedLock(Opened::Earlier(Contender::of(&handle)))
+        DistributedLock(LockBackend::Legacy(Contender::of(&handle)))
     }
 
     fn open_at(
@@ -67,44 +67,12 @@ impl ResourceHandle for DistributedLock {
         (): &(),
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        let opening = Replaced::open(session, path, sharing);
+        let opening = CurrentOrLegacy::open(session, path, sharing);
         async move {
             Ok(DistributedLock(match opening.await? {
-                Replaced::Current(lock) => Opened::Current(Contender::of(&lock)),
-                Replaced::Earlier(lock) => Opened::Earlier(Contender::of(&lock)),
+                CurrentOrLegacy::Current(lock) => LockBackend::Current(Contender::of(&lock)),
+                CurrentOrLegacy::Legacy(lock) => LockBackend::Legacy(Contender::of(&lock)),
             }))
         }
-    }
-}
-
-impl DistributedLock {
-    /// See [`DistributedLock::lock`].
-    ///
-    /// # Errors
-    /// As [`DistributedLock::lock`].
-    #[deprecated(note = "use `lock`")]
-    #[track_caller]
-    pub fn acquire(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
-        self.lock()
-    }
-
-    /// See [`DistributedLock::try_lock`].
-    ///
-    /// # Errors
-    /// As [`DistributedLock::lock`].
-    #[deprecated(note = "use `try_lock`")]
-    #[track_caller]
-    pub fn try_acquire(&self) -> impl Future<Output = Attempt> + Send + use<> {
-        self.try_lock()
-    }
-
-    /// See [`DistributedLock::try_lock_for`].
-    ///
-    /// # Errors
-    /// As [`DistributedLock::lock`].
-    #[deprecated(note = "use `try_lock_for`")]
-    #[track_caller]
-    pub fn try_acquire_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
-        self.try_lock_for(limit)
     }
 }

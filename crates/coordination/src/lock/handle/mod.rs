@@ -1,4 +1,4 @@
-//! The handle of a lock.
+//! Runs on clients: the handle of a lock.
 
 mod backend;
 
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use atomix_resource::{ResourceError, Session, Sharing, open};
 
-use self::backend::Opened;
+use self::backend::LockBackend;
 use crate::error::LockError;
 use crate::guard::LockGuard;
-use crate::guard::wait_limit::{Patience, attempt};
+use crate::guard::wait_limit::{WaitLimit, attempt};
 use crate::token::Holder;
 
 /// A lock: one holder at a time. See [the module](crate::lock) for what it promises.
@@ -19,7 +19,7 @@ use crate::token::Holder;
 /// future is polled. So requests queue in the order of calls. The lock is not reentrant: a second call of the
 /// same program waits like any other.
 #[derive(Clone, Debug)]
-pub struct DistributedLock(Opened);
+pub struct DistributedLock(LockBackend);
 
 /// `None` if another request has the lock.
 type Attempt = Result<Option<LockGuard>, LockError>;
@@ -60,7 +60,7 @@ guard.unlock().await?;
     /// *unknown*: if the lock was granted, it is given back.
     #[track_caller]
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
-        let request = self.0.request(Patience::FOREVER);
+        let request = self.0.request(WaitLimit::FOREVER);
         async move { Ok(LockGuard(request.await?)) }
     }
 
@@ -73,7 +73,7 @@ assert!(lock.try_lock().await?.is_none());
     /// As [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
-        self.request(Patience::NONE)
+        self.request(WaitLimit::NONE)
     }
 
     /// Waits for the lock at most this long, from this call on. Returns `None` if the time was up. Both the
@@ -89,7 +89,7 @@ assert!(waiting.await?.is_none());
     /// As [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
-        self.request(Patience::of(limit, &**self.0.session()))
+        self.request(WaitLimit::of(limit, &**self.0.session()))
     }
 
     /// Returns the holder of the lock. Linearizable, but the holder can change before the program sees the
@@ -124,8 +124,8 @@ assert_eq!(lock.queue_len().await?, 2);
 
     /// Submits a request immediately.
     #[track_caller]
-    fn request(&self, patience: Patience) -> impl Future<Output = Attempt> + Send + use<> {
-        let request = attempt(self.0.request(patience));
+    fn request(&self, wait_limit: WaitLimit) -> impl Future<Output = Attempt> + Send + use<> {
+        let request = attempt(self.0.request(wait_limit));
         async move { Ok(request.await?.map(LockGuard)) }
     }
 }

@@ -1,4 +1,4 @@
-//! The handle of a semaphore.
+//! Runs on clients: the handle of a semaphore.
 
 mod opening;
 
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 
-use self::opening::{Uncompared, open_compared};
+use self::opening::{AsIs, open_compared};
 use super::op::{Acquire, Inspect, Inspection, SetPermits};
 use super::state::Semaphore;
 use crate::error::LockError;
 use crate::guard::Permit;
-use crate::guard::contender::{Contender, Requested};
-use crate::guard::wait_limit::{Patience, attempt};
+use crate::guard::contender::{Contender, PendingGuard};
+use crate::guard::wait_limit::{WaitLimit, attempt};
 
 /// Marks the number of a handle that accepts any other. Such a handle recovers differently from one that
 /// compares the numbers.
@@ -58,7 +58,7 @@ assert_eq!(downloads.available().await?, 3);
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let opening = open(session, path, &Some(permits), Sharing::Shared);
         async move {
-            let Uncompared(handle) = opening.await?;
+            let AsIs(handle) = opening.await?;
             Ok(Self(Contender::configured(&handle, Some(AS_IS | u64::from(permits)))))
         }
     }
@@ -110,7 +110,7 @@ assert_eq!(old.available().await?, 2);
     /// granted, they are given back.
     #[track_caller]
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
-        let request = self.request(permits, Patience::FOREVER);
+        let request = self.request(permits, WaitLimit::FOREVER);
         async move { Ok(Permit(request.await?)) }
     }
 
@@ -123,7 +123,7 @@ assert_eq!(old.available().await?, 2);
         &self,
         permits: u32,
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
-        let request = attempt(self.request(permits, Patience::NONE));
+        let request = attempt(self.request(permits, WaitLimit::NONE));
         async move { Ok(request.await?.map(Permit)) }
     }
 
@@ -138,8 +138,8 @@ assert_eq!(old.available().await?, 2);
         permits: u32,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Permit>, LockError>> + Send + use<> {
-        let patience = Patience::of(limit, &**self.0.handle().session());
-        let request = attempt(self.request(permits, patience));
+        let wait_limit = WaitLimit::of(limit, &**self.0.handle().session());
+        let request = attempt(self.request(permits, wait_limit));
         async move { Ok(request.await?.map(Permit)) }
     }
 
@@ -162,7 +162,7 @@ assert_eq!(old.available().await?, 2);
     }
 
     #[track_caller]
-    fn request(&self, permits: u32, Patience { wait, until }: Patience) -> Requested {
+    fn request(&self, permits: u32, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
         self.0.request(&Acquire { permits, wait }, until)
     }
 }

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing};
+use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, open_checked};
 
 use crate::semaphore::op::{Inspect, IsSet};
 use crate::semaphore::state::Semaphore;
 
 /// A semaphore that is opened without a comparison.
-pub(super) struct Uncompared(pub(super) Handle<Semaphore>);
+pub(super) struct AsIs(pub(super) Handle<Semaphore>);
 
-impl ResourceHandle for Uncompared {
+impl ResourceHandle for AsIs {
     type State = Semaphore;
 
     fn from_handle(handle: Handle<Semaphore>) -> Self {
-        Uncompared(handle)
+        AsIs(handle)
     }
 }
 
@@ -26,26 +26,12 @@ pub(super) fn open_compared(
     permits: Option<u32>,
     sharing: Sharing,
 ) -> impl Future<Output = Result<Handle<Semaphore>, ResourceError>> + Send + use<> {
-    let opening = Handle::open(session, path, &permits, sharing);
-    async move {
-        let Some(wanted) = permits else {
-            return opening.await.map_err(|error| match error {
-                ResourceError::BadConfiguration(path) => ResourceError::NotConfigured(path),
-                other => other,
-            });
-        };
-        let handle = opening.await?;
-        if let Some(found) = conflicting_number(&handle, wanted).await? {
-            let path = handle.path().into();
-            let wanted = wanted.to_string();
-            let found = found.to_string();
-            return Err(ResourceError::OtherConfiguration { path, wanted, found });
-        }
-        handle.check_again(move |handle| {
-            Box::pin(async move { Ok(conflicting_number(&handle, wanted).await?.is_none()) })
-        });
-        Ok(handle)
-    }
+    open_checked(session, path, &permits, sharing, move |handle: Handle<Semaphore>| async move {
+        let Some(wanted) = permits else { return Ok(()) };
+        let Some(found) = conflicting_number(&handle, wanted).await? else { return Ok(()) };
+        let path = handle.path().into();
+        Err(ResourceError::OtherConfiguration { path, wanted: wanted.to_string(), found: found.to_string() })
+    })
 }
 
 /// Returns the number of the semaphore, if it differs from `wanted` and was never set.

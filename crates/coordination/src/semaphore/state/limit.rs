@@ -1,7 +1,5 @@
 //! The number of permits, which can fall below the number that is held.
 
-#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
-
 use atomix_resource::grant::Capacity;
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +8,8 @@ const SET_BIAS: i64 = 1 << 33;
 
 /// The capacity of a semaphore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "Stored", try_from = "Stored")]
-pub(super) struct Limit {
+#[serde(into = "SnapshotForm", try_from = "SnapshotForm")]
+pub(in crate::semaphore) struct Limit {
     total: u32,
     /// The total less the permits that are held. Negative while more are held than a lowered total allows.
     free: i64,
@@ -20,24 +18,24 @@ pub(super) struct Limit {
 }
 
 impl Limit {
-    pub(super) fn new(total: u32) -> Self {
+    pub(in crate::semaphore) fn new(total: u32) -> Self {
         Limit { total, free: total.into(), is_set: false }
     }
 
-    pub(super) fn total(&self) -> u32 {
+    pub(in crate::semaphore) fn total(&self) -> u32 {
         self.total
     }
 
-    pub(super) fn available(&self) -> u32 {
+    pub(in crate::semaphore) fn available(&self) -> u32 {
         u32::try_from(self.free).unwrap_or(0)
     }
 
-    pub(super) fn is_set(&self) -> bool {
+    pub(in crate::semaphore) fn is_set(&self) -> bool {
         self.is_set
     }
 
-    /// Sets the total, and returns the former one. Held permits stay held.
-    pub(super) fn set(&mut self, total: u32) -> u32 {
+    /// Sets the total, and returns the former one. GuardInner permits stay held.
+    pub(in crate::semaphore) fn set(&mut self, total: u32) -> u32 {
         self.free += i64::from(total) - i64::from(self.total);
         self.is_set = true;
         std::mem::replace(&mut self.total, total)
@@ -68,22 +66,22 @@ impl Capacity for Limit {
 /// After that, `free` has [`SET_BIAS`] added, so a released server refuses the snapshot instead of misreading
 /// it.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct SnapshotForm {
     total: u32,
     free: u64,
 }
 
-impl From<Limit> for Stored {
+impl From<Limit> for SnapshotForm {
     fn from(Limit { total, free, is_set }: Limit) -> Self {
         let bias = if is_set { SET_BIAS } else { 0 };
-        Stored { total, free: (free + bias).cast_unsigned() }
+        SnapshotForm { total, free: (free + bias).cast_unsigned() }
     }
 }
 
-impl TryFrom<Stored> for Limit {
+impl TryFrom<SnapshotForm> for Limit {
     type Error = &'static str;
 
-    fn try_from(Stored { total, free }: Stored) -> Result<Self, Self::Error> {
+    fn try_from(SnapshotForm { total, free }: SnapshotForm) -> Result<Self, Self::Error> {
         if let Ok(free) = u32::try_from(free) {
             return Ok(Limit { total, free: free.into(), is_set: false });
         }

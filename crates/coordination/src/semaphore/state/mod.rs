@@ -1,4 +1,4 @@
-//! The replicated state of a semaphore.
+//! Runs on servers: the replicated state of a semaphore.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -21,7 +21,7 @@ use super::core::Asker;
 use super::driver::Order;
 use super::frame::End;
 use super::inbox::{Effect, Inbox};
-use super::inner::Opened;
+use super::inner::BusInner;
 use super::message::encode;
 use crate::bus::error::BusError;
 
@@ -68,7 +68,7 @@ impl Consumers {
 }
 
 /// Answers a request. If it is dropped without an answer, the caller gets an error.
-struct Answering {
+struct Responder {
     consumers: Arc<Consumers>,
     /// Keeps the driver running until the answer is there.
     orders: mpsc::UnboundedSender<Order>,
@@ -76,13 +76,13 @@ struct Answering {
     end: End,
 }
 
-impl Answering {
+impl Responder {
     fn end(mut self, end: End) {
         self.end = end;
     }
 }
 
-impl Drop for Answering {
+impl Drop for Responder {
     fn drop(&mut self) {
         self.consumers.with(|inbox| inbox.finish(self.asker));
         let end = std::mem::replace(&mut self.end, End::Unanswered);
@@ -96,7 +96,7 @@ impl Drop for Answering {
 ///
 /// As a [`Stream`], it returns the error of [`Consumer::next`] once, and then ends.
 pub struct Consumer<Q, A> {
-    bus: Arc<Opened>,
+    bus: Arc<BusInner>,
     name: Arc<str>,
     number: u64,
     /// Whether the stream has returned its error.
@@ -105,7 +105,7 @@ pub struct Consumer<Q, A> {
 }
 
 impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
-    pub(super) fn new(bus: Arc<Opened>, name: &str) -> Self {
+    pub(super) fn new(bus: Arc<BusInner>, name: &str) -> Self {
         let name = name.into();
         let number = bus.consumers.with(|inbox| inbox.add(&name));
         Consumer { bus, name, number, is_over: false, types: PhantomData }
@@ -117,7 +117,7 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
     /// # Errors
     /// [`StreamEnd::Ended`] if the client has ended, or the bus was deleted.
     pub async fn next(&mut self) -> Result<Request<Q, A>, StreamEnd> {
-        let mut waiting = Waiting(Some(self));
+        let mut waiting = WaitGuard(Some(self));
         let request = poll_fn(|cx| self.poll(cx)).await;
         waiting.0 = None;
         request
@@ -132,7 +132,7 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
             budget.made_progress();
             let (asker, message) = taken.ok_or(StreamEnd::Ended)?;
             let orders = self.bus.orders.clone();
-            let answering = Answering { consumers: consumers.clone(), orders, asker, end: End::Unanswered };
+            let answering = Responder { consumers: consumers.clone(), orders, asker, end: End::Unanswered };
             match decode_value(&message) {
                 Ok(message) => return Poll::Ready(Ok(Request { message, answering, answer: PhantomData })),
                 Err(error) => answering.end(End::Unreadable(error.to_string())),
@@ -142,9 +142,9 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
 }
 
 /// A consumer in [`Consumer::next`]. If that is cancelled, the consumer loses its turn.
-struct Waiting<'a, Q, A>(Option<&'a Consumer<Q, A>>);
+struct WaitGuard<'a, Q, A>(Option<&'a Consumer<Q, A>>);
 
-impl<Q, A> Drop for Waiting<'_, Q, A> {
+impl<Q, A> Drop for WaitGuard<'_, Q, A> {
     fn drop(&mut self) {
         if let Some(Consumer { bus, name, number, .. }) = self.0 {
             bus.consumers.with(|inbox| inbox.stop_waiting(name, *number));
@@ -182,7 +182,7 @@ impl<Q, A> fmt::Debug for Consumer<Q, A> {
 /// A request of another client. If it is dropped without an answer, the caller gets [`BusError::Unanswered`].
 pub struct Request<Q, A> {
     message: Q,
-    answering: Answering,
+    answering: Responder,
     answer: PhantomData<fn(A)>,
 }
 

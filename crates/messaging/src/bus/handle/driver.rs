@@ -33,7 +33,7 @@ const TURN: Duration = Duration::from_millis(5);
 pub(super) enum Order {
     /// An answer to a message, in this time. The driver stores the number of the request for the next two
     /// orders.
-    Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: Asking },
+    Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: PendingRequest },
     /// The request is one-way.
     Detach(Arc<AtomicU64>),
     /// The program has stopped waiting for the request.
@@ -46,12 +46,12 @@ pub(super) enum Order {
 
 /// A request of the program that has not ended.
 #[derive(Debug)]
-pub(super) struct Asking {
+pub(super) struct PendingRequest {
     pub(super) room: Room,
     pub(super) answer: oneshot::Sender<Result<Bytes, BusError>>,
 }
 
-impl Asking {
+impl PendingRequest {
     fn end(self, result: Result<Bytes, BusError>) {
         // The program may use the room as soon as it has the result.
         drop(self.room);
@@ -67,7 +67,7 @@ pub(super) struct Driver {
     pub(super) begin: Instant,
     /// The places that the core knows.
     pub(super) places: OrdMap<PlaceId, Place>,
-    pub(super) answers: BTreeMap<u64, Asking>,
+    pub(super) answers: BTreeMap<u64, PendingRequest>,
     /// When all consumers are woken for requests that are still queued.
     pub(super) end_of_turn: Option<Duration>,
 }
@@ -112,7 +112,9 @@ impl Driver {
             }
             self.look_at_places();
             let now = self.begin.elapsed();
-            events.drain(..).for_each(|event| self.take(now, event));
+            for event in events.drain(..) {
+                self.take(now, event);
+            }
             self.core.tick(now);
             self.carry_out();
             self.watch_turns(now);
@@ -158,7 +160,9 @@ impl Driver {
                 self.links.adopt(link, connection);
             }
             Event::Link(LinkEvent::Frames(link, frames)) => {
-                frames.iter().for_each(|frame| self.core.frame(now, link, frame));
+                for frame in frames.iter() {
+                    self.core.frame(now, link, frame);
+                }
             }
             Event::Link(LinkEvent::Closed(link, _)) => self.core.closed(now, link),
             Event::Link(LinkEvent::Dialed(_)) => {}

@@ -9,13 +9,13 @@ use atomix_resource::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// The version of these frames.
-pub(super) const VERSION: u16 = 1;
+pub(in crate::bus) const VERSION: u16 = 1;
 /// Bytes of a request or reply beside its message and name, at most.
 const HEADER: usize = 32;
 
 /// A frame on a connection between two clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Frame<'a> {
+pub(in crate::bus) enum Frame<'a> {
     /// The first frame of the client that connects. `to` is the identity of the place that it wants to reach.
     Hello { version: u16, to: u64 },
     /// The other end is that place. Requests may follow.
@@ -46,7 +46,7 @@ pub(super) enum Frame<'a> {
 
 /// The bytes of a message or an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Body<'a>(pub(super) &'a [u8]);
+pub(in crate::bus) struct Body<'a>(pub(in crate::bus) &'a [u8]);
 
 impl Serialize for Body<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -70,7 +70,7 @@ pub enum End<B = Bytes> {
 }
 
 impl<B> End<B> {
-    pub(super) fn map<'a, C>(&'a self, answer: impl Fn(&'a B) -> C) -> End<C> {
+    pub(in crate::bus) fn map<'a, C>(&'a self, answer: impl Fn(&'a B) -> C) -> End<C> {
         match self {
             End::Answered(body) => End::Answered(answer(body)),
             End::Unanswered => End::Unanswered,
@@ -84,9 +84,9 @@ impl<B> End<B> {
 impl<'a> Frame<'a> {
     /// Follows `Welcome`, and offers the frames that a legacy client does not know. No request has this
     /// number.
-    pub(super) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
+    pub(in crate::bus) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(in crate::bus) fn encode(&self) -> Bytes {
         let body = match self {
             Frame::Request { name, message, .. } => name.len() + message.0.len(),
             Frame::Reply { end: End::Answered(answer), .. } => answer.0.len(),
@@ -96,7 +96,7 @@ impl<'a> Frame<'a> {
         postcard::to_extend(self, Vec::with_capacity(HEADER + body)).unwrap_or_default().into()
     }
 
-    pub(super) fn decode(frame: &'a Bytes) -> Option<Self> {
+    pub(in crate::bus) fn decode(frame: &'a Bytes) -> Option<Self> {
         let (decoded, rest) = postcard::take_from_bytes(frame).ok()?;
         rest.is_empty().then_some(decoded)
     }

@@ -25,7 +25,7 @@ pub(super) enum Effect {
 
 /// A request that no consumer has taken.
 #[derive(Debug)]
-struct Queued {
+struct QueuedRequest {
     asker: Asker,
     message: Bytes,
 }
@@ -37,11 +37,11 @@ struct Queue {
     /// Consumers that wait for a request, the next one first.
     idle: VecDeque<(u64, Waker)>,
     /// Requests by their caller and arrival. Callers take turns.
-    wanted: BTreeMap<(u64, u64), Queued>,
+    wanted: BTreeMap<(u64, u64), QueuedRequest>,
     /// The caller whose turn is next.
     turn: u64,
     /// Requests that no caller waits for, by their arrival.
-    abandoned: BTreeMap<u64, Queued>,
+    abandoned: BTreeMap<u64, QueuedRequest>,
     /// Invariant: the charge of `wanted`.
     bytes: usize,
     /// Invariant: the charge of `abandoned`.
@@ -66,18 +66,18 @@ impl Queue {
         }
     }
 
-    fn remove_wanted(&mut self, caller: u64, arrival: u64) -> Option<Queued> {
+    fn remove_wanted(&mut self, caller: u64, arrival: u64) -> Option<QueuedRequest> {
         self.wanted.remove(&(caller, arrival)).inspect(|queued| self.bytes -= charge(&queued.message))
     }
 
-    fn pop_abandoned(&mut self) -> Option<Queued> {
+    fn pop_abandoned(&mut self) -> Option<QueuedRequest> {
         let (_, oldest) = self.abandoned.pop_first()?;
         self.abandoned_bytes -= charge(&oldest.message);
         Some(oldest)
     }
 
     /// Drops the oldest abandoned request. Its caller needs no reply.
-    fn drop_abandoned(&mut self, known: &mut BTreeMap<Asker, Known>) {
+    fn drop_abandoned(&mut self, known: &mut BTreeMap<Asker, RequestRecord>) {
         if let Some(oldest) = self.pop_abandoned() {
             known.remove(&oldest.asker);
         }
@@ -104,7 +104,7 @@ impl Queue {
 
 /// A request that is queued or taken.
 #[derive(Debug)]
-struct Known {
+struct RequestRecord {
     /// The name and the arrival, until a consumer takes it.
     queued: Option<(Arc<str>, u64)>,
     is_one_way: bool,
@@ -117,7 +117,7 @@ struct Known {
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     queues: BTreeMap<Arc<str>, Queue>,
-    known: BTreeMap<Asker, Known>,
+    known: BTreeMap<Asker, RequestRecord>,
     /// Number of other clients that are connected.
     callers: usize,
     /// Callers that are behind in reading their answers.
@@ -157,7 +157,7 @@ impl Inbox {
             return false;
         }
         let Some((name, queue)) = self.queues.remove_entry(name) else { return false };
-        for Queued { asker, .. } in queue.wanted.into_values().chain(queue.abandoned.into_values()) {
+        for QueuedRequest { asker, .. } in queue.wanted.into_values().chain(queue.abandoned.into_values()) {
             self.known.remove(&asker);
             self.effects.push(Effect::Refuse(asker, End::NoConsumer));
         }
@@ -176,13 +176,16 @@ impl Inbox {
         }
         self.last_arrival += 1;
         queue.bytes += charge(&message);
-        queue.wanted.insert((asker.caller(), self.last_arrival), Queued { asker, message });
-        self.effects.extend(queue.idle.pop_front().map(|(_, waker)| Effect::Wake(waker)));
+        queue.wanted.insert((asker.caller(), self.last_arrival), QueuedRequest { asker, message });
+        if let Some((_, waker)) = queue.idle.pop_front() {
+            self.effects.push(Effect::Wake(waker));
+        }
         if !queue.idle.is_empty() {
             self.woken.insert(name.clone());
         }
         let queued = Some((name, self.last_arrival));
-        self.known.insert(asker, Known { queued, is_one_way: false, is_abandoned: false, watchers: None });
+        self.known
+            .insert(asker, RequestRecord { queued, is_one_way: false, is_abandoned: false, watchers: None });
     }
 
     /// Takes the next request for a consumer. `None` if no more will come.
@@ -210,7 +213,7 @@ impl Inbox {
             None if queue.wanted.is_empty() => queue.pop_abandoned(),
             None => None,
         };
-        let Some(Queued { asker, message }) = next else {
+        let Some(QueuedRequest { asker, message }) = next else {
             if self.is_over {
                 return Poll::Ready(None);
             }
@@ -227,8 +230,10 @@ impl Inbox {
     pub(super) fn stop_waiting(&mut self, name: &str, consumer: u64) {
         let Some(queue) = self.queues.get_mut(name) else { return };
         queue.idle.retain(|(idle, _)| *idle != consumer);
-        if !queue.is_empty() {
-            self.effects.extend(queue.idle.pop_front().map(|(_, waker)| Effect::Wake(waker)));
+        if !queue.is_empty()
+            && let Some((_, waker)) = queue.idle.pop_front()
+        {
+            self.effects.push(Effect::Wake(waker));
         }
     }
 
@@ -266,16 +271,22 @@ impl Inbox {
         match notice {
             Notice::Connected => self.callers += 1,
             Notice::OneWay(asker) => {
-                self.known.get_mut(&asker).into_iter().for_each(|known| known.is_one_way = true)
+                if let Some(known) = self.known.get_mut(&asker) {
+                    known.is_one_way = true;
+                }
             }
             Notice::Abandoned(asker) => self.abandon(asker),
             Notice::Probe { caller, name, recall } => self.probe(caller, name, recall),
-            Notice::Behind { caller, is_behind: true } => drop(self.behind.insert(caller)),
+            Notice::Behind { caller, is_behind: true } => {
+                self.behind.insert(caller);
+            }
             Notice::Behind { caller, is_behind: false } => self.catch_up(caller),
             Notice::Gone { caller, marks_one_way } => {
                 self.callers -= 1;
                 self.catch_up(caller);
-                self.queues.values_mut().for_each(|queue| _ = queue.probing.remove(&caller));
+                for queue in self.queues.values_mut() {
+                    queue.probing.remove(&caller);
+                }
                 let requests = self.known.range(Asker::Link(caller, 0)..=Asker::Link(caller, u64::MAX));
                 let unwanted = requests.filter(|(_, known)| marks_one_way && !known.is_one_way);
                 for asker in unwanted.map(|(asker, _)| *asker).collect::<Vec<_>>() {
@@ -289,7 +300,9 @@ impl Inbox {
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.behind.clear();
-        self.queues.values_mut().for_each(|queue| queue.wake_all(&mut self.effects));
+        for queue in self.queues.values_mut() {
+            queue.wake_all(&mut self.effects);
+        }
     }
 
     fn abandon(&mut self, asker: Asker) {
@@ -315,10 +328,11 @@ impl Inbox {
             return self.effects.push(Effect::Ready(caller, name));
         };
         // The caller may have forgotten a one-way request, and could then give it to no other consumer.
-        let is_awaited =
-            |_: &_, queued: &mut Queued| self.known.get(&queued.asker).is_none_or(|known| !known.is_one_way);
+        let is_awaited = |_: &_, queued: &mut QueuedRequest| {
+            self.known.get(&queued.asker).is_none_or(|known| !known.is_one_way)
+        };
         let oldest = queue.wanted.extract_if((caller, 0)..=(caller, u64::MAX), is_awaited);
-        for (_, Queued { asker, message }) in Vec::from_iter(oldest.take(recall)) {
+        for (_, QueuedRequest { asker, message }) in Vec::from_iter(oldest.take(recall)) {
             queue.bytes -= charge(&message);
             self.known.remove(&asker);
             self.effects.push(Effect::Refuse(asker, End::Busy));
@@ -332,7 +346,9 @@ impl Inbox {
     fn catch_up(&mut self, caller: u64) {
         if self.behind.remove(&caller) {
             let queues = self.queues.values_mut().filter(|queue| !queue.is_empty());
-            queues.for_each(|queue| queue.wake_all(&mut self.effects));
+            for queue in queues {
+                queue.wake_all(&mut self.effects);
+            }
         }
     }
 }

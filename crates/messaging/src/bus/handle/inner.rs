@@ -15,7 +15,7 @@ use crate::bus::state::Bus;
 
 /// An open bus. Handles, producers and consumers share it. When it is dropped, the driver ends.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct BusInner {
     pub(super) handle: Handle<Bus>,
     pub(super) view: View<Bus>,
     pub(super) address: String,
@@ -28,7 +28,7 @@ pub(super) struct Opened {
     pub(super) showing: Mutex<()>,
 }
 
-impl Opened {
+impl BusInner {
     /// Returns whether the driver runs.
     pub(super) fn is_open(&self) -> bool {
         !self.orders.is_closed()
@@ -75,7 +75,7 @@ impl Opened {
     }
 }
 
-impl Renewal for Opened {
+impl Renewal for BusInner {
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
         keep_trying(&self, session, |opened| async move {
             if !opened.handle.recovered().await {
@@ -88,7 +88,7 @@ impl Renewal for Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for BusInner {
     fn drop(&mut self) {
         self.handle.command_detached(&Leave {});
     }

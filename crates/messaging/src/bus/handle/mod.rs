@@ -1,4 +1,5 @@
-//! The handle of a bus, and its producers.
+//! Runs on clients: the handle of a bus, and all that moves requests between clients. `core` and `inbox`
+//! decide, and `driver` does the I/O.
 
 pub(super) mod consumer;
 pub(super) mod core;
@@ -28,7 +29,7 @@ use tokio::time::Instant;
 use self::consumer::{Consumer, Consumers};
 use self::core::Core;
 use self::driver::Driver;
-use self::inner::Opened;
+use self::inner::BusInner;
 use self::limits::LINK_BYTES;
 use self::producer::Producer;
 use super::error::BusError;
@@ -46,14 +47,14 @@ struct Shared {
     handle: Handle<Bus>,
     transport: Arc<dyn Transport>,
     host: Arc<dyn Host>,
-    place: Mutex<Option<Place>>,
+    attachment: Mutex<Option<Attachment>>,
     siblings: Arc<Siblings>,
 }
 
 /// The open bus that a handle uses.
 #[derive(Clone, Debug)]
-struct Place {
-    opened: Arc<Opened>,
+struct Attachment {
+    inner: Arc<BusInner>,
     /// Whether the program has called `open` on this handle.
     is_own: bool,
 }
@@ -66,12 +67,12 @@ struct Siblings {
 }
 
 impl Shared {
-    fn place(&self) -> Option<Place> {
-        self.place.lock().clone().filter(|place| place.opened.is_open())
+    fn attachment(&self) -> Option<Attachment> {
+        self.attachment.lock().clone().filter(|attachment| attachment.inner.is_open())
     }
 
-    fn set_place(&self, opened: Arc<Opened>, is_own: bool) {
-        let last = self.place.lock().replace(Place { opened, is_own });
+    fn attach(&self, inner: Arc<BusInner>, is_own: bool) {
+        let last = self.attachment.lock().replace(Attachment { inner, is_own });
         // It uses the session if it closes the bus.
         drop(last);
     }
@@ -83,15 +84,19 @@ impl Siblings {
     fn share(&self, new: Option<&Arc<Shared>>) {
         let mut handles = self.handles.lock();
         handles.retain(|handle| handle.strong_count() > 0);
-        handles.extend(new.map(Arc::downgrade));
+        if let Some(new) = new {
+            handles.push(Arc::downgrade(new));
+        }
         let live: Vec<Arc<Shared>> = handles.iter().filter_map(Weak::upgrade).collect();
-        let Some(Place { opened, .. }) = live.iter().find_map(|shared| shared.place()) else { return };
+        let Some(Attachment { inner, .. }) = live.iter().find_map(|shared| shared.attachment()) else {
+            return;
+        };
         // A handle of a deleted bus never reaches a later one at its path.
-        let resource = opened.handle.resource();
+        let resource = inner.handle.resource();
         for shared in
-            live.iter().filter(|shared| shared.place().is_none() && shared.handle.resource() == resource)
+            live.iter().filter(|shared| shared.attachment().is_none() && shared.handle.resource() == resource)
         {
-            shared.set_place(opened.clone(), false);
+            shared.attach(inner.clone(), false);
         }
     }
 }
@@ -129,7 +134,7 @@ impl DistributedMessageBus {
                 Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
                 None => Arc::default(),
             };
-            let shared = Arc::new(Shared { handle, transport, host, place: Mutex::default(), siblings });
+            let shared = Arc::new(Shared { handle, transport, host, attachment: Mutex::default(), siblings });
             shared.siblings.share(Some(&shared));
             Ok(DistributedMessageBus(shared))
         }
@@ -154,10 +159,10 @@ impl DistributedMessageBus {
     /// registered this client.
     pub async fn open(&self, address: &str) -> Result<String, BusError> {
         let _one_at_a_time = self.0.siblings.opening.lock().await;
-        match self.0.place() {
-            Some(Place { opened, is_own: true }) => return Err(BusError::IsOpen(opened.address.clone())),
-            Some(Place { opened, .. }) if opened.address == address => {
-                self.0.set_place(opened, true);
+        match self.0.attachment() {
+            Some(Attachment { inner, is_own: true }) => return Err(BusError::IsOpen(inner.address.clone())),
+            Some(Attachment { inner, .. }) if inner.address == address => {
+                self.0.attach(inner, true);
                 return Ok(address.into());
             }
             _ => {}
@@ -176,7 +181,7 @@ impl DistributedMessageBus {
         let view = View::new(handle.clone()).await?;
         let (orders, received) = mpsc::unbounded_channel();
         let consumers = Consumers::new(orders.downgrade());
-        let place = Arc::new(Opened {
+        let attachment = Arc::new(BusInner {
             handle: handle.clone(),
             view: view.clone(),
             address: listener.address(),
@@ -187,8 +192,8 @@ impl DistributedMessageBus {
             showing: Mutex::default(),
         });
         // Until here, giving up frees the address at once. Clients that connect wait for the listener.
-        place.renew_always();
-        place.show().await?;
+        attachment.renew_always();
+        attachment.show().await?;
         let limits = LinkLimits { queued_bytes: LINK_BYTES, ..LinkLimits::default() };
         let mut links = Links::new(transport.clone(), limits);
         links.serve(listener);
@@ -203,8 +208,8 @@ impl DistributedMessageBus {
             end_of_turn: None,
         };
         tokio::spawn(driver.run(received));
-        let address = place.address.clone();
-        self.0.set_place(place, true);
+        let address = attachment.address.clone();
+        self.0.attach(attachment, true);
         self.0.siblings.share(None);
         Ok(address)
     }
@@ -222,7 +227,7 @@ impl DistributedMessageBus {
         Q: DeserializeOwned,
         A: Serialize,
     {
-        let registering = self.opened().map(|opened| (Consumer::new(opened.clone(), name), opened.show()));
+        let registering = self.inner().map(|inner| (Consumer::new(inner.clone(), name), inner.show()));
         async move {
             let (consumer, shown) = registering?;
             shown.await?;
@@ -236,8 +241,8 @@ impl DistributedMessageBus {
         Producer::new(self.clone(), name)
     }
 
-    fn opened(&self) -> Result<Arc<Opened>, BusError> {
-        self.0.place().map(|place| place.opened).ok_or(BusError::NotOpen)
+    fn inner(&self) -> Result<Arc<BusInner>, BusError> {
+        self.0.attachment().map(|attachment| attachment.inner).ok_or(BusError::NotOpen)
     }
 }
 
@@ -245,7 +250,7 @@ impl fmt::Debug for DistributedMessageBus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DistributedMessageBus")
             .field("path", &self.path())
-            .field("opened", &self.0.place().map(|place| place.opened.address.clone()))
+            .field("opened", &self.0.attachment().map(|attachment| attachment.inner.address.clone()))
             .finish_non_exhaustive()
     }
 }

@@ -13,32 +13,32 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 
 use super::DistributedMessageBus;
-use super::driver::{Asking, Order};
+use super::driver::{Order, PendingRequest};
 use super::limits::{UNFINISHED_BYTES, charge};
 use super::message::encode;
 use crate::bus::error::BusError;
 
 /// Default time limit of a request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends requests to the consumers of a name.
 #[derive(Clone, Debug)]
 pub struct Producer {
     bus: DistributedMessageBus,
     name: Arc<str>,
-    patience: Duration,
+    timeout: Duration,
     buffer: usize,
 }
 
 impl Producer {
     pub(super) fn new(bus: DistributedMessageBus, name: &str) -> Self {
-        Producer { bus, name: name.into(), patience: PATIENCE, buffer: UNFINISHED_BYTES }
+        Producer { bus, name: name.into(), timeout: DEFAULT_TIMEOUT, buffer: UNFINISHED_BYTES }
     }
 
     /// Sets how long a request may take, its wait for room included. The default is 10 seconds.
     #[must_use]
     pub fn within(mut self, limit: Duration) -> Self {
-        self.patience = limit;
+        self.timeout = limit;
         self
     }
 
@@ -75,16 +75,16 @@ impl Producer {
 
     fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
         let message = encode(message)?;
-        let opened = self.bus.opened()?;
+        let opened = self.bus.inner()?;
         let room = Room::reserve(&opened.unfinished, charge(&message), self.buffer).ok_or(BusError::Busy)?;
         let (answer, receiver) = oneshot::channel();
         let number = Arc::new(AtomicU64::new(0));
         let order = Order::Ask {
             name: self.name.clone(),
             message,
-            within: self.patience,
+            within: self.timeout,
             number: number.clone(),
-            asking: Asking { room, answer },
+            asking: PendingRequest { room, answer },
         };
         opened.orders.send(order).map_err(|_| BusError::NotOpen)?;
         Ok(Answer { receiver, orders: opened.orders.downgrade(), number, when_dropped: Some(Order::Detach) })

@@ -351,7 +351,7 @@ async fn silent_place(world: &World, greetings: usize) -> atomix_resource::Handl
         let mut held = Vec::new();
         while let Ok(mut connection) = listener.accept().await {
             if held.len() < greetings {
-                let welcome = frame::Frame::Welcome.encode();
+                let welcome = handle::frame::Frame::Welcome.encode();
                 connection.sender.send(&mut vec![welcome]).await.unwrap();
             }
             held.push(connection);

@@ -22,8 +22,8 @@ use bytes::Bytes;
 pub(crate) use self::sending::is_between_sessions;
 use self::sending::submit;
 use super::call::Call;
-use super::instance::{Checking, Opened, Place};
-use super::opening::{LEVEL_PATIENCE, Opening};
+use super::instance::{CheckFuture, InstanceRef, OpenInstance};
+use super::opening::{LEVEL_TIMEOUT, Opening};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
@@ -74,9 +74,10 @@ pub fn open<H: ResourceHandle>(
 /// An open resource with the state `R`. Clones share the instance.
 ///
 /// If the client recovers, the handle goes on in each later session. Then the sinks of [`Handle::events`]
-/// have ended. A handle that keeps more than single calls attaches that with [`Renewed`](crate::Renewed).
+/// have ended. A handle that keeps more than single calls attaches that with
+/// [`PerSession`](crate::PerSession).
 pub struct Handle<R> {
-    opened: Opened,
+    instance_ref: InstanceRef,
     /// The client, if it recovers. With it, errors distinguish whether a retry can help.
     client: Option<Arc<Sessions>>,
     path: Arc<str>,
@@ -106,23 +107,32 @@ impl<R: Resource> Handle<R> {
         configuration: &R::Configuration,
         sharing: Sharing,
     ) -> Opening<R> {
-        Opening::new(session, path, configuration, sharing, LEVEL_PATIENCE)
+        Opening::new(session, path, configuration, sharing, LEVEL_TIMEOUT)
     }
 
     pub(crate) fn new(
-        opened: Opened,
+        instance_ref: InstanceRef,
         client: Option<Arc<Sessions>>,
         path: Arc<str>,
         sharing: Sharing,
     ) -> Self {
-        let encoder = Encoder::new(opened.place().session.command_bytes());
-        Handle { opened, client, path, encoder, fence: None, is_reserved: false, sharing, state: PhantomData }
+        let encoder = Encoder::new(instance_ref.current().session.command_bytes());
+        Handle {
+            instance_ref,
+            client,
+            path,
+            encoder,
+            fence: None,
+            is_reserved: false,
+            sharing,
+            state: PhantomData,
+        }
     }
 
     /// Returns this handle in the client's present session. It ends with that session.
     #[must_use]
     pub fn present(&self) -> Self {
-        Handle { opened: Opened::Once(self.opened.place()), ..self.clone() }
+        Handle { instance_ref: InstanceRef::Single(self.instance_ref.current()), ..self.clone() }
     }
 
     /// As [`Handle::present`], for operations that make sense only in that session. After its end, errors
@@ -151,7 +161,7 @@ impl<R: Resource> Handle<R> {
     ) -> Arc<T> {
         match self.session().locals().filter(|_| self.sharing == Sharing::Shared) {
             Some(locals) => {
-                let is_same = |value: &T| handle_of(value).opened.continues_as(&self.opened);
+                let is_same = |value: &T| handle_of(value).instance_ref.continues_as(&self.instance_ref);
                 locals.get_or_create(&self.path, is_same, create)
             }
             None => create(),
@@ -172,6 +182,7 @@ impl<R: Resource> Handle<R> {
     /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens
     /// of locks from now on, so that they know a token after its holder has given it back.
     #[must_use]
+    #[doc(hidden)]
     pub fn for_fencing(&self) -> Self {
         let pinned = self.pinned();
         pinned.announce_fencing();
@@ -179,8 +190,8 @@ impl<R: Resource> Handle<R> {
     }
 
     fn announce_fencing(&self) {
-        let place = self.opened.place();
-        place.announcement.submit(&*place.session, &self.path);
+        let instance = self.instance_ref.current();
+        instance.announcement.submit(&*instance.session, &self.path);
     }
 
     /// Returns this handle as that of another kind, which has the same operations and events.
@@ -192,16 +203,16 @@ impl<R: Resource> Handle<R> {
         Handle {
             fence: self.fence,
             is_reserved: self.is_reserved,
-            ..Handle::new(self.opened.clone(), self.client.clone(), self.path.clone(), self.sharing)
+            ..Handle::new(self.instance_ref.clone(), self.client.clone(), self.path.clone(), self.sharing)
         }
     }
 
     /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will
     /// follow.
     pub async fn recovered(&self) -> bool {
-        let is_open = || !self.opened.place().session.state().is_final();
-        match (&self.client, &self.opened) {
-            (Some(client), Opened::Again(_)) => client.recovered(is_open).await,
+        let is_open = || !self.instance_ref.current().session.state().is_final();
+        match (&self.client, &self.instance_ref) {
+            (Some(client), InstanceRef::Recovering(_)) => client.recovered(is_open).await,
             _ => is_open(),
         }
     }
@@ -217,6 +228,7 @@ impl<R: Resource> Handle<R> {
     /// As [`Handle::hold_back_recovery`]. Logs and errors name the guard by the resource's path and by
     /// `location`.
     #[must_use]
+    #[doc(hidden)]
     pub fn hold_back_recovery_from(&self, location: &'static Location<'static>) -> Option<Guard> {
         self.client.as_ref().map(|client| client.guard_from(GuardOrigin::new(self.path.clone(), location)))
     }
@@ -224,13 +236,15 @@ impl<R: Resource> Handle<R> {
     /// A resource that was removed while it was unused may have been created by another client, with another
     /// configuration. Then `is_same` decides whether this handle can use it.
     #[doc(hidden)]
-    pub fn check_again(&self, is_same: impl Fn(Self) -> Checking + Send + Sync + 'static) {
-        if let Opened::Again(reopened) = &self.opened {
+    pub fn check_again(&self, is_same: impl Fn(Self) -> CheckFuture + Send + Sync + 'static) {
+        if let InstanceRef::Recovering(recovering) = &self.instance_ref {
             let path = self.path.clone();
             let sharing = self.sharing;
-            let check = move |place| is_same(Handle::new(Opened::Once(place), None, path.clone(), sharing));
+            let check = move |instance| {
+                is_same(Handle::new(InstanceRef::Single(instance), None, path.clone(), sharing))
+            };
             // A handle is configured once.
-            let _ = reopened.again.is_as_configured.set(Box::new(check));
+            let _ = recovering.request.is_as_configured.set(Box::new(check));
         }
     }
 
@@ -268,12 +282,8 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
     {
         self.call(command, |session, encoded| {
-            submit(
-                session,
-                self.is_reserved,
-                self.in_form(self.fence.map(Form::Wrapped), encoded),
-                &mut numbered,
-            )
+            let command = self.in_form(self.fence.map(Form::Wrapped), encoded);
+            submit(session, self.is_reserved, command, &mut numbered)
         })
     }
 
@@ -314,13 +324,13 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
         O: Operation<Reply: Send>,
     {
-        let opened = self.opened.clone();
+        let instance_ref = self.instance_ref.clone();
         let client = self.client.clone();
         let call = self.command(command);
         async move {
             let (index, reply) = call.await?;
-            let place = opened.place();
-            let session = &place.session;
+            let instance = instance_ref.current();
+            let session = &instance.session;
             loop {
                 let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
                 match query.of(client.clone()).await {
@@ -354,11 +364,11 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
-        let place = self.opened.place();
-        if let Ok(encoded) = self.encode(place.instance, command) {
+        let instance = self.instance_ref.current();
+        if let Ok(encoded) = self.encode(instance.id, command) {
             // A former holder must still be able to end its watches, and to give back what it has.
             let fence = self.fence.filter(|_| !R::COMMANDS_OF_READERS.contains(&O::NUMBER));
-            place.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
+            instance.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
         }
     }
 
@@ -392,31 +402,31 @@ impl<R: Resource> Handle<R> {
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, encoding_of::<R>().decode(body).map_err(error));
         };
-        let place = self.opened.place();
-        place.session.events(place.instance, Box::new(decode))
+        let instance = self.instance_ref.current();
+        instance.session.events(instance.id, Box::new(decode))
     }
 
     /// Returns the session. If the client recovers, this stands for its sessions one after the other.
     #[must_use]
     pub fn session(&self) -> &Arc<dyn Session> {
-        self.opened.session()
+        self.instance_ref.session()
     }
 
     /// Returns the instance: the session's opening of the resource.
     #[must_use]
     pub fn instance(&self) -> InstanceId {
-        self.opened.place().instance
+        self.instance_ref.current().id
     }
 
-    pub(crate) fn place(&self) -> Arc<Place> {
-        self.opened.place()
+    pub(crate) fn open_instance(&self) -> Arc<OpenInstance> {
+        self.instance_ref.current()
     }
 
     /// Returns the id of the resource. If it is deleted and created again at the same path, the new resource
     /// has another id.
     #[must_use]
     pub fn resource(&self) -> ResourceId {
-        self.opened.place().resource
+        self.instance_ref.current().resource
     }
 
     /// Returns the path of the resource.
@@ -435,7 +445,12 @@ impl<R: Resource> Handle<R> {
 
 impl<R> Clone for Handle<R> {
     fn clone(&self) -> Self {
-        Handle { opened: self.opened.clone(), client: self.client.clone(), path: self.path.clone(), ..*self }
+        Handle {
+            instance_ref: self.instance_ref.clone(),
+            client: self.client.clone(),
+            path: self.path.clone(),
+            ..*self
+        }
     }
 }
 

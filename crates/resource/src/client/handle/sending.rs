@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::Handle;
 use crate::client::call::{Call, deleted};
-use crate::client::instance::{Missing, Opened, Place};
+use crate::client::instance::{Absence, InstanceRef, OpenInstance};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::state::operation::Operation;
@@ -90,7 +90,9 @@ impl<R: Resource> Handle<R> {
 
     /// Returns the client, if the calls of this handle wait for its next session.
     pub(crate) fn patient_client(&self) -> Option<&Arc<Sessions>> {
-        self.client.as_ref().filter(|client| client.is_patient() && matches!(self.opened, Opened::Again(_)))
+        self.client
+            .as_ref()
+            .filter(|client| client.is_patient() && matches!(self.instance_ref, InstanceRef::Recovering(_)))
     }
 
     pub(super) fn encode<O: Operation>(
@@ -107,12 +109,12 @@ impl<R: Resource> Handle<R> {
         operation: &O,
         send: impl FnOnce(&dyn Session, Bytes) -> Completion,
     ) -> Call<O::Reply> {
-        let place = self.opened.place();
-        let completion = match refusal(&place) {
+        let instance = self.instance_ref.current();
+        let completion = match refusal(&instance) {
             Some(refusal) => Ok(refusal),
-            None => self.encode(place.instance, operation).map(|encoded| send(&*place.session, encoded)),
+            None => self.encode(instance.id, operation).map(|encoded| send(&*instance.session, encoded)),
         };
-        self.await_reply::<O>(completion, place)
+        self.await_reply::<O>(completion, instance)
     }
 
     /// As [`Handle::call`], and again in the next session if the present one has ended without doing the
@@ -124,35 +126,36 @@ impl<R: Resource> Handle<R> {
         send: impl Fn(&dyn Session, Bytes) -> Completion + Send + Sync + 'static,
     ) -> Call<O::Reply> {
         let Some(client) = self.patient_client() else { return self.call(operation, send) };
-        let opened = self.opened.clone();
-        let place = self.opened.place();
-        let first = place.instance;
+        let instance_ref = self.instance_ref.clone();
+        let instance = self.instance_ref.current();
+        let first = instance.id;
         let head_of = head::<O> as fn(InstanceId) -> Bytes;
         let completion = self.encode(first, operation).map(|encoded| {
             client.submit_patiently(kind, encoded.len(), move || {
-                let place = opened.place();
-                let request = if place.instance == first {
+                let instance = instance_ref.current();
+                let request = if instance.id == first {
                     encoded.clone()
                 } else {
-                    [&head_of(place.instance), &encoded[head_of(first).len()..]].concat().into()
+                    // A later session has another instance, which the head of the request names.
+                    [&head_of(instance.id), &encoded[head_of(first).len()..]].concat().into()
                 };
-                refusal(&place).unwrap_or_else(|| send(&*place.session, request))
+                refusal(&instance).unwrap_or_else(|| send(&*instance.session, request))
             })
         });
-        self.await_reply::<O>(completion, place)
+        self.await_reply::<O>(completion, instance)
     }
 
     fn await_reply<O: Operation>(
         &self,
         completion: Result<Completion, EncodingError>,
-        place: Arc<Place>,
+        instance: Arc<OpenInstance>,
     ) -> Call<O::Reply> {
         Call {
             completion: completion.map(|completion| completion.of(self.client.clone())),
             kind: R::KIND,
             operation: O::NUMBER,
             encoding: encoding_of::<R>(),
-            _place: Some(place).filter(|place| place.can_be_closed()),
+            _instance: Some(instance).filter(|instance| instance.can_be_closed()),
             reply: PhantomData,
         }
     }
@@ -164,10 +167,10 @@ fn head<O: Operation>(instance: InstanceId) -> Bytes {
 }
 
 /// Returns the outcome of each operation, if the session could not open the resource.
-fn refusal(place: &Place) -> Option<Completion> {
-    Some(Completion::ready(match place.missing? {
-        Missing::Deleted => Ok(deleted()),
-        Missing::Denied(why) => Err(SessionError::NotDone(why)),
+fn refusal(instance: &OpenInstance) -> Option<Completion> {
+    Some(Completion::ready(match instance.absence? {
+        Absence::Deleted => Ok(deleted()),
+        Absence::Denied(why) => Err(SessionError::NotDone(why)),
     }))
 }
 

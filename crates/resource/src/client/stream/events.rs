@@ -65,6 +65,7 @@ impl<R: Resource> Handle<R> {
     ///
     /// # Errors
     /// Those of the first call of `subscribe`.
+    #[doc(hidden)]
     pub fn resubscribing_events<S, F>(
         &self,
         subscribe: S,
@@ -96,7 +97,7 @@ impl<R: Resource> Handle<R> {
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, encoding_of::<R>().decode(body).map_err(error), body.len());
         };
-        let place = self.place();
-        place.session.events(place.instance, Box::new(decode))
+        let instance = self.open_instance();
+        instance.session.events(instance.id, Box::new(decode))
     }
 }

@@ -21,14 +21,14 @@ pub(super) type Batch<R> = Vec<ViewChange<<R as Content>::Key, <R as Content>::V
 /// What tasks can wait for.
 #[derive(Debug)]
 pub(super) struct Status {
-    pub(super) stage: Stage,
+    pub(super) freshness: Freshness,
     /// Number of times that the values have changed.
     pub(super) version: u64,
 }
 
 /// State of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum Freshness {
     /// Changes may be missing.
     Old,
     /// Exact, as far as events have arrived.
@@ -38,21 +38,21 @@ pub(super) enum Stage {
 }
 
 /// Changes that events have reported since a watch was registered.
-struct Reported<R: Content> {
+struct ReportedChanges<R: Content> {
     /// Index of the last event that removed all values.
     cleared: Option<Index>,
     /// The latest fact of each key since then, with its index. `None`: the key has no value any more.
     latest: BTreeMap<R::Key, (Index, Option<R::Value>)>,
 }
 
-pub(super) struct Copied<R: Content> {
+pub(super) struct LocalCopy<R: Content> {
     pub(super) values: OrdMap<R::Key, R::Value>,
     /// Number of the watch whose events change the values. 0: none, because the copy is old.
     current: u64,
     /// Changes since the start of each call that reads the content, by the number of its watch. Several calls
     /// can read at the same time, and the first that has everything completes the copy. So a future that is
     /// not polled delays no other.
-    reading: BTreeMap<u64, Reported<R>>,
+    reading: BTreeMap<u64, ReportedChanges<R>>,
     /// Number of the last watch or stream.
     last: u64,
     status: watch::Sender<Status>,
@@ -60,11 +60,11 @@ pub(super) struct Copied<R: Content> {
     feeds: BTreeMap<u64, Feed<Batch<R>>>,
 }
 
-impl<R: Content> Copied<R> {
+impl<R: Content> LocalCopy<R> {
     /// Creates an empty copy, which is old.
     pub(super) fn new() -> (Self, watch::Receiver<Status>) {
-        let (status, receiver) = watch::channel(Status { stage: Stage::Old, version: 0 });
-        let copy = Copied {
+        let (status, receiver) = watch::channel(Status { freshness: Freshness::Old, version: 0 });
+        let copy = LocalCopy {
             values: OrdMap::new(),
             current: 0,
             reading: BTreeMap::new(),
@@ -78,7 +78,7 @@ impl<R: Content> Copied<R> {
     /// Adds a stream, and returns its number.
     pub(super) fn add_feed(&mut self, feed: Feed<Batch<R>>) -> u64 {
         self.last += 1;
-        if !matches!(self.status.borrow().stage, Stage::Ended(_)) {
+        if !matches!(self.status.borrow().freshness, Freshness::Ended(_)) {
             self.feeds.insert(self.last, feed);
         }
         self.last
@@ -91,7 +91,7 @@ impl<R: Content> Copied<R> {
     /// Begins to collect the events of a new watch, and returns its number.
     pub(super) fn begin_read(&mut self) -> u64 {
         self.last += 1;
-        self.reading.insert(self.last, Reported { cleared: None, latest: BTreeMap::new() });
+        self.reading.insert(self.last, ReportedChanges { cleared: None, latest: BTreeMap::new() });
         self.last
     }
 
@@ -107,20 +107,24 @@ impl<R: Content> Copied<R> {
     /// copy is now exact by this watch. It is not if events were missing, or another read was faster.
     pub(super) fn finish_read(&mut self, number: u64, values: OrdMap<R::Key, R::Value>) -> bool {
         let Some(reported) = self.reading.remove(&number) else { return false };
-        if self.status.borrow().stage != Stage::Old {
+        if self.status.borrow().freshness != Freshness::Old {
             return false;
         }
         // Events have reported everything that was written after the last clearing.
         let mut values = if reported.cleared.is_some() { OrdMap::new() } else { values };
         for (key, (_, value)) in reported.latest {
             match value {
-                Some(value) => drop(values.insert(key, value)),
-                None => drop(values.remove(&key)),
+                Some(value) => {
+                    values.insert(key, value);
+                }
+                None => {
+                    values.remove(&key);
+                }
             }
         }
         self.current = number;
         self.replace(values);
-        self.set_stage(Stage::Exact);
+        self.set_freshness(Freshness::Exact);
         true
     }
 
@@ -128,32 +132,36 @@ impl<R: Content> Copied<R> {
     pub(super) fn end(&mut self, reason: ResourceError) {
         self.current = 0;
         self.feeds.clear();
-        if !matches!(self.status.borrow().stage, Stage::Ended(_)) {
-            self.set_stage(Stage::Ended(reason));
+        if !matches!(self.status.borrow().freshness, Freshness::Ended(_)) {
+            self.set_freshness(Freshness::Ended(reason));
         }
     }
 
     /// Lets a view try again whose client was denied. It may have the right again in a later session.
     pub(super) fn forget_denial(&mut self) {
-        if matches!(&self.status.borrow().stage, Stage::Ended(reason) if reason.is_denied()) {
-            self.set_stage(Stage::Old);
+        if matches!(&self.status.borrow().freshness, Freshness::Ended(reason) if reason.is_denied()) {
+            self.set_freshness(Freshness::Old);
         }
     }
 
-    fn set_stage(&self, stage: Stage) {
-        self.status.send_modify(|status| status.stage = stage);
+    fn set_freshness(&self, freshness: Freshness) {
+        self.status.send_modify(|status| status.freshness = freshness);
     }
 
     /// Handles an event of the watch with this number. `bytes` is its length.
     fn event(&mut self, number: u64, index: Index, event: Result<R::Event, ResourceError>, bytes: usize) {
         match event.map(R::told) {
             Ok(Fact::Is(key, value)) => match self.reading.get_mut(&number) {
-                Some(reported) => drop(reported.latest.insert(key, (index, value))),
+                Some(reported) => {
+                    reported.latest.insert(key, (index, value));
+                }
                 None if number == self.current => self.set(key, value, bytes),
                 None => {}
             },
             Ok(Fact::Cleared) => match self.reading.get_mut(&number) {
-                Some(reported) => *reported = Reported { cleared: Some(index), latest: BTreeMap::new() },
+                Some(reported) => {
+                    *reported = ReportedChanges { cleared: Some(index), latest: BTreeMap::new() }
+                }
                 None if number == self.current => self.replace(OrdMap::new()),
                 None => {}
             },
@@ -169,7 +177,7 @@ impl<R: Content> Copied<R> {
         self.reading.remove(&number);
         if number == self.current {
             self.current = 0;
-            self.set_stage(Stage::Old);
+            self.set_freshness(Freshness::Old);
         }
     }
 
@@ -221,7 +229,7 @@ fn bytes_of<R: Content>(change: &ViewChange<R::Key, R::Value>) -> usize {
 
 /// Receives the events of one watch. It is dropped when its session has ended.
 pub(super) struct Sink<R: Content> {
-    pub(super) copy: Arc<Mutex<Copied<R>>>,
+    pub(super) copy: Arc<Mutex<LocalCopy<R>>>,
     pub(super) number: u64,
 }
 
@@ -239,7 +247,7 @@ impl<R: Content> Drop for Sink<R> {
 
 /// Locks a copy. The session may wait for this lock while it holds its own. So never use the session while
 /// holding this lock.
-pub(super) fn locked<R: Content>(copy: &Mutex<Copied<R>>) -> MutexGuard<'_, Copied<R>> {
+pub(super) fn locked<R: Content>(copy: &Mutex<LocalCopy<R>>) -> MutexGuard<'_, LocalCopy<R>> {
     // A stream that is dropped meanwhile leaves nothing half changed.
     copy.lock().unwrap_or_else(PoisonError::into_inner)
 }

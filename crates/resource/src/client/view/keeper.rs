@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use tokio::sync::watch;
 
 use super::Content;
-use super::copy::{Copied, Sink, Stage, Status, locked};
+use super::copy::{Freshness, LocalCopy, Sink, Status, locked};
 use crate::client::handle::Handle;
 use crate::client::per_session::{PAUSE, keep_trying};
 use crate::client::stream::StreamEnd;
@@ -28,7 +28,7 @@ const CLIENT_ENDED: ResourceError = ResourceError::NotDone(NotDone::SessionEnded
 /// What the clones of a view share.
 pub(super) struct Keeper<R: Content> {
     pub(super) handle: Handle<R>,
-    copy: Arc<Mutex<Copied<R>>>,
+    copy: Arc<Mutex<LocalCopy<R>>>,
     /// The watch that keeps the copy exact.
     watch: Mutex<Option<Watch>>,
     status: watch::Receiver<Status>,
@@ -41,7 +41,8 @@ pub(super) struct Keeper<R: Content> {
 impl<R: Content> Keeper<R> {
     /// Reads the content, and starts the background task.
     pub(super) async fn start(handle: Handle<R>) -> Result<(Arc<Self>, Subscription), ResourceError> {
-        let ((copy, status), alive) = (Copied::new(), Arc::new(()));
+        let (copy, status) = LocalCopy::new();
+        let alive = Arc::new(());
         let keeper = Arc::new(Keeper {
             handle,
             copy: Arc::new(Mutex::new(copy)),
@@ -67,9 +68,11 @@ impl<R: Content> Keeper<R> {
         // ended.
         let last = keeper.clone();
         let _end = Subscription::new(move || {
-            last.upgrade().iter().for_each(|keeper| keeper.copy().end(CLIENT_ENDED))
+            if let Some(keeper) = last.upgrade() {
+                keeper.copy().end(CLIENT_ENDED);
+            }
         });
-        while status.wait_for(|status| status.stage == Stage::Old).await.is_ok() {
+        while status.wait_for(|status| status.freshness == Freshness::Old).await.is_ok() {
             let Some(keeper) = keeper.upgrade() else { return };
             keeper.catch_up(true).await;
         }
@@ -81,9 +84,9 @@ impl<R: Content> Keeper<R> {
         let mut status = self.status.clone();
         while self.has_no_task()
             && status
-                .wait_for(|status| status.stage != Stage::Exact)
+                .wait_for(|status| status.freshness != Freshness::Exact)
                 .await
-                .is_ok_and(|status| status.stage == Stage::Old)
+                .is_ok_and(|status| status.freshness == Freshness::Old)
         {
             // The program may stop polling this future, so it must not hold up a renewal.
             self.catch_up(false).await;
@@ -114,17 +117,17 @@ impl<R: Content> Keeper<R> {
 
     /// Reads the content. Returns whether the copy is exact or has ended.
     async fn attempt(&self) -> bool {
-        self.read(&self.handle.present()).await.is_ok() || self.stage() != Stage::Old
+        self.read(&self.handle.present()).await.is_ok() || self.freshness() != Freshness::Old
     }
 
     /// Reads the content in the session of `present`, unless the copy is exact. Dropping the future leaves
     /// the copy as it was.
     pub(super) async fn read(&self, present: &Handle<R>) -> Result<(), ResourceError> {
         loop {
-            match self.stage() {
-                Stage::Exact => return Ok(()),
-                Stage::Ended(reason) => return Err(reason),
-                Stage::Old => self.read_once(present).await.inspect_err(|error| {
+            match self.freshness() {
+                Freshness::Exact => return Ok(()),
+                Freshness::Ended(reason) => return Err(reason),
+                Freshness::Old => self.read_once(present).await.inspect_err(|error| {
                     if *error == ResourceError::Deleted || error.is_denied() {
                         self.copy().end(error.clone());
                     }
@@ -146,7 +149,8 @@ impl<R: Content> Keeper<R> {
         loop {
             let page = handle.query(&R::Page::from(after), Consistency::Sequential);
             let (_, page) = page.await?;
-            let (is_last, page): (_, Vec<_>) = (R::is_last(&page), page.into());
+            let is_last = R::is_last(&page);
+            let page: Vec<_> = page.into();
             let Some((last, _)) = page.last() else { break };
             after = Some(last.clone());
             values.extend(page);
@@ -164,7 +168,7 @@ impl<R: Content> Keeper<R> {
             return Ok(());
         }
         drop(copy);
-        let has_ended = self.stage() == Stage::Old && handle.session().state().is_final();
+        let has_ended = self.freshness() == Freshness::Old && handle.session().state().is_final();
         if has_ended { Err(handle.session_ended()) } else { Ok(()) }
     }
 
@@ -172,7 +176,8 @@ impl<R: Content> Keeper<R> {
     pub(super) async fn version_after(self: &Arc<Self>, seen: u64) -> Result<u64, StreamEnd> {
         let mut status = self.status.clone();
         let mut version = pin!(async {
-            let has_news = |status: &Status| status.version > seen || matches!(status.stage, Stage::Ended(_));
+            let has_news =
+                |status: &Status| status.version > seen || matches!(status.freshness, Freshness::Ended(_));
             status.wait_for(has_news).await.map_or(seen, |status| status.version)
         });
         let mut stand_in = pin!(Some(self.clone().stand_in()));
@@ -189,10 +194,10 @@ impl<R: Content> Keeper<R> {
     /// Returns why the copy can't catch up any more. It does not wait for the background task to notice the
     /// end of the client.
     pub(super) fn end(&self) -> Option<ResourceError> {
-        match self.stage() {
-            Stage::Exact => None,
-            Stage::Ended(reason) => Some(reason),
-            Stage::Old => {
+        match self.freshness() {
+            Freshness::Exact => None,
+            Freshness::Ended(reason) => Some(reason),
+            Freshness::Old => {
                 let session = self.handle.session();
                 let recovers = session.client().is_some_and(|client| *client.goes_on().borrow());
                 (!recovers && session.state().is_final()).then_some(CLIENT_ENDED)
@@ -200,12 +205,12 @@ impl<R: Content> Keeper<R> {
         }
     }
 
-    pub(super) fn copy(&self) -> MutexGuard<'_, Copied<R>> {
+    pub(super) fn copy(&self) -> MutexGuard<'_, LocalCopy<R>> {
         locked(&self.copy)
     }
 
-    pub(super) fn stage(&self) -> Stage {
-        self.status.borrow().stage.clone()
+    pub(super) fn freshness(&self) -> Freshness {
+        self.status.borrow().freshness.clone()
     }
 
     pub(super) fn version(&self) -> u64 {

@@ -14,7 +14,7 @@ use imbl::OrdMap;
 use serde::de::DeserializeOwned;
 
 pub use self::changes::ViewChanges;
-use self::copy::Stage;
+use self::copy::Freshness;
 use self::keeper::Keeper;
 use super::handle::Handle;
 use super::stream::StreamEnd;
@@ -137,7 +137,7 @@ impl<R: Content> View<R> {
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         let session = self.keeper.handle.session();
-        self.keeper.stage() == Stage::Exact && session.valid_until() > session.now()
+        self.keeper.freshness() == Freshness::Exact && session.valid_until() > session.now()
     }
 
     /// Waits until the copy has all changes that completed before this call.
@@ -151,7 +151,7 @@ impl<R: Content> View<R> {
                 keeper.read(&present).await?;
                 // The answer arrives after all events that precede it.
                 present.synchronize().await?;
-                if keeper.stage() == Stage::Exact {
+                if keeper.freshness() == Freshness::Exact {
                     return Ok(());
                 }
             }

@@ -139,7 +139,8 @@ impl<'r, 'd, 'a> Items<'r, 'd, 'a> {
     #[inline]
     fn begin(&mut self) -> bool {
         let Some(left) = self.left.checked_sub(1) else { return false };
-        (self.left, self.before) = (left, self.reader.rest.len());
+        self.left = left;
+        self.before = self.reader.rest.len();
         true
     }
 

@@ -11,17 +11,17 @@ use atomix_protocol::Sequence;
 use super::hold::Hold;
 use super::request::Request;
 use super::requests::Denied;
-use super::waiters::Decided;
+use super::waiters::Decision;
 
 /// A request until its grant. Dropping it ends the request, or gives the grant back.
 #[must_use = "the request was submitted, but only awaiting this returns the grant"]
-pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = Granted<G>> + Send>>);
+pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = GrantResult<G>> + Send>>);
 
 /// The grant and its data.
-pub(super) type Granted<G> = Result<(Hold, G), Denied>;
+pub(super) type GrantResult<G> = Result<(Hold, G), Denied>;
 
 impl<G> Future for Pending<G> {
-    type Output = Granted<G>;
+    type Output = GrantResult<G>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.0.as_mut().poll(cx)
@@ -35,7 +35,7 @@ impl<G> fmt::Debug for Pending<G> {
 }
 
 /// The reply to a request. `None` if the request waits for an event.
-pub(super) type Reply<G> = Option<Decided<G>>;
+pub(super) type Reply<G> = Option<Decision<G>>;
 
 /// A request in the queue. Dropping it ends the request, or gives the grant back.
 pub struct Queued<G> {
@@ -52,11 +52,12 @@ impl<G: Send + 'static> Queued<G> {
         Pending(Box::pin(self.request.grant(ready(self.reply), None)))
     }
 
-    /// Waits for a grant that the resource does not keep: see [`Requests::pass`](crate::grant::Requests::pass).
+    /// Waits for a grant that the resource does not keep: see
+    /// [`Requests::pass`](crate::grant::Requests::pass).
     ///
     /// # Errors
     /// [`Denied`].
-    pub fn passed(self) -> impl Future<Output = Decided<G>> + Send + use<G> {
+    pub fn passed(self) -> impl Future<Output = Decision<G>> + Send + use<G> {
         self.request.pass(ready(self.reply), None)
     }
 }

@@ -10,10 +10,10 @@ use atomix_session::Session;
 use tokio::sync::oneshot;
 
 use super::hold::{Hold, ended, first};
-use super::pending::{Granted, Reply};
+use super::pending::{GrantResult, Reply};
 use super::requests::{AnyRequests, Denied};
 use super::revocations::Revocable;
-use super::waiters::Decided;
+use super::waiters::Decision;
 use crate::error::ResourceError;
 use crate::grant::wire::Refusal;
 
@@ -24,7 +24,7 @@ pub(super) struct Request<G> {
     /// `None`: there is nothing to end on the server.
     pub(super) request: Option<Sequence>,
     /// The event that brings the verdict if the request waits. `None` if the request was not submitted.
-    pub(super) event: Option<oneshot::Receiver<Decided<G>>>,
+    pub(super) event: Option<oneshot::Receiver<Decision<G>>>,
     /// Passes to the grant, if the resource revokes single grants.
     pub(super) revocable: Option<Revocable>,
     /// The program's call, by which logs and errors name the grant.
@@ -39,7 +39,7 @@ impl<G> Request<G> {
         reply: impl Future<Output = Reply<G>>,
         time_up: impl Future<Output = ()>,
         session_ended: impl Fn() -> Denied,
-    ) -> Decided<G> {
+    ) -> Decision<G> {
         let session = self.requests.session().clone();
         let told = async {
             match self.event.take() {
@@ -71,7 +71,7 @@ impl<G> Request<G> {
         mut self,
         reply: impl Future<Output = Reply<G>>,
         until: Option<LocalTime>,
-    ) -> Decided<G> {
+    ) -> Decision<G> {
         let ended = || ResourceError::Unknown("the session has ended".into()).into();
         let time_up = sleep_until(self.requests.session().clone(), until);
         let passed = self.decision(reply, time_up, ended).await?;
@@ -84,7 +84,7 @@ impl<G> Request<G> {
         mut self,
         reply: impl Future<Output = Reply<G>>,
         until: Option<LocalTime>,
-    ) -> Granted<G> {
+    ) -> GrantResult<G> {
         let requests = self.requests.clone();
         let session = requests.session();
         let session_ended = || Denied::Resource(requests.session_ended());

@@ -4,6 +4,7 @@ use std::fmt;
 use std::panic::Location;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
 use atomix_session::{Guard, NotDone, Session, Subscription};
@@ -13,14 +14,17 @@ use tokio::sync::watch;
 use super::pending::{Pending, Queued, Reply};
 use super::request::{Request, before, sleep_until};
 use super::revocations::Revocations;
-use super::waiters::Waiting;
+use super::waiters::Waiters;
 use crate::client::handle::{Handle, is_between_sessions};
-use crate::client::per_session::Renewed;
+use crate::client::per_session::PerSession;
 use crate::error::ResourceError;
 use crate::grant::wire::{GrantEvent, Refusal, Verdict};
 use crate::registry::stopped::is_guarded;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{Resource, encoding_of};
+
+/// Pause after a refusal that passes by itself.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// A resource that grants something to the requests of clients.
 pub trait Granting: Resource + Apply<Self::Leave> {
@@ -64,21 +68,21 @@ impl Denied {
 /// An open resource that grants something. Its handles share it.
 pub struct Requests<S: Granting> {
     handle: Handle<S>,
-    present: Renewed<InSession<S>>,
+    present: PerSession<InSession<S>>,
 }
 
 /// The requests and grants of one session. They end with it.
 struct InSession<S: Granting> {
     _events: Subscription,
     handle: Handle<S>,
-    waiting: Arc<Waiting<S::Grant>>,
+    waiting: Arc<Waiters<S::Grant>>,
     revocations: Arc<Revocations>,
 }
 
 impl<S: Granting> InSession<S> {
     /// Follows the events of the resource.
     fn new(handle: Handle<S>) -> Self {
-        let waiting = Arc::new(Waiting::new());
+        let waiting = Arc::new(Waiters::new());
         let revocations = Arc::<Revocations>::default();
         let told = waiting.clone();
         let revocable = revocations.clone();
@@ -95,10 +99,8 @@ impl<S: Granting> InSession<S> {
             // A program's own verdict may have been too large for a frame. The requests would then wait for
             // ever.
             Err(ResourceError::Lagged) if is_guarded(S::KIND) => {
-                told.fail(
-                    &ResourceError::Unknown("an event is missing, which may have been a large grant".into())
-                        .into(),
-                );
+                let reason = "an event is missing, which may have been a large grant";
+                told.fail(&ResourceError::Unknown(reason.into()).into());
             }
             // Otherwise a slow client misses only optional events. Verdicts are not optional.
             Ok(None) | Err(ResourceError::Lagged) => {}
@@ -113,7 +115,7 @@ impl<S: Granting> Requests<S> {
     /// Requests to an open resource.
     #[must_use]
     pub fn new(handle: Handle<S>) -> Arc<Self> {
-        Arc::new(Requests { handle, present: Renewed::default() })
+        Arc::new(Requests { handle, present: PerSession::default() })
     }
 
     /// The open resource.
@@ -130,7 +132,7 @@ impl<S: Granting> Requests<S> {
         let Denied::Resource(error) = denied else { return false };
         if matches!(error, ResourceError::NotDone(TooFast | TooManyBytes | Busy | Full | TimedOut)) {
             let session = self.handle.session();
-            session.sleep_until(session.now() + std::time::Duration::from_millis(50)).await;
+            session.sleep_until(session.now() + REFUSAL_PAUSE).await;
             return true;
         }
         let is_over = matches!(error, ResourceError::NotDone(SessionEnded | Recovering));
@@ -157,6 +159,7 @@ impl<S: Granting> Requests<S> {
     ///
     /// # Errors
     /// [`Denied`].
+    #[doc(hidden)]
     pub fn request_from<O>(
         self: &Arc<Self>,
         location: &'static Location<'static>,
@@ -171,16 +174,16 @@ impl<S: Granting> Requests<S> {
             let (request, reply) = requests.submit(command, location);
             request.grant(reply, deadline)
         };
-        Pending(Box::pin(self.across_sessions(command, deadline, Repeated::Always, attempt)))
+        Pending(Box::pin(self.across_sessions(command, deadline, Repetition::Always, attempt)))
     }
 
     /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session, as far
-    /// as `repeated` allows.
+    /// as `repetition` allows.
     fn across_sessions<O, T, F, A>(
         self: &Arc<Self>,
         command: &O,
         deadline: Option<LocalTime>,
-        repeated: Repeated,
+        repetition: Repetition,
         attempt: A,
     ) -> impl Future<Output = Result<T, Denied>> + Send + use<S, O, T, F, A>
     where
@@ -189,9 +192,9 @@ impl<S: Granting> Requests<S> {
         F: Future<Output = Result<T, Denied>> + Send,
         A: Fn(&Self, &O) -> F + Send,
     {
-        // An operation need not be `Clone`, but it can be encoded.
-        let may_repeat = |_: &_| repeated == Repeated::Always || !self.handle.is_guarded();
+        let may_repeat = |_: &_| repetition == Repetition::Always || !self.handle.is_guarded();
         let patient = self.handle.patient_client().filter(may_repeat).and_then(|client| {
+            // An operation need not be `Clone`, but it can be encoded.
             let encoded = encoding_of::<S>().encode_request(&[], command, usize::MAX).ok()?;
             Some((self.clone(), client.clone(), self.handle.present(), encoded))
         });
@@ -201,7 +204,7 @@ impl<S: Granting> Requests<S> {
             let Some((requests, client, mut present, encoded)) = patient else { return result };
             while let Err(denied) = &result {
                 let was_not_done = matches!(denied, Denied::Resource(error) if is_between_sessions(error));
-                let is_void = repeated == Repeated::Always
+                let is_void = repetition == Repetition::Always
                     && denied.is_unknown()
                     && present.session().state().is_final();
                 if !was_not_done && !is_void {
@@ -237,7 +240,7 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.passage(command, deadline, Repeated::AsWrite)
+        self.passage(command, deadline, Repetition::AsWrite)
     }
 
     /// As [`Requests::pass`], for a command that only waits, such as for a latch. If calls wait for a
@@ -254,14 +257,14 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.passage(command, deadline, Repeated::Always)
+        self.passage(command, deadline, Repetition::Always)
     }
 
     fn passage<O>(
         self: &Arc<Self>,
         command: &O,
         deadline: Option<LocalTime>,
-        repeated: Repeated,
+        repetition: Repetition,
     ) -> impl Future<Output = Result<(Index, S::Grant), Denied>> + Send + use<S, O>
     where
         S: Apply<O>,
@@ -272,7 +275,7 @@ impl<S: Granting> Requests<S> {
             request.pass(reply, deadline)
         };
         // The future is large, and programs join several of them.
-        Box::pin(self.across_sessions(command, deadline, repeated, attempt))
+        Box::pin(self.across_sessions(command, deadline, repetition, attempt))
     }
 
     /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
@@ -297,6 +300,7 @@ impl<S: Granting> Requests<S> {
     ///
     /// # Errors
     /// [`Denied`].
+    #[doc(hidden)]
     pub fn enqueue_from<O>(
         self: &Arc<Self>,
         location: &'static Location<'static>,
@@ -333,7 +337,9 @@ impl<S: Granting> Requests<S> {
         let mut revocable = None;
         let call = handle.command_numbered(command, |request| {
             joined = Some((request, present.waiting.join(request)));
-            revocable = S::REVOKES_SINGLE_GRANTS.then(|| present.revocations.add(request));
+            if S::REVOKES_SINGLE_GRANTS {
+                revocable = Some(present.revocations.add(request));
+            }
         });
         let (request, event) = joined.unzip();
         let reply = async move {
@@ -348,7 +354,7 @@ impl<S: Granting> Requests<S> {
 
 /// Which requests go on in the next session.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeated {
+enum Repetition {
     /// Each one that the end of its session has ended. Its grant would have ended too.
     Always,
     /// Only one that was certainly not done, and that no guard may have protected.

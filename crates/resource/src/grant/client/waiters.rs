@@ -9,25 +9,25 @@ use tokio::sync::{oneshot, watch};
 use super::requests::Denied;
 
 /// How a request ended: with a grant and its index, or without one.
-pub(super) type Decided<G> = Result<(Index, G), Denied>;
+pub(super) type Decision<G> = Result<(Index, G), Denied>;
 
 /// Requests that wait for an event, and what was revoked.
 ///
-/// The event sink and [`Waiting::join`] run with the session's lock held. So nothing in here calls the
+/// The event sink and [`Waiters::join`] run with the session's lock held. So nothing in here calls the
 /// session, and the lock in here is held only for one access to the table.
-pub(super) struct Waiting<G> {
-    requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decided<G>>>>,
+pub(super) struct Waiters<G> {
+    requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decision<G>>>>,
     /// All grants up to this index are revoked.
     revoked: watch::Sender<Index>,
 }
 
-impl<G> Waiting<G> {
+impl<G> Waiters<G> {
     pub(super) fn new() -> Self {
-        Waiting { requests: Mutex::default(), revoked: watch::Sender::new(Index::ZERO) }
+        Waiters { requests: Mutex::default(), revoked: watch::Sender::new(Index::ZERO) }
     }
 
     /// Adds a request. The receiver gets its verdict.
-    pub(super) fn join(&self, request: Sequence) -> oneshot::Receiver<Decided<G>> {
+    pub(super) fn join(&self, request: Sequence) -> oneshot::Receiver<Decision<G>> {
         let (sender, receiver) = oneshot::channel();
         self.requests().insert(request, sender);
         receiver
@@ -39,7 +39,7 @@ impl<G> Waiting<G> {
         drop(left);
     }
 
-    pub(super) fn decide(&self, request: Sequence, decided: Decided<G>) {
+    pub(super) fn decide(&self, request: Sequence, decided: Decision<G>) {
         let waiting = self.requests().remove(&request);
         if let Some(waiting) = waiting {
             // A request that was dropped meanwhile gives the grant back itself.
@@ -57,14 +57,20 @@ impl<G> Waiting<G> {
 
     /// Revokes all grants up to this index, also those that their requests have not received yet.
     pub(super) fn revoke(&self, through: Index) {
-        self.revoked.send_if_modified(|revoked| std::mem::replace(revoked, through.max(*revoked)) < through);
+        self.revoked.send_if_modified(|revoked| {
+            let is_later = *revoked < through;
+            if is_later {
+                *revoked = through;
+            }
+            is_later
+        });
     }
 
     pub(super) fn revoked(&self) -> watch::Receiver<Index> {
         self.revoked.subscribe()
     }
 
-    fn requests(&self) -> MutexGuard<'_, BTreeMap<Sequence, oneshot::Sender<Decided<G>>>> {
+    fn requests(&self) -> MutexGuard<'_, BTreeMap<Sequence, oneshot::Sender<Decision<G>>>> {
         // No operation leaves the table half changed.
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }

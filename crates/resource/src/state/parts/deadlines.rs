@@ -44,7 +44,7 @@ const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;
 /// }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Written<K>", into = "Written<K>")]
+#[serde(from = "SnapshotForm<K>", into = "SnapshotForm<K>")]
 pub struct Deadlines<K: Ord + Clone> {
     deadlines: OrdMap<K, ClusterTime>,
     /// Invariant: derived from `deadlines`.
@@ -58,23 +58,24 @@ pub struct Deadlines<K: Ord + Clone> {
 /// [`Deadlines`] in a snapshot.
 #[derive(Serialize, Deserialize)]
 #[serde(bound(serialize = "K: Ord + Clone + Serialize", deserialize = "K: Ord + Clone + Deserialize<'de>"))]
-struct Written<K: Ord + Clone> {
+#[serde(rename = "Written")]
+struct SnapshotForm<K: Ord + Clone> {
     #[serde(with = "crate::ordered")]
     deadlines: OrdMap<K, ClusterTime>,
     timer: Option<(TimerId, ClusterTime)>,
     fired: Option<TimerId>,
 }
 
-impl<K: Ord + Clone> From<Written<K>> for Deadlines<K> {
-    fn from(Written { deadlines, timer, fired }: Written<K>) -> Self {
+impl<K: Ord + Clone> From<SnapshotForm<K>> for Deadlines<K> {
+    fn from(SnapshotForm { deadlines, timer, fired }: SnapshotForm<K>) -> Self {
         let by_time = deadlines.iter().map(|(key, deadline)| (*deadline, key.clone())).collect();
         Deadlines { deadlines, by_time, timer, fired }
     }
 }
 
-impl<K: Ord + Clone> From<Deadlines<K>> for Written<K> {
+impl<K: Ord + Clone> From<Deadlines<K>> for SnapshotForm<K> {
     fn from(Deadlines { deadlines, timer, fired, .. }: Deadlines<K>) -> Self {
-        Written { deadlines, timer, fired }
+        SnapshotForm { deadlines, timer, fired }
     }
 }
 
@@ -122,10 +123,10 @@ impl<K: Ord + Clone> Deadlines<K> {
         if self.fired != Some(timer) {
             return None;
         }
-        let is_full = cx.spent.deadlines >= PER_ENTRY || cx.event_bytes() >= EVENT_BYTES_PER_ENTRY;
+        let is_full = cx.work.deadlines >= PER_ENTRY || cx.event_bytes() >= EVENT_BYTES_PER_ENTRY;
         let due = self.by_time.get_min().filter(|(deadline, _)| !is_full && *deadline <= cx.time()).cloned();
         if let Some((_, key)) = &due {
-            cx.spent.deadlines += 1;
+            cx.work.deadlines += 1;
             self.by_time.remove_min();
             self.deadlines.remove(key);
         } else {

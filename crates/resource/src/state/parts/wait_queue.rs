@@ -55,7 +55,9 @@ impl<T: Clone> WaitQueue<T> {
         let timer = limit.map(|limit| cx.set_timer_after(limit));
         self.queue.insert(cx.index(), (command, wants));
         self.places.insert(command, (cx.index(), timer));
-        self.limited.extend(timer.map(|timer| (timer, command)));
+        if let Some(timer) = timer {
+            self.limited.insert(timer, command);
+        }
     }
 
     /// Removes a command. Returns what it wanted, if it was waiting.

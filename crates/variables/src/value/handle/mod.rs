@@ -1,4 +1,4 @@
-//! The handle of a value.
+//! Runs on clients: the handle of a value.
 
 pub(super) mod values;
 
@@ -14,8 +14,8 @@ use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_val
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Apply, Bytes, Consistency, Effect, Following, Handle, Index, Lifetime, News, ResourceError,
-    ResourceHandle, Session, Sharing, Ttl, Version, Versioned, open,
+    Apply, Bytes, Consistency, Effect, Handle, Index, Lifetime, ResourceError, ResourceHandle, Session,
+    Sharing, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,7 +41,7 @@ pub struct DistributedValue<T> {
 }
 
 /// The future of a submitted write.
-type Sending<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>> + Send>>;
+type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>> + Send>>;
 
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Opens the value at a path, and creates it if there is none.
@@ -332,9 +332,9 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
     /// # Errors
     /// *not done*; *unknown*.
     pub fn watch(&self) -> impl Future<Output = Result<Values<T>, ValueError>> + Send + use<T> {
-        let values = Following::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
-            ValueEvent::Value(value) => News::Value(value),
-            ValueEvent::Deleted => News::End,
+        let values = ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
+            ValueEvent::Value(value) => WatchEvent::Value(value),
+            ValueEvent::Deleted => WatchEvent::End,
         });
         async move { Ok(Values::new(values.await?)) }
     }
@@ -359,7 +359,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
     }
 
     /// Submits a write immediately.
-    fn write(&self, value: Result<Option<Bytes>, ResourceError>, when: When) -> Sending<Written> {
+    fn write(&self, value: Result<Option<Bytes>, ResourceError>, when: When) -> WriteFuture<Written> {
         let value = match value {
             Ok(value) => value,
             Err(error) => return Box::pin(std::future::ready(Err(error.into()))),
@@ -374,7 +374,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
     }
 
     /// Submits a command immediately, with the fencing token of this handle.
-    fn send<O>(&self, operation: O) -> Sending<O::Reply>
+    fn send<O>(&self, operation: O) -> WriteFuture<O::Reply>
     where
         O: Fenceable<Reply: 'static>,
         Value: Apply<O> + Apply<Fenced<O>>,

@@ -6,23 +6,23 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use atomix_resource::stream::Stream;
-use atomix_resource::{Bytes, Following, Resubscribing};
+use atomix_resource::{Bytes, Resubscribing, ValueWatch};
 use serde::de::DeserializeOwned;
 
 use super::read;
 use crate::value::error::ValueError;
 
-/// The present value, and then each later one. [`DistributedValue::watch`](crate::value::DistributedValue::watch)
-/// returns it. Dropping it ends the watch.
+/// The present value, and then each later one.
+/// [`DistributedValue::watch`](crate::value::DistributedValue::watch) returns it. Dropping it ends the watch.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
 pub struct Values<T> {
-    values: Following<Option<Bytes>>,
+    values: ValueWatch<Option<Bytes>>,
     types: PhantomData<fn() -> T>,
 }
 
 impl<T> Values<T> {
-    pub(super) fn new(values: Following<Option<Bytes>>) -> Self {
+    pub(super) fn new(values: ValueWatch<Option<Bytes>>) -> Self {
         Values { values, types: PhantomData }
     }
 }

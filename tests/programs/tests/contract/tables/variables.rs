@@ -87,7 +87,7 @@ pub(super) fn long() -> Table {
             calls with_consistency: long.with_consistency(Consistency::Sequential).get().await?;
             calls watch: long.watch().await?.next().await?;
         }
-        Following {
+        ValueWatch {
             calls next: { let mut numbers = long.watch().await?; long.add_and_get(1).await?; numbers.next().await?; numbers.next().await? };
             calls resubscribing: long.watch().await?.resubscribing().next().await?;
             waits next: { let mut numbers = long.watch().await?; numbers.next().await?; numbers.next().await? };

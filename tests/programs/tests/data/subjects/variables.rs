@@ -1,6 +1,6 @@
 //! A value and a number. In the reference model, each is the item of the key zero.
 
-use atomix::resource::{CallError, Following};
+use atomix::resource::{CallError, ValueWatch};
 use atomix::variables::long::Overflow;
 use atomix::variables::value::Values;
 use atomix::{Atomix, Consistency, DistributedLong, DistributedValue, LockGuard, ValueError};
@@ -125,7 +125,7 @@ impl Subject for DistributedLong {
             }
             4 => {
                 let next =
-                    async |numbers: &mut Following<i64>| Ok(Change::Variable(item(numbers.next().await?)));
+                    async |numbers: &mut ValueWatch<i64>| Ok(Change::Variable(item(numbers.next().await?)));
                 client.watch("watch", ALL_KEYS, self.watch(), next).await
             }
             5 | 6 => self.read(client).await,

@@ -13,7 +13,7 @@ use imbl::OrdMap;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::legacy::map::op::Entry;
+use crate::map::table::op::Entry;
 use crate::map::table::span::Span;
 
 /// Longest key that needs no more room than a pointer to it would.
@@ -24,7 +24,7 @@ const SHORT: usize = 22;
 /// They are encoded like a map from [`Bytes`] to [`Entry`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Entries(#[serde(with = "atomix_resource::ordered")] OrdMap<Key, Stored>);
+pub(super) struct Entries(#[serde(with = "atomix_resource::ordered")] OrdMap<Key, StoredEntry>);
 
 impl Entries {
     pub(super) fn len(&self) -> usize {
@@ -45,7 +45,7 @@ impl Entries {
 
     pub(super) fn insert(&mut self, key: &[u8], entry: &Entry) -> Option<Entry> {
         self.0
-            .insert(key.into(), Stored { value: entry.value[..].into(), version: entry.version })
+            .insert(key.into(), StoredEntry { value: entry.value[..].into(), version: entry.version })
             .map(Entry::from)
     }
 
@@ -124,14 +124,14 @@ impl<'de> Deserialize<'de> for Key {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "Entry")]
-struct Stored {
+struct StoredEntry {
     #[serde(serialize_with = "write", deserialize_with = "read")]
     value: Arc<[u8]>,
     version: Index,
 }
 
-impl From<Stored> for Entry {
-    fn from(Stored { value, version }: Stored) -> Self {
+impl From<StoredEntry> for Entry {
+    fn from(StoredEntry { value, version }: StoredEntry) -> Self {
         Entry { value: Bytes::from_owner(value), version }
     }
 }

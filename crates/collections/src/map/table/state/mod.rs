@@ -1,7 +1,8 @@
-//! The state machine of a table. Entries can have a time to live. When it has passed, a log entry removes
-//! them.
+//! Runs on servers: the state machine of a table. Entries can have a time to live. When it has passed, a log
+//! entry removes them.
 
 mod entries;
+pub(super) mod page;
 mod publishing;
 
 use std::fmt::Debug;
@@ -20,15 +21,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::entries::Entries;
-use self::publishing;
+use self::page::page;
 use self::publishing::Watches;
 use super::op::{
     Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, Len, Range, RemoveRange, Renew, Scope,
     TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
 };
 use super::span::Span;
-use crate::legacy::map::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
-use crate::legacy::map::page;
+use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 
 /// Most keys that one command removes from a range.
 const MOST_REMOVED: usize = 1_000;
@@ -165,7 +165,9 @@ impl<K: TableKind> Table<K> {
             _ if keeps_deadline => {}
             Some(keep) => self.expiry.set(cx, key.clone(), Duration::from_millis(keep)),
             None if self.expiry.is_empty() => {}
-            None => drop(self.expiry.clear(cx, &key)),
+            None => {
+                self.expiry.clear(cx, &key);
+            }
         }
         let before = match &now {
             Some(entry) => self.entries.insert(&key, entry),
@@ -195,7 +197,9 @@ impl<K: TableKind> Apply<Renew> for Table<K> {
         let exists = self.entries.contains_key(&key);
         match keep_ms.filter(|_| exists) {
             Some(keep) => self.expiry.set(cx, key, Duration::from_millis(keep)),
-            None => drop(self.expiry.clear(cx, &key)),
+            None => {
+                self.expiry.clear(cx, &key);
+            }
         }
         exists
     }
@@ -254,7 +258,9 @@ impl<K: TableKind> Apply<Watch> for Table<K> {
             }
             Scope::Span(Span { from, to }) => {
                 check(from)?;
-                to.as_ref().map_or(Ok(()), check)?;
+                if let Some(to) = to {
+                    check(to)?;
+                }
                 None
             }
         };

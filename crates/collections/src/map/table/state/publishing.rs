@@ -6,8 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
-use crate::legacy::map::op::{Entry, MapEvent};
-use crate::map::table::op::Scope;
+use crate::map::table::op::{Entry, MapEvent, Scope};
 use crate::map::table::span::Span;
 use crate::map::table::spans::Spans;
 
@@ -110,7 +109,9 @@ impl Watches {
         for (key, _) in entries.range(&Span::default()) {
             let mut found = Vec::new();
             remaining.containing(&key, &mut |span| found.push(span.clone()));
-            found.iter().for_each(|span| remaining.remove(span));
+            for span in &found {
+                remaining.remove(span);
+            }
             scopes.extend(found.into_iter().map(Scope::Span));
             scopes.push(Scope::Key(key));
         }

@@ -182,8 +182,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// As [`Worker::run_until`](crate::queue::Worker::run_until), and as [`DistributedTaskQueue::submit`] for a task
-    /// that can't be submitted. A queue has at most 1,000 schedules.
+    /// As [`Worker::run_until`](crate::queue::Worker::run_until), and as [`DistributedTaskQueue::submit`] for
+    /// a task that can't be submitted. A queue has at most 1,000 schedules.
     pub fn schedule<Q>(
         &self,
         name: &str,
@@ -262,7 +262,8 @@ async fn run(
             .await
         {
             Ok(Ok(present)) => {
-                (record, change) = (present, None);
+                record = present;
+                change = None;
                 continue;
             }
             Ok(Err(Rejected::Full)) => {

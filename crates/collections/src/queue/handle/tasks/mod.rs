@@ -121,9 +121,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// dropped, the task returns: see [the module](crate::queue). A client that recovers goes on with the
     /// next task. While the client or the servers have no room, the worker waits.
     ///
-    /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a string, an
-    /// `io::Error`, a `Box<dyn Error>` or an error of this crate. Of other errors it keeps the name of their
-    /// type.
+    /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a
+    /// string, an `io::Error`, a `Box<dyn Error>` or an error of this crate. Of other errors it keeps the
+    /// name of their type.
     ///
     /// # Errors
     /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens
@@ -223,7 +223,7 @@ impl<T> DistributedTaskQueue<T> {
         &self.queue.queue
     }
 
-    pub(super) fn handle(&self) -> &Handle<Queue> {
+    pub(in crate::queue) fn handle(&self) -> &Handle<Queue> {
         self.requests().handle()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use atomix_resource::text::brief;
-use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing};
+use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing, open_checked};
 
 use crate::queue::op::{Declare, Inspect, Overview, Survey};
 use crate::queue::settings::QueueSettings;
@@ -16,23 +16,7 @@ pub(super) fn open(
     wanted: Option<QueueSettings>,
     sharing: Sharing,
 ) -> impl Future<Output = Result<Handle<Queue>, ResourceError>> + Send + use<> {
-    let opening = Handle::<Queue>::open(session, path, &wanted, sharing);
-    async move {
-        let handle = opening.await.map_err(|error| match error {
-            ResourceError::BadConfiguration(path) if wanted.is_none() => ResourceError::NotConfigured(path),
-            other => other,
-        })?;
-        agree(&handle, wanted).await?;
-        handle.check_again(move |later| {
-            Box::pin(async move {
-                match agree(&later, wanted).await {
-                    Err(ResourceError::OtherConfiguration { .. }) => Ok(false),
-                    agreed => agreed.map(|()| true),
-                }
-            })
-        });
-        Ok(handle)
-    }
+    open_checked(session, path, &wanted, sharing, move |handle| async move { agree(&handle, wanted).await })
 }
 
 /// Fails unless this client can use the queue with the settings that it wants.
@@ -80,7 +64,8 @@ async fn declare(
 pub(in crate::queue::handle) fn survey(
     handle: &Handle<Queue>,
 ) -> impl Future<Output = Result<Overview, ResourceError>> + Send + use<> {
-    let (handle, survey) = (handle.clone(), handle.query(&Survey {}, Consistency::Linearizable));
+    let survey = handle.query(&Survey {}, Consistency::Linearizable);
+    let handle = handle.clone();
     async move {
         match survey.reply().await {
             Err(ResourceError::NotUnderstood { .. }) => {

@@ -62,7 +62,7 @@ impl TaskOptions {
     }
 }
 
-type Enqueuing = Call<Result<Vec<Submitted>, Rejected>>;
+type EnqueueCall = Call<Result<Vec<Submitted>, Rejected>>;
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Adds a task with a delay, a priority or a key. Returns its id.
@@ -195,7 +195,7 @@ fn batches(tasks: Vec<NewTask>, most_bytes: usize) -> Vec<Vec<NewTask>> {
 }
 
 /// Waits for commands, each with its number of tasks.
-async fn results(commands: Vec<(usize, Enqueuing)>) -> Result<Vec<Submitted>, QueueError> {
+async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, QueueError> {
     let mut submitted = Vec::new();
     let mut failed = None::<(usize, QueueError)>;
     let mut position = 0;

@@ -26,7 +26,7 @@ use crate::queue::state::Queue;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A task that the queue has handed to this client. Dropping it returns the task, as an interruption.
-pub(super) struct Claimed {
+pub(super) struct TaskClaim {
     pub(super) hold: Hold,
     pub(super) attempt: Attempt,
 }
@@ -49,7 +49,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         claimant: &Claimant,
         wait: Wait,
         until: Option<LocalTime>,
-    ) -> impl Future<Output = Result<Claimed, Denied>> + Send + use<T> {
+    ) -> impl Future<Output = Result<TaskClaim, Denied>> + Send + use<T> {
         let queue = self.requests().clone();
         let phase = claimant.phase.clone();
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
@@ -65,12 +65,12 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             }
             let inner =
                 Inner { queue: present, request: hold.request(), number: item.attempts, ticket, phase };
-            Ok(Claimed { hold, attempt: Attempt(Arc::new(inner)) })
+            Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)) })
         }
     }
 
     /// Requests a task until there is one, or until no request can succeed any more.
-    pub(super) async fn next_claim(&self, claimant: &Claimant) -> Result<Claimed, QueueError> {
+    pub(super) async fn next_claim(&self, claimant: &Claimant) -> Result<TaskClaim, QueueError> {
         persist(self.requests(), || self.claim(claimant, Wait::Forever, None)).await
     }
 
@@ -133,7 +133,7 @@ pub(in crate::queue::handle) async fn pause(queue: &Requests<Queue>) {
     session.sleep_until(session.now() + PAUSE).await;
 }
 
-impl Claimed {
+impl TaskClaim {
     /// Runs a handler while this client owns the task, and immediately reports its result.
     /// `None` if the task was lost, which has dropped the handler.
     pub(super) async fn run(self, handler: impl Future<Output = Result<(), Failure>>) -> Option<Report> {

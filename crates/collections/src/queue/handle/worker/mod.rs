@@ -25,7 +25,7 @@ use tokio::sync::watch;
 pub use self::attempt::Attempt;
 use self::attempt::Phase;
 use self::calling::{call_mut, call_shared};
-use self::claim::{Claimant, Claimed, Report};
+use self::claim::{Claimant, Report, TaskClaim};
 pub(super) use self::claim::{outlast, pause, persist};
 pub use self::failure::Failure;
 pub use self::taken::TakenTask;
@@ -153,7 +153,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         let mut stop = pin!(stop);
         let mut window = Window { size: 1, most: self.concurrency };
         let mut claims = FuturesUnordered::new();
-        let mut running = Running::new();
+        let mut running = Handlers::new();
         let mut quarantine = None::<BoxFuture<'_, ()>>;
         let end = poll_fn(|cx| {
             if stop.as_mut().poll(cx).is_ready() {
@@ -166,10 +166,11 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
                 claims.push(self.tasks.next_claim(&claimant));
             }
             while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
-                let claimed: Claimed = claimed?;
+                let claimed: TaskClaim = claimed?;
                 window.follow(claimed.attempt.0.ticket.has_more);
                 if claimed.attempt.is_suspect() {
-                    (window.size, quarantine) = (1, Some(self.sleep(QUARANTINE)));
+                    window.size = 1;
+                    quarantine = Some(self.sleep(QUARANTINE));
                     claims.clear();
                 }
                 running.handlers.push(handle(&self.tasks, &handler, claimed));
@@ -189,7 +190,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// task.
     async fn wind_down<H: Future<Output = Option<Report>>>(
         &self,
-        mut running: Running<H>,
+        mut running: Handlers<H>,
         phase: &watch::Sender<Phase>,
     ) -> Result<(), QueueError> {
         // This command changes nothing. Its reply follows the commands that have withdrawn the requests.
@@ -222,7 +223,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failure>>(
     tasks: &DistributedTaskQueue<T>,
     handler: &H,
-    claimed: Claimed,
+    claimed: TaskClaim,
 ) -> Option<Report> {
     let attempt = claimed.attempt.clone();
     let handling = async move {
@@ -234,7 +235,7 @@ async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failur
 
 /// The handlers of a worker, and the reports of those that have ended. A report holds no place, so that it
 /// shares one round trip with the next request.
-struct Running<H> {
+struct Handlers<H> {
     handlers: FuturesUnordered<H>,
     reports: FuturesUnordered<Report>,
     /// The error of the last report that has failed. While the worker runs, its next request shows whether
@@ -242,9 +243,9 @@ struct Running<H> {
     failed_report: Option<QueueError>,
 }
 
-impl<H: Future<Output = Option<Report>>> Running<H> {
+impl<H: Future<Output = Option<Report>>> Handlers<H> {
     fn new() -> Self {
-        Running { handlers: FuturesUnordered::new(), reports: FuturesUnordered::new(), failed_report: None }
+        Handlers { handlers: FuturesUnordered::new(), reports: FuturesUnordered::new(), failed_report: None }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) {

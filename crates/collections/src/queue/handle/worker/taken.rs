@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::attempt::Attempt;
-use super::claim::{Claimant, Claimed};
+use super::claim::{Claimant, TaskClaim};
 use super::failure::Failure;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
@@ -24,23 +24,23 @@ use crate::queue::settings::milliseconds;
 #[must_use = "dropping it is a failed attempt"]
 pub struct TakenTask<T> {
     task: T,
-    claim: Unreported,
+    claim: ClaimGuard,
 }
 
-/// A claim that fails when it is dropped. It is `None` only after [`Unreported::take`].
-struct Unreported(Option<Claimed>);
+/// A claim that fails when it is dropped. It is `None` only after [`ClaimGuard::take`].
+struct ClaimGuard(Option<TaskClaim>);
 
-impl Unreported {
-    fn get(&self) -> &Claimed {
+impl ClaimGuard {
+    fn get(&self) -> &TaskClaim {
         self.0.as_ref().expect("only a report takes the claim")
     }
 
-    fn take(mut self) -> Claimed {
+    fn take(mut self) -> TaskClaim {
         self.0.take().expect("only a report takes the claim")
     }
 }
 
-impl Drop for Unreported {
+impl Drop for ClaimGuard {
     fn drop(&mut self) {
         if let Some(claimed) = self.0.take() {
             let fail = claimed.failing(Failure::new("the program has dropped the task without a result"));
@@ -114,7 +114,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         let mut next = claim(&tasks);
         async move {
             loop {
-                let claimed = Unreported(Some(next.await?));
+                let claimed = ClaimGuard(Some(next.await?));
                 let failure = match tasks.decode(&claimed.get().attempt) {
                     Ok(task) => return Ok(TakenTask { task, claim: claimed }),
                     Err(failure) => failure,

@@ -283,7 +283,9 @@ impl Core {
                     .links
                     .insert(link, Link::Open(Open { place, heard: now, ..Open::default() }));
                 self.connections.avoided.remove(&place);
-                waiting.into_iter().for_each(|number| self.send(now, number, link));
+                for number in waiting {
+                    self.send(now, number, link);
+                }
                 self.update_all(place, |share| share.progressed(now));
                 true
             }
@@ -331,12 +333,16 @@ impl Core {
             Some(Link::Greeting { place, waiting }) => {
                 self.connections.dialled.remove(&place);
                 self.connections.avoided.insert(place, now + AVOIDED);
-                waiting.into_iter().for_each(|number| self.try_elsewhere(now, number));
+                for number in waiting {
+                    self.try_elsewhere(now, number);
+                }
             }
             Some(Link::Open(Open { place, .. })) => {
                 self.connections.forget(place, link);
                 let lost = self.sent_on(link);
-                lost.into_iter().for_each(|number| self.end(number, Err(BusError::Disconnected)));
+                for number in lost {
+                    self.end(number, Err(BusError::Disconnected));
+                }
                 // The next connection begins without a probe, so no report of readiness would come.
                 self.update_all(place, |share| share.progressed(now));
             }

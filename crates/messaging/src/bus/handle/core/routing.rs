@@ -18,7 +18,7 @@ use crate::bus::handle::limits::charge;
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Longest time without an answer before a consumer counts as stalled. It is also the longest wait for a
 /// window.
-const PATIENCE: Duration = Duration::from_millis(100);
+const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 /// A one-way request that still waits for room at its time limit gets this much more time, again and again.
 const EXTENSION: Duration = Duration::from_secs(10);
 
@@ -28,16 +28,16 @@ pub(super) struct Request {
     message: Bytes,
     asked_at: Duration,
     until: Duration,
-    /// [`PATIENCE`], or less if the time limit is short.
-    patience: Duration,
+    /// [`OVERDUE_AFTER`], or less if the time limit is short.
+    overdue_after: Duration,
     /// Places that could not be reached, or that have no consumer any more.
     tried: BTreeSet<u64>,
     is_one_way: bool,
-    stage: Stage,
+    stage: RequestStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum RequestStage {
     /// It waits for a consumer with room.
     Waiting,
     /// It waits for the handshake of a link.
@@ -48,7 +48,7 @@ enum Stage {
 
 impl Request {
     pub(super) fn is_sent(&self) -> bool {
-        matches!(self.stage, Stage::Sent { .. })
+        matches!(self.stage, RequestStage::Sent { .. })
     }
 }
 
@@ -64,10 +64,10 @@ impl Core {
             message,
             asked_at: now,
             until,
-            patience: PATIENCE.min(within / 4),
+            overdue_after: OVERDUE_AFTER.min(within / 4),
             tried: BTreeSet::new(),
             is_one_way: false,
-            stage: Stage::Waiting,
+            stage: RequestStage::Waiting,
         };
         self.requests.insert(number, request);
         self.enqueue(number);
@@ -99,7 +99,7 @@ impl Core {
         }
         self.give_up(number, |share| share.lost(now));
         // The connection may be dead, and only a new one shows that.
-        if let Stage::Sent { link: Some(link), at, .. } = stage
+        if let RequestStage::Sent { link: Some(link), at, .. } = stage
             && self.connections.open(link).is_some_and(|open| open.heard <= at)
         {
             self.retire(link);
@@ -112,14 +112,14 @@ impl Core {
         let name = request.name.clone();
         let stage = request.stage;
         let (place, error) = match stage {
-            Stage::Waiting => (None, BusError::Busy),
-            Stage::Dialling { place, .. } => (Some(place), BusError::Unreachable(brief(&name))),
-            Stage::Sent { place, .. } => (Some(place), BusError::TimedOut),
+            RequestStage::Waiting => (None, BusError::Busy),
+            RequestStage::Dialling { place, .. } => (Some(place), BusError::Unreachable(brief(&name))),
+            RequestStage::Sent { place, .. } => (Some(place), BusError::TimedOut),
         };
         if !request.is_one_way {
             self.notify(number, Notice::Abandoned, Frame::Abandon { number });
         }
-        if let Stage::Sent { link, .. } = stage {
+        if let RequestStage::Sent { link, .. } = stage {
             let open = link.and_then(|link| self.connections.open(link));
             open.map_or(&mut self.own_owing, |open| &mut open.owing).insert(name.clone());
         }
@@ -133,10 +133,10 @@ impl Core {
     /// another.
     fn notify(&mut self, number: u64, notice: fn(Asker) -> Notice, frame: Frame<'_>) {
         match self.requests.get(&number).map(|request| request.stage) {
-            Some(Stage::Sent { link: None, .. }) => {
+            Some(RequestStage::Sent { link: None, .. }) => {
                 self.outputs.push(Output::Notify(notice(Asker::Own(number))))
             }
-            Some(Stage::Sent { link: Some(link), .. })
+            Some(RequestStage::Sent { link: Some(link), .. })
                 if self.connections.open(link).is_some_and(|open| open.is_current) =>
             {
                 self.outputs.push(Output::Send(link, frame.encode()));
@@ -157,8 +157,7 @@ impl Core {
     }
 
     pub(super) fn sent_on(&self, link: u64) -> Vec<u64> {
-        let is_on_link =
-            |request: &Request| matches!(request.stage, Stage::Sent { link: on, .. } if on == Some(link));
+        let is_on_link = |request: &Request| matches!(request.stage, RequestStage::Sent { link: on, .. } if on == Some(link));
         self.requests.iter().filter(|(_, request)| is_on_link(request)).map(|(number, _)| *number).collect()
     }
 
@@ -178,12 +177,12 @@ impl Core {
             && let Some(&number) = service.waiting.first()
             && let Some(request) = self.requests.get(&number)
         {
-            let is_overdue = request.asked_at + request.patience <= now;
+            let is_overdue = request.asked_at + request.overdue_after <= now;
             match service.choose(now, &request.tried, is_overdue, |place| self.connections.peer(now, place)) {
                 Choice::Share(at) => {
                     service.waiting.pop_first();
                     let share = &mut service.shares[at];
-                    share.assign(now, number, charge(&request.message), request.patience);
+                    share.assign(now, number, charge(&request.message), request.overdue_after);
                     let place = share.place;
                     let address = share.address.clone();
                     self.forward(now, number, place, &address);
@@ -223,7 +222,9 @@ impl Core {
                 _ => {}
             }
         }
-        returned.iter().for_each(|number| self.take_back(*number, |share| share.refused(now)));
+        for number in &returned {
+            self.take_back(*number, |share| share.refused(now));
+        }
         !returned.is_empty()
     }
 
@@ -231,7 +232,7 @@ impl Core {
     fn set_alarm(&mut self, now: Duration, name: Arc<str>) {
         let Some(service) = self.names.get_mut(&name) else { return };
         let first = service.waiting.first().and_then(|number| self.requests.get(number));
-        let overdue = first.map(|request| request.asked_at + request.patience).filter(|at| *at > now);
+        let overdue = first.map(|request| request.asked_at + request.overdue_after).filter(|at| *at > now);
         let next = service.next_change(now).into_iter().chain(overdue).min();
         // An alarm that is too early costs less than a new one for each request.
         let is_earlier = next.is_some_and(|next| service.alarm.is_none_or(|alarm| next < alarm));
@@ -240,24 +241,28 @@ impl Core {
                 self.limits.remove(&(alarm, Limit::Service(name.clone())));
             }
             match next {
-                Some(next) => drop(self.limits.insert((next, Limit::Service(name)))),
-                None => drop(self.names.remove(&name)),
+                Some(next) => {
+                    self.limits.insert((next, Limit::Service(name)));
+                }
+                None => {
+                    self.names.remove(&name);
+                }
             }
         }
     }
 
     /// Sends a request to a place, or lets it wait for the connection.
     fn forward(&mut self, now: Duration, number: u64, place: u64, address: &str) {
-        let link = (place != self.connections.own).then(|| self.link_to(now, place, address));
+        let link = if place == self.connections.own { None } else { Some(self.link_to(now, place, address)) };
         let Some(request) = self.requests.get_mut(&number) else { return };
         let Some(link) = link else {
-            request.stage = Stage::Sent { place, link: None, at: now };
+            request.stage = RequestStage::Sent { place, link: None, at: now };
             let name = request.name.clone();
             let message = request.message.clone();
             return self.outputs.push(Output::Handle { asker: Asker::Own(number), name, message });
         };
         if let Some(Link::Greeting { waiting, .. }) = self.connections.links.get_mut(&link) {
-            request.stage = Stage::Dialling { place, link };
+            request.stage = RequestStage::Dialling { place, link };
             waiting.insert(number);
         } else {
             self.send(now, number, link);
@@ -271,7 +276,7 @@ impl Core {
             return;
         };
         open.sent += 1;
-        request.stage = Stage::Sent { place: open.place, link: Some(link), at: now };
+        request.stage = RequestStage::Sent { place: open.place, link: Some(link), at: now };
         let frame = Frame::Request { number, name: &request.name, message: Body(&request.message) };
         self.outputs.push(Output::Send(link, frame.encode()));
         if request.is_one_way {
@@ -299,9 +304,9 @@ impl Core {
     /// Handles the reply to a request, which has come over `from`.
     pub(super) fn replied(&mut self, now: Duration, number: u64, from: Option<u64>, end: End) {
         let request = self.requests.get(&number);
-        let Some((request, Stage::Sent { place, .. })) = request
+        let Some((request, RequestStage::Sent { place, .. })) = request
             .map(|request| (request, request.stage))
-            .filter(|(_, stage)| matches!(stage, Stage::Sent { link, .. } if *link == from))
+            .filter(|(_, stage)| matches!(stage, RequestStage::Sent { link, .. } if *link == from))
         else {
             if matches!(end, End::Answered(_)) {
                 self.answered_late(now, from);
@@ -341,7 +346,7 @@ impl Core {
     /// Lets a request that no consumer has seen wait for any place but its last one.
     pub(super) fn try_elsewhere(&mut self, now: Duration, number: u64) {
         if let Some(request) = self.requests.get_mut(&number)
-            && let Stage::Dialling { place, .. } | Stage::Sent { place, .. } = request.stage
+            && let RequestStage::Dialling { place, .. } | RequestStage::Sent { place, .. } = request.stage
         {
             request.tried.insert(place);
             self.take_back(number, |share| share.progressed(now));
@@ -367,20 +372,22 @@ impl Core {
     fn release(&mut self, number: u64) -> Option<(Arc<str>, u64)> {
         let request = self.requests.get_mut(&number)?;
         let name = request.name.clone();
-        let place = match mem::replace(&mut request.stage, Stage::Waiting) {
-            Stage::Waiting => {
+        let place = match mem::replace(&mut request.stage, RequestStage::Waiting) {
+            RequestStage::Waiting => {
                 self.names.get_mut(&name)?.waiting.remove(&number);
                 self.changed.insert(name);
                 return None;
             }
-            Stage::Dialling { place, link } => {
+            RequestStage::Dialling { place, link } => {
                 if let Some(Link::Greeting { waiting, .. }) = self.connections.links.get_mut(&link) {
                     waiting.remove(&number);
                 }
                 place
             }
-            Stage::Sent { place, link, .. } => {
-                link.into_iter().for_each(|link| self.leave(link));
+            RequestStage::Sent { place, link, .. } => {
+                if let Some(link) = link {
+                    self.leave(link);
+                }
                 place
             }
         };

@@ -53,7 +53,7 @@ pub(super) struct Share {
     /// When the next answer is overdue. A request that is withdrawn does not reset it.
     due: Option<Duration>,
     /// Time from one answer until the next is overdue.
-    patience: Duration,
+    overdue_after: Duration,
     answered_at: Duration,
     paused_until: Duration,
     refusing_until: Duration,
@@ -71,16 +71,17 @@ impl Share {
         Share { place, address, window: 1, ..Share::default() }
     }
 
-    pub(super) fn assign(&mut self, now: Duration, number: u64, bytes: usize, patience: Duration) {
+    pub(super) fn assign(&mut self, now: Duration, number: u64, bytes: usize, overdue_after: Duration) {
         // After a rest, the consumer may have stopped meanwhile.
-        if self.unanswered.is_empty() && self.answered_at + self.patience < now {
+        if self.unanswered.is_empty() && self.answered_at + self.overdue_after < now {
             self.window = self.window.min(PROVEN_WINDOW);
         }
         self.unanswered.insert(number, bytes);
         self.bytes += bytes;
-        self.patience = patience;
-        self.due = self.due.or(Some(now + patience));
-        (self.is_probed, self.is_recalled) = (false, false);
+        self.overdue_after = overdue_after;
+        self.due = self.due.or(Some(now + overdue_after));
+        self.is_probed = false;
+        self.is_recalled = false;
     }
 
     /// Removes a request without judging the consumer.
@@ -90,7 +91,7 @@ impl Share {
 
     /// Notes a sign of work: an answer, also a late one, or a new connection.
     pub(super) fn progressed(&mut self, now: Duration) {
-        self.due = (!self.unanswered.is_empty()).then(|| now + self.patience);
+        self.due = (!self.unanswered.is_empty()).then(|| now + self.overdue_after);
         self.refusing_until = Duration::ZERO;
     }
 
@@ -98,7 +99,8 @@ impl Share {
     pub(super) fn answered(&mut self, now: Duration, has_backlog: bool) {
         self.progressed(now);
         self.answered_at = now;
-        (self.failing_until, self.losses) = (Duration::ZERO, 0);
+        self.failing_until = Duration::ZERO;
+        self.losses = 0;
         if has_backlog {
             self.window += 2;
         } else if self.unanswered.is_empty() {
@@ -109,7 +111,8 @@ impl Share {
 
     /// Notes that a request came back unhandled.
     pub(super) fn refused(&mut self, now: Duration) {
-        (self.paused_until, self.refusing_until) = (now + PAUSE, now + REFUSING);
+        self.paused_until = now + PAUSE;
+        self.refusing_until = now + REFUSING;
         self.is_recalled = false;
         self.distrust();
     }
@@ -132,14 +135,18 @@ impl Share {
 
     /// Notes that the consumer has taken all requests of this client, and waits for more.
     pub(super) fn ready(&mut self) {
-        self.unanswered.values_mut().for_each(|bytes| *bytes = 0);
+        for bytes in self.unanswered.values_mut() {
+            *bytes = 0;
+        }
         self.bytes = 0;
-        (self.paused_until, self.refusing_until) = (Duration::ZERO, Duration::ZERO);
+        self.paused_until = Duration::ZERO;
+        self.refusing_until = Duration::ZERO;
     }
 
     /// Forgets the probes that were due before the place could get any.
     pub(super) fn probe_again(&mut self) {
-        (self.is_probed, self.is_recalled) = (false, false);
+        self.is_probed = false;
+        self.is_recalled = false;
     }
 
     fn distrust(&mut self) {

@@ -1,0 +1,61 @@
+//! Names of earlier releases. They stay so that programs keep compiling. Current code uses none of them.
+
+#![expect(deprecated, reason = "this module defines the deprecated names")]
+
+use std::sync::Arc;
+
+use atomix_protocol::envelope::Sharing;
+use atomix_session::Session;
+
+use crate::{CommandContext, CurrentOrLegacy, Handle, PerSession, Resource, ResourceError, ValueWatch};
+
+// An alias would warn, but `use News::Value` works only through a re-export.
+#[doc(hidden)]
+#[deprecated(note = "use `WatchEvent`")]
+pub use crate::WatchEvent as News;
+
+#[doc(hidden)]
+#[deprecated(note = "use `ValueWatch`")]
+pub type Following<T> = ValueWatch<T>;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PerSession`")]
+pub type Renewed<T> = PerSession<T>;
+
+#[doc(hidden)]
+#[deprecated(note = "use `CurrentOrLegacy`")]
+#[derive(Clone, Debug)]
+pub enum Replaced<N: Resource, E: Resource> {
+    Current(Handle<N>),
+    Earlier(Handle<E>),
+}
+
+impl<N, E> Replaced<N, E>
+where
+    N: Resource<Configuration = ()>,
+    E: Resource<Configuration = ()>,
+{
+    /// See [`CurrentOrLegacy::open`].
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        sharing: Sharing,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<N, E> {
+        let opening = CurrentOrLegacy::open(session, path, sharing);
+        async move {
+            Ok(match opening.await? {
+                CurrentOrLegacy::Current(handle) => Replaced::Current(handle),
+                CurrentOrLegacy::Legacy(handle) => Replaced::Earlier(handle),
+            })
+        }
+    }
+}
+
+impl CommandContext<'_> {
+    /// Holds back the reply until the events of this command are acknowledged. Each session to which it
+    /// publishes has to acknowledge them, or to end (E6).
+    #[deprecated = "the reply holds back later commands of the client: use `confirm_delivery`, and `Handle::command_delivered`"]
+    pub fn hold_reply(&mut self) {
+        self.context.entry.hold_reply();
+    }
+}

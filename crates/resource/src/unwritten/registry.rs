@@ -1,0 +1,148 @@
+//! Runs on servers: records which resources are unwritten, and removes them.
+
+use std::collections::VecDeque;
+
+use atomix_protocol::envelope::{OpenReply, OpenResource, OperationStatus};
+use atomix_protocol::{ResourceId, SessionId, codec};
+use atomix_session::Context as EntryContext;
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::{LEVEL, Note, is_marked};
+use crate::registry::Registry;
+use crate::state::operation::Reply;
+
+/// Most deletions that the registry remembers. After that many later ones, a handle that recovers creates its
+/// resource again.
+const MOST_DELETED: usize = 4_096;
+
+/// What the registry keeps to remove unwritten resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unwritten {
+    is_announced: bool,
+    /// Invariant: each of these resources exists.
+    #[serde(with = "crate::ordered")]
+    resources: OrdMap<ResourceId, ()>,
+    /// The latest resources of such kinds that clients have deleted since the announcement, oldest first.
+    deleted: VecDeque<ResourceId>,
+}
+
+impl Unwritten {
+    /// Returns whether the log has the announcement, at which servers of earlier versions stop.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.is_announced
+    }
+
+    pub(crate) fn contains(&self, resource: ResourceId) -> bool {
+        self.resources.contains_key(&resource)
+    }
+
+    /// Returns whether a resource goes with its last instance.
+    pub(crate) fn may_remove(&self, resource: ResourceId) -> bool {
+        self.is_announced && self.contains(resource)
+    }
+
+    /// Ends the time in which a resource counts as unwritten.
+    pub(crate) fn forget(&mut self, resource: ResourceId) {
+        self.resources.remove(&resource);
+    }
+
+    /// Notes that a client has deleted a resource, so that its handles do not create it again.
+    pub(crate) fn note_deletion(&mut self, resource: ResourceId) {
+        if self.is_announced {
+            self.deleted.push_back(resource);
+        }
+        if self.deleted.len() > MOST_DELETED {
+            self.deleted.pop_front();
+        }
+    }
+
+    /// Returns whether a resource that does not exist any more has gone because it was unused.
+    fn was_removed(&self, resource: ResourceId) -> bool {
+        self.is_announced && !self.deleted.contains(&resource)
+    }
+}
+
+impl Registry {
+    /// Applies an opening, or an announcement. `command` is its encoded form.
+    pub(crate) fn apply_open(
+        &mut self,
+        cx: &EntryContext<'_>,
+        session: SessionId,
+        command: &[u8],
+        mut open: OpenResource,
+    ) -> Bytes {
+        let has_level = self.can_remove_unwritten() && cx.level(LEVEL) > 0;
+        if has_level && open.kind == LEVEL {
+            return self.announce_removals();
+        }
+        let is_marked = has_level && self.is_removed_unwritten(&open.kind) && is_marked(command, &open);
+        // A client that recovers names its former resource in place of a configuration.
+        if is_marked && let Ok(earlier) = codec::from_bytes::<ResourceId>(&open.configuration) {
+            let was_deleted =
+                !self.state.alive.contains(&earlier) && !self.state.unwritten.was_removed(earlier);
+            if was_deleted {
+                return codec::to_bytes(&OpenReply::BadPath);
+            }
+            open.configuration = Bytes::new();
+        }
+        self.reconfigure_unused(command, &open);
+        let reply = self.open(cx, session, &open);
+        let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
+        // The id of a resource is the index of the entry that created it.
+        let is_new = resource.0 == cx.index().0;
+        let is_for_readers =
+            is_new && is_marked && self.permissions().is_some_and(|rules| rules.has_reader_of(&open.path));
+        let unwritten = &mut self.state.unwritten;
+        if !is_marked {
+            unwritten.forget(resource);
+        } else if is_new && !is_for_readers {
+            unwritten.resources.insert(resource, ());
+        }
+        if !unwritten.contains(resource) {
+            return codec::to_bytes(&reply);
+        }
+        let note = if unwritten.is_announced { Note::Unwritten } else { Note::Unannounced };
+        codec::to_bytes(&(reply, note))
+    }
+
+    pub(crate) fn is_removed_unwritten(&self, kind: &str) -> bool {
+        self.kinds.get(kind).is_some_and(|kind| kind.is_removed_unwritten)
+    }
+
+    /// Begins the removals, with the resources that are unused by now.
+    fn announce_removals(&mut self) -> Bytes {
+        if !std::mem::replace(&mut self.state.unwritten.is_announced, true) {
+            for (resource, ()) in self.state.unwritten.resources.clone() {
+                if !self.state.users.contains_key(&resource) {
+                    self.state.remove(resource);
+                }
+            }
+        }
+        Reply::refused(OperationStatus::Ok).into_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes_of_the_state() {
+        let mut unwritten = Unwritten {
+            is_announced: true,
+            resources: OrdMap::unit(ResourceId(7), ()),
+            ..Unwritten::default()
+        };
+        unwritten.note_deletion(ResourceId(5));
+        assert_eq!(codec::to_bytes(&unwritten)[..], [1, 1, 7, 1, 5]);
+    }
+
+    #[test]
+    fn only_the_latest_deletions_are_remembered() {
+        let mut unwritten = Unwritten { is_announced: true, ..Unwritten::default() };
+        (0..=MOST_DELETED as u64).for_each(|id| unwritten.note_deletion(ResourceId(id)));
+        assert_eq!([0, 1].map(|id| unwritten.was_removed(ResourceId(id))), [true, false]);
+    }
+}
