@@ -54,6 +54,7 @@ where
 impl CommandContext<'_> {
     /// Holds back the reply until the events of this command are acknowledged. Each session to which it
     /// publishes has to acknowledge them, or to end (E6).
+    #[doc(hidden)]
     #[deprecated = "the reply holds back later commands of the client: use `confirm_delivery`, and `Handle::command_delivered`"]
     pub fn hold_reply(&mut self) {
         self.context.entry.hold_reply();

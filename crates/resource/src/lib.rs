@@ -1,4 +1,4 @@
-//! Typed resources on top of an untyped session, and a state machine that hosts many of them.
+//! Write a replicated resource of your own. Begin with the attribute [`#[resource]`](macro@resource).
 //!
 //! On a server, this crate provides a [`Registry`]: a state machine that hosts resources and receives their
 //! commands as bytes. On a client, it provides a [`Handle`], which works over any implementation of

@@ -18,7 +18,9 @@ use crate::map::table::{MultiMaps, Span, Table, When};
 use crate::map::{DistributedMap, Entries, MapError, read_key, table_map};
 use crate::set::SetStream;
 
-/// A replicated multimap from `K` to sets of `V`. See [the module](crate::multimap).
+/// A replicated multimap from `K` to sets of `V`.
+///
+/// See [the module](crate::multimap).
 ///
 /// Clones are cheap and share the open multimap. Each method submits its operation when it is called.
 #[derive(Debug)]

@@ -21,7 +21,9 @@ use crate::map::{
     DistributedMap, Entries, KeyRange, MapChange, MapError, MapStream, MapView, WatchEnd, read_key, table_map,
 };
 
-/// A replicated set of `T`. See [the module](crate::set).
+/// A replicated set of `T`.
+///
+/// See [the module](crate::set).
 ///
 /// Clones are cheap and share the open set. Each method submits its operation when it is called.
 #[derive(Debug)]

@@ -14,7 +14,9 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 
-/// A barrier. See [the module](crate::barrier) for what it promises.
+/// A barrier: a number of parties wait for each other, round after round.
+///
+/// See [the module](crate::barrier) for what it promises.
 ///
 /// Clones are cheap and share the open barrier. A party arrives when it calls a method, not when the future
 /// is polled.

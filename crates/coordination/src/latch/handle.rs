@@ -13,7 +13,9 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 
-/// A latch. See [the module](crate::latch) for what it promises.
+/// A latch: opens for ever when it was counted down to zero.
+///
+/// See [the module](crate::latch) for what it promises.
 ///
 /// Clones are cheap and share the open latch.
 #[derive(Clone, Debug)]

@@ -9,6 +9,7 @@ impl DistributedLock {
     ///
     /// # Errors
     /// As [`DistributedLock::lock`].
+    #[doc(hidden)]
     #[deprecated(note = "use `lock`")]
     #[track_caller]
     pub fn acquire(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
@@ -19,6 +20,7 @@ impl DistributedLock {
     ///
     /// # Errors
     /// As [`DistributedLock::lock`].
+    #[doc(hidden)]
     #[deprecated(note = "use `try_lock`")]
     #[track_caller]
     pub fn try_acquire(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
@@ -29,6 +31,7 @@ impl DistributedLock {
     ///
     /// # Errors
     /// As [`DistributedLock::lock`].
+    #[doc(hidden)]
     #[deprecated(note = "use `try_lock_for`")]
     #[track_caller]
     pub fn try_acquire_for(
@@ -44,6 +47,7 @@ impl LockGuard {
     ///
     /// # Errors
     /// As [`LockGuard::unlock`].
+    #[doc(hidden)]
     #[deprecated(note = "use `unlock`")]
     pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         self.unlock()

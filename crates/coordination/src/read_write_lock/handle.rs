@@ -12,7 +12,9 @@ use crate::guard::{LockGuard, ReadGuard};
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Share, Shares};
 
-/// A read-write lock. See [the module](crate::read_write_lock) for what it promises.
+/// A read-write lock: many readers or one writer.
+///
+/// See [the module](crate::read_write_lock) for what it promises.
 ///
 /// Clones are cheap and share the open lock. Each method submits its request when it is called. Dropping a
 /// future ends its request, or gives back what it got. The lock is not reentrant: a reader that also wants to

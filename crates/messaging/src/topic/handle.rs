@@ -31,7 +31,9 @@ pub enum Delivery {
     Atomic,
 }
 
-/// A topic with messages of the type `T`. See [the module](crate::topic) for what it promises.
+/// A topic with messages of the type `T`.
+///
+/// See [the module](crate::topic) for what it promises.
 ///
 /// Clones are cheap and share the open topic. Each method submits its command when it is called.
 pub struct DistributedTopic<T> {

@@ -15,7 +15,9 @@ use crate::error::{CallError, ResourceError};
 /// Shortest token in bytes. A shorter one could be guessed.
 const SHORTEST_TOKEN: usize = 16;
 
-/// Reads and changes the rules and tokens of a cluster. See [the module](crate::permissions).
+/// Reads and changes the rules and tokens of a cluster.
+///
+/// See [the module](crate::permissions).
 ///
 /// Once there are rules, the client needs the right `manage` at `/`. After *unknown*, it is harmless to
 /// repeat a call.

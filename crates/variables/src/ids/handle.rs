@@ -12,7 +12,9 @@ use super::state::Ids;
 /// How many bits of an id count within a block.
 const BLOCK_BITS: u32 = 12;
 
-/// Gives out numbers, each once. See [the module](crate::ids).
+/// Gives out numbers, each once.
+///
+/// See [the module](crate::ids).
 ///
 /// Clones are cheap. All handles of a generator in one client share the reserved ids.
 #[derive(Clone, Debug)]

@@ -11,7 +11,9 @@ use atomix_resource::{
 use super::op::{Add, Get, LongEvent, Overflow, Set, Unwatch, Watch};
 use super::state::Long;
 
-/// A number that clients add to. See [the module](crate::long).
+/// A number that clients add to.
+///
+/// See [the module](crate::long).
 ///
 /// Clones are cheap and share the open number. Each method submits its operation when it is called.
 #[derive(Clone, Debug)]

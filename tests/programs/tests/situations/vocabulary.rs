@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use atomix::resource::ValueWatch;
 use atomix::resource::prelude::*;
 use atomix::*;
 use futures_core::Stream;

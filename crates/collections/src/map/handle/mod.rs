@@ -56,7 +56,9 @@ macro_rules! example {
 }
 use example;
 
-/// A replicated map from `K` to `V`. The [module](crate::map) describes its guarantees.
+/// A replicated map from `K` to `V`.
+///
+/// The [module](crate::map) describes its guarantees.
 ///
 /// Clones are cheap and share the open instance. A method submits its operation when it is called, not when
 /// its future is polled. So several calls can be under way at once, and they take effect in the order of the

@@ -34,7 +34,9 @@ use super::op::{
 use super::settings::milliseconds;
 use super::state::Queue;
 
-/// A queue with items of the type `T`. See [the module](crate::queue) for what it promises.
+/// A queue with items of the type `T`.
+///
+/// See [the module](crate::queue) for what it promises.
 ///
 /// Clones are cheap and share the open queue. Each method submits its operation when it is called.
 pub struct DistributedQueue<T> {

@@ -16,7 +16,9 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::token::Token;
 
-/// A leader election. See [the module](crate::election) for what it promises.
+/// A leader election: one leader among the candidates.
+///
+/// See [the module](crate::election) for what it promises.
 ///
 /// Clones are cheap and share the open election. Each method submits its command when it is called.
 #[derive(Clone, Debug)]

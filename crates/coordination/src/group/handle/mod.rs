@@ -29,7 +29,9 @@ use super::error::GroupError;
 use super::op::{self, How, Join, Listed, Remove, Status};
 use super::state::{Group, is_last_page};
 
-/// A membership group. See [the module](crate::group) for what it promises. `M` is the type of the members'
+/// A membership group: clients that know of each other, and run tasks for each other.
+///
+/// See [the module](crate::group) for what it promises. `M` is the type of the members'
 /// data.
 ///
 /// Clones are cheap and share the open group. Each method submits its command when it is called.

@@ -13,7 +13,9 @@ use crate::guard::LockGuard;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 use crate::token::Holder;
 
-/// A lock: one holder at a time. See [the module](crate::lock) for what it promises.
+/// A lock: one holder at a time.
+///
+/// See [the module](crate::lock) for what it promises.
 ///
 /// Clones are cheap and share the open lock. Each method submits its request when it is called, not when its
 /// future is polled. So requests queue in the order of calls. The lock is not reentrant: a second call of the

@@ -19,7 +19,9 @@ use crate::guard::wait_limit::{WaitLimit, attempt};
 /// compares the numbers.
 const AS_IS: u64 = 1 << 32;
 
-/// A semaphore. See [the module](crate::semaphore) for what it promises.
+/// A semaphore: a number of permits for the whole cluster.
+///
+/// See [the module](crate::semaphore) for what it promises.
 ///
 /// Clones are cheap and share the open semaphore. Each method submits its request when it is called. Dropping
 /// a future ends its request, or gives the permits back.

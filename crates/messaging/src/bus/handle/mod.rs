@@ -35,7 +35,9 @@ use self::producer::Producer;
 use super::error::BusError;
 use super::state::Bus;
 
-/// A message bus. See [the module](crate::bus) for what it promises.
+/// A message bus: requests and replies, directly between clients.
+///
+/// See [the module](crate::bus) for what it promises.
 ///
 /// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has
 /// opened it, all can use it. It closes when all these handles, their producers and their consumers are

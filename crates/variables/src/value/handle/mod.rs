@@ -27,7 +27,9 @@ use super::op::{
 };
 use super::state::Value;
 
-/// A value of the type `T`. See [the module](crate::value) for what it promises.
+/// A value of the type `T`.
+///
+/// See [the module](crate::value) for what it promises.
 ///
 /// Clones are cheap and share the open value.
 pub struct DistributedValue<T> {

@@ -28,7 +28,9 @@ use crate::queue::op::{
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
-/// A queue of tasks of the type `T`, which workers do. See [the module](crate::queue) for what it promises.
+/// A queue of tasks of the type `T`, which workers do.
+///
+/// See [the module](crate::queue) for what it promises.
 ///
 /// Clones are cheap and share the open queue.
 pub struct DistributedTaskQueue<T> {
