@@ -37,9 +37,9 @@
 //! **A local copy.** [`DistributedMap::view`] keeps one up to date. Its reads need no server.
 //!
 //! **Fencing.** [`DistributedMap::fenced`] returns a map whose writes carry the fencing token of a lock's
-//! guard. The map stores the greatest token that it has seen of each lock, and refuses writes with a smaller
-//! one. So once a later holder of the lock has written, a paused earlier holder can't write any more. Reads,
-//! and writes without a token, are not affected.
+//! guard. Once the lock has a later holder, the servers refuse them, so a paused earlier holder can't write
+//! any more. While a server has an earlier version, they are refused only after the later holder has written
+//! to this map. Reads, and writes without a token, are not affected.
 //!
 //! **When a session ends**, its entries stay: they belong to the map, not to the client that wrote them. If a
 //! command of the session was not answered, its caller gets *unknown*. The watches of the session are
