@@ -50,7 +50,7 @@
 //! once it has had an entry or a fenced write. It also stays if a client of an earlier version has opened it,
 //! or if the rules have a client that may read it but not create it.
 //!
-//! **Limits.** An encoded key has at most [`KEY_BYTES`](crate::map::KEY_BYTES). A key and its value
+//! **Limits.** An encoded key has at most [`KEY_BYTES`]. A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
 //! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or
 //! 64 MiB of them wait for the program. [`DistributedMap::with_queue`] sets another number. A client loses

@@ -27,7 +27,7 @@ operations! {
     close { 4 }
 }
 
-/// The reply to [`Inspect`].
+/// The holder of a lock, and the length of its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspection {
     /// The session that holds the lock, and its token.

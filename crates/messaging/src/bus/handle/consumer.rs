@@ -193,7 +193,7 @@ impl<Q, A: Serialize> Request<Q, A> {
     }
 
     /// Returns whether the caller has given up: it has dropped its future, has timed out, or is gone. That is
-    /// never so for a [one-way request](super#cancelling).
+    /// never so for a [one-way request](crate::bus#cancelling).
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         self.answering.consumers.with(|inbox| inbox.is_abandoned(self.answering.asker))

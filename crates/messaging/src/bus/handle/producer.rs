@@ -60,7 +60,7 @@ impl Producer {
     /// returns.
     ///
     /// For a one-way message, drop the future without polling it. If it is dropped later, the request
-    /// [gives way to others](super#cancelling).
+    /// [gives way to others](crate::bus#cancelling).
     ///
     /// # Errors
     /// See [`BusError`]. [`BusError::is_not_done`] returns whether the request was certainly not handled.
