@@ -52,7 +52,7 @@
 //!
 //! **Limits.** An encoded key has at most [`KEY_BYTES`]. A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
-//! at most [`MOST_WATCHES`](op::MOST_WATCHES) watches. A stream ends as lagged if more than 65,536 changes or
+//! at most [`MOST_WATCHES`] watches. A stream ends as lagged if more than 65,536 changes or
 //! 64 MiB of them wait for the program. [`DistributedMap::with_queue`] sets another number. A client loses
 //! its streams, but not its session, if 16,384 writes or 32 MiB of changes are on their way to it. While a
 //! server has an earlier version, that is 5,000 writes or 8 MiB, or one change of 1.5 MiB. With a map of the
