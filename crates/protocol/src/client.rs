@@ -120,7 +120,7 @@ pub struct Attach {
     pub read_only: bool,
 }
 
-/// Consistency of a read.
+/// How recent the state must be that a read sees. That also decides which servers may answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
     /// The read sees every command that any client completed before it began.

@@ -59,7 +59,7 @@ pub enum DeleteReply {
     Revoking,
 }
 
-/// The instance that [`OpenResource`] returns.
+/// Whether opening a resource reuses the session's instance, or makes another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sharing {
     /// The instance that this session already has at the path, or a new one.

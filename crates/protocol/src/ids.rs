@@ -74,7 +74,7 @@ macro_rules! token {
 }
 
 counter! {
-    /// A Raft term (§3.3) with at most one leader. Zero is before the first election.
+    /// Number of a Raft term, which has at most one leader. Zero is before the first election.
     Term
 }
 counter! {
@@ -90,7 +90,7 @@ counter! {
     Round
 }
 number! {
-    /// A server of a cluster. Ids come from a counter in the configuration and are never reused.
+    /// Id of a server in its cluster. Ids come from a counter in the configuration and are never reused.
     ServerId(u64)
 }
 number! {
@@ -98,7 +98,7 @@ number! {
     GroupId(u32)
 }
 number! {
-    /// A session: the index of the entry that opened it.
+    /// Id of a session: the index of the entry that opened it.
     SessionId(u64)
 }
 number! {
@@ -120,15 +120,15 @@ number! {
     BootNonce(u64)
 }
 token! {
-    /// A cluster, drawn at random at bootstrap.
+    /// Id of a cluster, drawn at random at bootstrap.
     ClusterId
 }
 token! {
-    /// A data directory, drawn at random at its first use. A wiped directory gets another one.
+    /// Id of a data directory, drawn at random at its first use. A wiped directory gets another one.
     Incarnation
 }
 token! {
-    /// A client. The same across its sessions, unless it chooses a new one.
+    /// Id of a client. It stays the same across its sessions, unless the client chooses a new one.
     ClientId
 }
 

@@ -20,7 +20,7 @@ pub enum MemberKind {
     Leaving,
 }
 
-/// A member of a cluster.
+/// The record of one server in a cluster's configuration: its id, its addresses, and whether it votes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The server's id, never reused (I3).

@@ -59,7 +59,7 @@ pub struct Status {
     /// Index of the latest configuration that this server knows to be committed.
     pub committed_configuration: Index,
     /// Set if this server has lost a part of its log: it gives no votes until its log has reached this index
-    /// again (D4). The value is [`REACH_UNKNOWN`](crate::durable::REACH_UNKNOWN) if the length of the lost
+    /// again. The value is `REACH_UNKNOWN`, the greatest index, if the length of the lost
     /// part is unknown.
     pub abstains_until: Option<Index>,
     /// Damage that the server found on its disk at its start, with the places, in words.

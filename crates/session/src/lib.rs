@@ -20,8 +20,10 @@ pub use client::completion::Completion;
 pub use client::core;
 pub use client::locals::Locals;
 pub use client::outcome::{NotDone, Outcome, SessionError};
+#[expect(deprecated, reason = "released name")]
+pub use client::recovery::Sessions;
 pub use client::recovery::{
-    CallKind, ClientState, Guard, GuardOrigin, RecoveringSession, RecoveryPolicy, Renewal, Renewing, Sessions,
+    CallKind, ClientState, Guard, GuardOrigin, RecoveringSession, RecoveryPolicy, Renewal, Renewing,
 };
 pub use client::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 pub use client::shared::{Clock, CoreSession, Due, SharedCore};

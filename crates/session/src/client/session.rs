@@ -161,7 +161,7 @@ impl fmt::Debug for Subscription {
     }
 }
 
-/// State of a session.
+/// Whether a session is in contact with the leader, in doubt, or has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SessionState {
     /// The client is in contact with the leader.

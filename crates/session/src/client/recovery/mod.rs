@@ -30,7 +30,7 @@ use crate::client::locals::Locals;
 use crate::client::outcome::NotDone;
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 
-/// State of a client.
+/// Whether a client is in contact with the cluster, in doubt, opening its next session, or has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ClientState {
@@ -84,6 +84,7 @@ pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 const RENEWED_AT_ONCE: usize = 64;
 
 /// Earlier name of [`RecoveringSession`].
+#[deprecated(note = "use `RecoveringSession`")]
 pub type Sessions = RecoveringSession;
 
 /// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have
@@ -137,6 +138,7 @@ impl RecoveringSession {
     }
 
     /// Earlier name of [`RecoveringSession::current`].
+    #[deprecated(note = "use `current`")]
     #[must_use]
     pub fn present(&self) -> Arc<dyn Session> {
         self.current()
