@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::profile::{BOTH, CORE, FULL, Profile};
+use crate::sim::run::profile::{BOTH, CORE, FULL, Profile};
 
 /// How a class of faults occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,12 +206,12 @@ impl Class {
     }
 
     /// Whether the class occurs all the time.
-    pub(in crate::sim) fn is_constant(self) -> bool {
+    pub(crate) fn is_constant(self) -> bool {
         matches!(Class::TABLE[self as usize], (.., Way::Rate))
     }
 
     /// Key of the random streams. It is the FNV-1a hash of the name.
-    pub(in crate::sim) fn key(self) -> u64 {
+    pub(crate) fn key(self) -> u64 {
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01B3);
         format!("{self:?}").bytes().fold(0xCBF2_9CE4_8422_2325, step)
     }

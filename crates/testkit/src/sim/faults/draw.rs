@@ -1,13 +1,13 @@
 //! Draws the single faults of each class.
 
-use super::super::decay::{Part, Way, When, Which};
-use super::super::file::Harm;
-use super::super::loss::Loss;
-use super::super::random::Random;
-use super::super::settings::{DRIFT, MILLISECOND, SECOND, Settings, Time};
-use super::super::storage::Moment;
-use super::super::versions::Version;
 use super::{Class, ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target};
+use crate::sim::devices::corruption::{Part, Way, When, Which};
+use crate::sim::devices::file::Harm;
+use crate::sim::devices::power_loss::Loss;
+use crate::sim::nodes::storage_threads::Moment;
+use crate::sim::nodes::versions::Version;
+use crate::sim::run::random::Random;
+use crate::sim::run::settings::{DRIFT, MILLISECOND, SECOND, Settings, Time};
 
 /// Draws the next fault of a class.
 pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {

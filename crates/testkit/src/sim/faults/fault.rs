@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::decay::{Part, Way, When, Which};
-use super::super::file::Harm;
-use super::super::loss::Loss;
-use super::super::settings::Time;
-use super::super::storage::Moment;
 use super::Class;
+use crate::sim::devices::corruption::{Part, Way, When, Which};
+use crate::sim::devices::file::Harm;
+use crate::sim::devices::power_loss::Loss;
+use crate::sim::nodes::storage_threads::Moment;
+use crate::sim::run::settings::Time;
 
 /// The victim of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::sim) enum Target {
+pub(crate) enum Target {
     Server(usize),
     /// The leader at the time of the fault. Without a leader, this server.
     Leader(usize),
@@ -19,7 +19,7 @@ pub(in crate::sim) enum Target {
 
 /// Shape of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::sim) enum Shape {
+pub(crate) enum Shape {
     /// One server is alone.
     Isolate,
     /// There are two sides.
@@ -43,7 +43,7 @@ pub(in crate::sim) enum Shape {
 
 /// A fault. It `lasts` for a time, or a process is `down` for a time. All times are in microseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::sim) enum Fault {
+pub(crate) enum Fault {
     /// Links are cut.
     Cut { shape: Shape, victim: Target, with_clients: bool, lasts: Time },
     /// Connections of a server break.
@@ -76,7 +76,7 @@ pub(in crate::sim) enum Fault {
 
 /// The cause of a restart, or what the restart changes.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::sim) enum Restart {
+pub(crate) enum Restart {
     /// The process crashes during its next write of this kind.
     CrashAt { moment: Moment, loss: Loss, silent: bool },
     /// The next disk call that the class names fails, and the process stops.
@@ -97,7 +97,7 @@ pub(in crate::sim) enum Restart {
 
 /// How a disk works badly.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::sim) enum DiskFault {
+pub(crate) enum DiskFault {
     /// No task completes.
     Hang,
     /// All storage threads are slower by a factor.
@@ -112,7 +112,7 @@ pub(in crate::sim) enum DiskFault {
 
 /// How a disk loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::sim) enum Damage {
+pub(crate) enum Damage {
     /// A file is damaged.
     Rot { part: Part, harm: Harm, when: When, loss: Loss },
     /// Both copies of the manifest are damaged during a downtime.
@@ -125,7 +125,7 @@ pub(in crate::sim) enum Damage {
 
 /// How a client fails.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::sim) enum ClientFault {
+pub(crate) enum ClientFault {
     /// Its connections break.
     Cut,
     /// Its process is killed.
@@ -138,32 +138,32 @@ pub(in crate::sim) enum ClientFault {
 
 /// A fault with its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(in crate::sim) struct Planned {
-    pub(in crate::sim) at: Time,
-    pub(in crate::sim) class: Class,
+pub(crate) struct Planned {
+    pub(crate) at: Time,
+    pub(crate) class: Class,
     /// Seed of all random decisions during the fault. So a fault does not influence others.
-    pub(in crate::sim) seed: u64,
-    pub(in crate::sim) fault: Fault,
+    pub(crate) seed: u64,
+    pub(crate) fault: Fault,
 }
 
 impl Fault {
     /// A process crashes.
-    pub(in crate::sim) fn kill(server: usize, loss: Loss, down: Time) -> Fault {
+    pub(crate) fn kill(server: usize, loss: Loss, down: Time) -> Fault {
         Fault::Crash { victim: Target::Server(server), loss, silent: false, armed: false, down }
     }
 
     /// A server is cut off from all others.
-    pub(in crate::sim) fn isolate(server: usize, lasts: Time) -> Fault {
+    pub(crate) fn isolate(server: usize, lasts: Time) -> Fault {
         Fault::Cut { shape: Shape::Isolate, victim: Target::Server(server), with_clients: false, lasts }
     }
 
     /// A process is paused. If `machine`, its disk is too.
-    pub(in crate::sim) fn pause(server: usize, machine: bool, lasts: Time) -> Fault {
+    pub(crate) fn pause(server: usize, machine: bool, lasts: Time) -> Fault {
         Fault::Pause { victim: Target::Server(server), machine, lasts }
     }
 
     /// Returns the same fault with half its duration. Returns `None` if it has none.
-    pub(in crate::sim) fn shorter(&self) -> Option<Fault> {
+    pub(crate) fn shorter(&self) -> Option<Fault> {
         let text = ron::to_string(self).ok()?;
         let field = |name: &str| text.split(['(', ',', ')']).find(|field| field.starts_with(name));
         let span = field("lasts:").or_else(|| field("down:"))?;

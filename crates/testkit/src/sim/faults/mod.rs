@@ -9,6 +9,25 @@ mod draw;
 mod fault;
 mod swarm;
 
+pub(crate) mod client_faults;
+pub(crate) mod crashes;
+pub(crate) mod damage_limit;
+pub(crate) mod disk_damage;
+pub(crate) mod divergence;
+pub(crate) mod flood;
+pub(crate) mod foreign_directory;
+pub(crate) mod frame_damage;
+pub(crate) mod impostor;
+pub(crate) mod injection;
+pub(crate) mod invalid_messages;
+pub(crate) mod leader_loss;
+pub(crate) mod outsiders;
+pub(crate) mod partitions;
+pub(crate) mod restarts;
+pub(crate) mod server_state;
+pub(crate) mod stale_mark;
+pub(crate) mod standstill;
+
 pub use class::Class;
-pub(in crate::sim) use fault::{ClientFault, Damage, DiskFault, Fault, Planned, Restart, Shape, Target};
-pub(in crate::sim) use swarm::{Source, Swarm};
+pub(crate) use fault::{ClientFault, Damage, DiskFault, Fault, Planned, Restart, Shape, Target};
+pub(crate) use swarm::{Source, Swarm};

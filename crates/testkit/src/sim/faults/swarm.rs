@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::super::profile::Profile;
-use super::super::random::{Component, Random, mix};
-use super::super::settings::{DRIFT, MILLISECOND, Settings, Time};
 use super::draw::draw;
 use super::{Class, Planned};
+use crate::sim::run::profile::Profile;
+use crate::sim::run::random::{Component, Random, mix};
+use crate::sim::run::settings::{DRIFT, MILLISECOND, Settings, Time};
 
 /// Probability of upgrades if servers begin with an earlier version, and of lost events if there are
 /// workloads.
@@ -14,18 +14,18 @@ const WANTED: f64 = 0.7;
 
 /// The faults of a seed.
 #[derive(Clone, Debug)]
-pub(in crate::sim) struct Swarm {
+pub(crate) struct Swarm {
     /// Which classes it has.
-    pub(in crate::sim) classes: Vec<Class>,
+    pub(crate) classes: Vec<Class>,
     /// Rates of the classes that occur all the time.
-    pub(in crate::sim) rates: BTreeMap<Class, f64>,
+    pub(crate) rates: BTreeMap<Class, f64>,
 }
 
 /// The single faults of one class, ordered by time.
-pub(in crate::sim) type Source = Box<dyn FnMut(&Settings) -> Option<Planned>>;
+pub(crate) type Source = Box<dyn FnMut(&Settings) -> Option<Planned>>;
 
 impl Swarm {
-    pub(in crate::sim) fn draw(seed: u64, profile: Profile, settings: &Settings, without: &[Class]) -> Swarm {
+    pub(crate) fn draw(seed: u64, profile: Profile, settings: &Settings, without: &[Class]) -> Swarm {
         let mut classes: Vec<Class> = Class::ALL.into_iter().filter(|class| class.is_in(profile)).collect();
         if profile == Profile::Full && settings.demand.calm {
             let ends_sessions = [Class::S7, Class::S8, Class::S10, Class::S19, Class::S20];
@@ -55,17 +55,17 @@ impl Swarm {
         Swarm { rates: rates.filter(|(_, rate)| *rate > 0.0).collect(), classes }
     }
 
-    pub(in crate::sim) fn has(&self, class: Class) -> bool {
+    pub(crate) fn has(&self, class: Class) -> bool {
         self.classes.contains(&class)
     }
 
     /// Rate of a class that occurs all the time. Zero if the seed does not have the class.
-    pub(in crate::sim) fn rate(&self, class: Class) -> f64 {
+    pub(crate) fn rate(&self, class: Class) -> f64 {
         self.rates.get(&class).copied().unwrap_or(0.0)
     }
 
     /// Returns one source for each class of single faults.
-    pub(in crate::sim) fn sources(&self, seed: u64) -> Vec<Source> {
+    pub(crate) fn sources(&self, seed: u64) -> Vec<Source> {
         let source = |&class: &Class| -> Source {
             let mean = Traits::draw(seed, class).mean;
             let mut at = 0;

@@ -1,0 +1,74 @@
+//! No client gets a lock that another client still holds.
+
+use atomix_protocol::client::EndReason;
+use atomix_resource::fencing::FencingToken;
+use atomix_session::core::Core;
+
+use crate::sim::checks::Check;
+use crate::sim::history::session_model::Model;
+use crate::sim::nodes::client::Client;
+use crate::sim::run::settings::Time;
+use crate::sim::run::world::World;
+use crate::sim::workload::programs::Share;
+
+impl Client {
+    /// Why a committed entry has ended the session.
+    pub(crate) fn end_reason(&self, model: &Model) -> Option<EndReason> {
+        self.record(model)?.ended.map(|(_, reason)| reason)
+    }
+
+    /// Whether the session is certainly still open.
+    fn is_promised(&self, now: Time, model: &Model) -> bool {
+        let Some(until) = self.session.id.and(self.ask_core(Core::valid_until)) else { return false };
+        let taken_over = self.end_reason(model) == Some(EndReason::TakenOver);
+        // A client that takes over a session confirms that its last process is dead. After a restore, the
+        // grants of the undone history are unknown.
+        self.clock.read(now) < until && !taken_over && !self.session.ahead && !self.is_over()
+    }
+
+    /// The locks that the client holds.
+    fn counts_on(&self) -> impl Iterator<Item = FencingToken> + '_ {
+        let of_workloads = self.application.iter().flat_map(|program| program.board.borrow().held.clone());
+        self.contender.guards().chain(of_workloads)
+    }
+
+    /// The shares of resources that the client holds.
+    fn shares(&self) -> impl Iterator<Item = Share> + '_ {
+        self.application.iter().flat_map(|program| program.board.borrow().shares.clone())
+    }
+
+    /// A valid session has not expired, and each lock that the client holds is granted to it.
+    pub(crate) fn check_promises(&self, now: Time, model: &Model) -> Check {
+        let Some(session) = self.session.id.filter(|_| self.is_promised(now, model)) else { return Ok(()) };
+        let expired = self.end_reason(model) == Some(EndReason::Expired);
+        check!("I20", !expired, "session {session} has expired while client {} counts on it", self.number)?;
+        for held in self.counts_on() {
+            let lock = self.session.handles.values().find(|at| at.resource == held.lock);
+            let Some(lock) = lock else { continue };
+            let holder = model.reference.holder(session, lock.instance);
+            let is_holder = holder == Some((session, held.token));
+            check!("I20", is_holder, "session {session} counts on {held:?}, the holder is {holder:?}")?;
+        }
+        Ok(())
+    }
+}
+
+impl World {
+    /// No two clients hold the same lock, and their shares do not exceed the resource.
+    pub(crate) fn check_exclusive(&self, number: usize) -> Check {
+        let promised = |client: &&Client| client.is_promised(self.now, &self.model);
+        let Some(client) = self.clients.get(number).filter(promised) else { return Ok(()) };
+        for own in client.counts_on() {
+            let others = self.clients.iter().filter(|other| other.number != number).filter(promised);
+            let twice = others.flat_map(Client::counts_on).find(|theirs| theirs.lock == own.lock);
+            check!("I20", twice.is_none(), "client {number} counts on {own:?}, another on {twice:?}")?;
+        }
+        for own in client.shares() {
+            let all = self.clients.iter().filter(promised).flat_map(Client::shares);
+            let all: Vec<Share> = all.filter(|share| share.path == own.path).collect();
+            let sum: u64 = all.iter().map(|share| u64::from(share.part)).sum();
+            check!("I20", sum <= u64::from(own.whole), "clients count on all of these: {all:?}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,485 @@
+//! Damage of a disk without a crash: changed bytes, missing files, lost and misplaced writes, and missing
+//! room.
+//!
+//! Each damage also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could
+//! not distinguish the damage from a torn write.
+
+use serde::{Deserialize, Serialize};
+
+use crate::sim::devices::disk::{Image, Inode, Operation, Recorded};
+use crate::sim::devices::file::{File, Harm, SECTOR};
+use crate::sim::run::random::Random;
+
+/// Purpose of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Part {
+    Log,
+    Snapshot,
+    /// One of two copies of identity, vote and term.
+    Manifest,
+    /// How far the log was synced.
+    Mark,
+}
+
+/// When the damage happens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum When {
+    /// While the process is down.
+    Down,
+    /// While the process runs. The next start detects the damage at the latest.
+    Running,
+    /// Right before the process reads the data for another server.
+    Read,
+}
+
+/// Selects one of several files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Which {
+    First,
+    Middle,
+    Last,
+}
+
+/// How a write goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Way {
+    /// Stored at another place.
+    Elsewhere,
+    /// Not stored.
+    Nowhere,
+    /// Stored without one sector.
+    InPart,
+}
+
+/// The next write to a file of this kind goes wrong.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stray {
+    pub(crate) part: Part,
+    pub(crate) way: Way,
+    pub(crate) seed: u64,
+}
+
+/// State of a damaged disk.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Decay {
+    pub(crate) stray: Option<Stray>,
+    /// Describes the last write that went wrong.
+    pub(crate) strayed: Option<String>,
+    /// Whether anything was damaged since the last start.
+    harmed: bool,
+    /// The copy of the manifest that may be damaged. The other one must not be.
+    pub(crate) manifest: Option<String>,
+    /// Whether the mark may be damaged. Then the end of the log must not be, because only the mark shows
+    /// whether it is torn.
+    mark: bool,
+    /// Whether the log may be damaged. Then the mark must not be.
+    log: bool,
+    /// Limit for the size of all files.
+    quota: Option<u64>,
+    /// Whether the disk has refused a write.
+    refused: bool,
+}
+
+impl Part {
+    /// Returns the purpose of a file by its name.
+    pub(crate) fn of(name: &str) -> Option<Part> {
+        use Part::{Log, Manifest, Mark, Snapshot};
+        let prefixes = [("log-", Log), ("snapshot", Snapshot), ("manifest", Manifest), ("mark", Mark)];
+        prefixes.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, part)| part)
+    }
+}
+
+impl Image {
+    /// Damages a random file of this kind. Returns a description, or `None` if there is no such file.
+    pub(crate) fn rot(&mut self, part: Part, harm: Harm, random: &mut Random) -> Option<String> {
+        if !self.may_harm(part) {
+            return None;
+        }
+        let name = self.victim(part, random)?;
+        self.harm(&name, part);
+        Some(format!("{harm:?} in {name} at {:?}", self.file(&name)?.rot(harm, random)?))
+    }
+
+    /// Damages all copies of the manifest.
+    pub(crate) fn rot_manifest(&mut self, harm: Harm, random: &mut Random) -> Option<String> {
+        if self.names_of(Part::Manifest).len() < 2 {
+            // With only one copy, a storage can't distinguish the damage from an incomplete first write.
+            return None;
+        }
+        let mut done = String::new();
+        for name in self.names_of(Part::Manifest) {
+            let file = self.file(&name)?;
+            // Bytes after the end of the copy don't count, nor do zeros that replace zeros.
+            let whole = file.manifest();
+            file.data.truncate(whole.len());
+            let mut at = file.rot(harm, random)?;
+            while file.manifest() == whole && whole.iter().any(|byte| *byte != 0) {
+                at = file.rot(harm, random)?;
+            }
+            done.push_str(&format!("{harm:?} in {name} at {at:?}; "));
+        }
+        self.decay.harmed = true;
+        Some(done)
+    }
+
+    /// Removes a file of this kind.
+    pub(crate) fn lose(&mut self, part: Part, which: Which, random: &mut Random) -> Option<String> {
+        let all = self.names_of(part);
+        let name = match (part, which) {
+            // Storages detect a missing segment without the mark.
+            (Part::Mark, _) if !self.may_harm(part) => return None,
+            (Part::Manifest, _) => self.victim(part, random)?,
+            (_, Which::First) => all.first()?.clone(),
+            (_, Which::Middle) => all.get(all.len() / 2)?.clone(),
+            (_, Which::Last) => all.last()?.clone(),
+        };
+        self.harm(&name, part);
+        self.names.remove(&name);
+        self.durable_names.remove(&name);
+        self.pending.retain(|one| !matches!(&one.operation, Operation::Link { name: to, .. } if *to == name));
+        self.drop_unnamed();
+        Some(format!("{name} is gone"))
+    }
+
+    /// A start has checked all files and repaired what it could.
+    pub(crate) fn looked_over(&mut self) {
+        // If there is no room, a copy of the manifest may still be missing.
+        self.decay.harmed = false;
+        if self.has_whole_manifest() {
+            // The manifest now contains what the start has found.
+            (self.decay.mark, self.decay.log, self.decay.manifest) = (false, false, None);
+        }
+    }
+
+    /// Limits the room to this number of further bytes, or removes the limit.
+    pub(crate) fn limit(&mut self, more: Option<u64>) {
+        self.decay.quota = more.map(|more| self.used() + more);
+    }
+
+    /// Whether there is a limit.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.decay.quota.is_some()
+    }
+
+    /// Whether the disk has refused a write since the last call.
+    pub(crate) fn take_refused(&mut self) -> bool {
+        std::mem::take(&mut self.decay.refused)
+    }
+
+    pub(crate) fn names_of(&self, part: Part) -> Vec<String> {
+        self.names.keys().filter(|name| Part::of(name) == Some(part)).cloned().collect()
+    }
+
+    fn file(&mut self, name: &str) -> Option<&mut File> {
+        self.files.get_mut(self.names.get(name)?)
+    }
+
+    /// Whether both copies of the manifest are there, with the same in them.
+    pub(crate) fn has_whole_manifest(&self) -> bool {
+        let content = |name: &String| self.files.get(&self.names[name]).map(File::manifest);
+        matches!(&self.names_of(Part::Manifest)[..], [first, second, ..] if content(first) == content(second))
+    }
+
+    /// Selects a file to damage. For the manifest, it is the same copy until the next start.
+    fn victim(&self, part: Part, random: &mut Random) -> Option<String> {
+        if part == Part::Manifest && self.decay.manifest.is_none() && !self.has_whole_manifest() {
+            // The crash may have torn one copy just now, so the other must stay whole.
+            return None;
+        }
+        let all = self.names_of(part);
+        let drawn = all.get(random.below(all.len() as u64) as usize)?;
+        let spoilt = self.decay.manifest.as_ref().filter(|_| part == Part::Manifest);
+        let named = spoilt.unwrap_or(drawn);
+        all.contains(named).then(|| named.clone())
+    }
+
+    /// Whether a storage could distinguish further damage of this kind from the effects of a power cut.
+    pub(crate) fn may_harm(&self, part: Part) -> bool {
+        match part {
+            Part::Mark => !self.decay.log,
+            Part::Log => !self.decay.mark,
+            Part::Snapshot | Part::Manifest => true,
+        }
+    }
+
+    pub(crate) fn harm(&mut self, name: &str, part: Part) {
+        self.decay.mark |= part == Part::Mark;
+        self.decay.log |= part == Part::Log;
+        if part == Part::Manifest {
+            self.decay.manifest = Some(name.to_owned());
+        }
+        self.let_marks_settle();
+    }
+
+    /// Files whose changes a power cut must not undo, because that would be a second loss beside the damage.
+    pub(crate) fn steady_files(&self) -> Vec<Inode> {
+        let mark = self.names.get("mark").copied().filter(|_| self.decay.harmed);
+        mark.into_iter().chain(self.other_copy()).collect()
+    }
+
+    /// The copy of the manifest that must stay whole.
+    pub(crate) fn other_copy(&self) -> Option<Inode> {
+        let bad = self.decay.manifest.as_ref()?;
+        self.names_of(Part::Manifest).iter().find(|name| *name != bad).map(|name| self.names[name])
+    }
+
+    /// Makes the mark durable, also at later power cuts until the next start.
+    pub(crate) fn let_marks_settle(&mut self) {
+        self.decay.harmed = true;
+        let Some(mark) = self.names.get("mark").copied() else { return };
+        let settles = |one: &mut Recorded| one.changes(mark) && one.job.is_none() && !one.clean;
+        for recorded in self.pending.extract_if(.., settles) {
+            recorded.operation.apply_name(&mut self.durable_names);
+        }
+    }
+
+    fn used(&self) -> u64 {
+        let length = |inode: &Inode| self.files.get(inode).map_or(0, |file| file.length);
+        self.names.values().map(length).sum()
+    }
+
+    pub(crate) fn room(&self) -> u64 {
+        self.decay.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.used()))
+    }
+
+    /// Returns how many of these bytes have room. If some do not, the write is refused.
+    pub(crate) fn room_for(&mut self, more: u64) -> u64 {
+        self.decay.refused |= self.room() < more;
+        self.room().min(more)
+    }
+
+    /// Plans that the next write of a kind goes wrong, or cancels the plan.
+    pub(crate) fn stray_next(&mut self, stray: Option<Stray>) {
+        // Only one copy of the manifest may be damaged. A misplaced write may damage the log.
+        let is_second = |stray: &Stray| stray.part == Part::Manifest && self.decay.manifest.is_some();
+        self.decay.stray = stray.filter(|stray| self.may_harm(Part::Log) && !is_second(stray));
+    }
+
+    /// Takes the description of a write that has gone wrong.
+    pub(crate) fn take_strayed(&mut self) -> Option<String> {
+        self.decay.strayed.take()
+    }
+
+    /// Lets this write go wrong, if that is planned. `data` then contains what stays at the intended place.
+    /// Returns `None` unless the write has landed elsewhere.
+    pub(crate) fn astray(&mut self, name: &str, inode: Inode, offset: u64, data: &mut Vec<u8>) -> Option<()> {
+        let part = Part::of(name);
+        let stray = self.decay.stray.take_if(|stray| part == Some(stray.part) && !data.is_empty())?;
+        let random = &mut Random::of(stray.seed);
+        let mut old = self.files.get(&inode)?.bytes(offset, data.len());
+        old.resize(data.len(), 0);
+        self.harm(name, stray.part);
+        self.decay.strayed = Some(format!("{:?} instead of {name} at {offset}", stray.way));
+        if stray.way == Way::InPart {
+            let sectors = data.len().div_ceil(SECTOR) as u64;
+            let from = random.below(sectors) as usize * SECTOR;
+            let to = (from + SECTOR).min(data.len());
+            data[from..to].copy_from_slice(&old[from..to]);
+            return None;
+        }
+        self.harm("", Part::Log);
+        let mut meant = std::mem::replace(data, old);
+        if stray.way == Way::Nowhere {
+            return None;
+        }
+        // Misplaced writes hit neither the manifest nor the mark, because that would be a second fault.
+        let names = [self.names_of(Part::Log), self.names_of(Part::Snapshot)].concat();
+        let places: Vec<Inode> = names.iter().map(|name| self.names[name]).collect();
+        let place =
+            if random.chance(0.5) && places.contains(&inode) { inode } else { random.pick(&places)? };
+        let length = self.files.get(&place)?.data.len();
+        let at = random.below(length.div_ceil(SECTOR) as u64) * SECTOR as u64;
+        meant.truncate(length.saturating_sub(at as usize));
+        ((place, at) != (inode, offset)).then(|| self.put(place, at, meant))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::io;
+
+    use atomix_storage_file::Disk;
+
+    use super::*;
+    use crate::sim::devices::disk::SimDisk;
+    use crate::sim::devices::file::SECTOR;
+    use crate::sim::devices::power_loss::{Loss, Wear};
+
+    /// A disk with two synced files of the log. Each is filled with its own byte.
+    fn disk() -> SimDisk {
+        let mut disk = SimDisk::default();
+        for (name, byte) in [("log-1.seg", 1), ("log-2.seg", 2)] {
+            disk.allocate(name, 2_048).unwrap();
+            disk.write_at(name, 0, &[&[byte; 2_048]]).unwrap();
+            disk.sync(name).unwrap();
+        }
+        disk.sync_dir().unwrap();
+        disk
+    }
+
+    fn read(disk: &SimDisk, name: &str) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; 4_096];
+        let length = disk.clone().read_at(name, 0, &mut bytes).ok()?;
+        bytes.truncate(length);
+        Some(bytes)
+    }
+
+    fn log(disk: &SimDisk) -> Vec<u8> {
+        ["log-1.seg", "log-2.seg"].iter().flat_map(|name| read(disk, name).unwrap_or_default()).collect()
+    }
+
+    /// Number of bytes in the log that have changed.
+    fn changed(disk: &SimDisk) -> usize {
+        log(disk).iter().zip(log(&self::disk())).filter(|(now, before)| **now != *before).count()
+    }
+
+    #[test]
+    fn what_rots_stays_so_over_a_power_cut() {
+        for (harm, most) in [(Harm::Bit, 1), (Harm::Zeros, SECTOR), (Harm::Noise, SECTOR)] {
+            for seed in 0..20 {
+                let disk = disk();
+                let random = &mut Random::of(seed);
+                assert!(disk.lock().rot(Part::Log, harm, random).is_some());
+                let harmed = log(&disk);
+                assert!((1..=most).contains(&changed(&disk)), "{harm:?}");
+                disk.lock().crash(Loss::Power, Wear::default(), random);
+                assert_eq!(log(&disk), harmed);
+            }
+        }
+        assert_eq!(disk().lock().rot(Part::Snapshot, Harm::Bit, &mut Random::of(1)), None, "there is none");
+    }
+
+    #[test]
+    fn a_lost_file_is_lost_for_good() {
+        for (which, left) in [(Which::First, "log-2.seg"), (Which::Last, "log-1.seg")] {
+            let disk = disk();
+            assert!(disk.lock().lose(Part::Log, which, &mut Random::of(1)).is_some());
+            disk.lock().crash(Loss::Power, Wear::default(), &mut Random::of(1));
+            let names: Vec<String> = disk.clone().list().unwrap().into_iter().map(|(name, _)| name).collect();
+            assert_eq!(names, [left]);
+        }
+    }
+
+    #[test]
+    fn one_copy_of_the_manifest_is_left_alone() {
+        let names = ["manifest-0", "manifest-1"];
+        for seed in 0..20 {
+            let mut disk = SimDisk::default();
+            for name in names {
+                disk.allocate(name, 64).unwrap();
+                disk.write_at(name, 0, &[&[1; 64]]).unwrap();
+            }
+            assert!(disk.lock().has_whole_manifest());
+            for _ in 0..5 {
+                disk.lock().rot(Part::Manifest, Harm::Bit, &mut Random::of(seed));
+            }
+            disk.lock().stray_next(Some(Stray { part: Part::Manifest, way: Way::Nowhere, seed }));
+            let whole = || names.iter().filter(|name| read(&disk, name) == Some(vec![1; 64])).count();
+            assert_eq!(whole(), 1);
+            disk.clone().write_at(names[0], 0, &[&[1; 64]]).unwrap();
+            disk.clone().write_at(names[1], 0, &[&[1; 64]]).unwrap();
+            assert_eq!(whole(), 2, "no write went astray");
+            disk.lock().looked_over();
+            disk.lock().rot_manifest(Harm::Bit, &mut Random::of(seed));
+            assert_eq!(whole(), 0);
+        }
+    }
+
+    #[test]
+    fn of_a_manifest_that_goes_bad_no_copy_stays_whole() {
+        let names = ["manifest-0", "manifest-1"];
+        // The header names a length of 40 bytes, and their end is zeros. After them are the remains of a
+        // longer copy.
+        let mut copy = vec![1; 2_048];
+        copy[24..28].copy_from_slice(&40u32.to_le_bytes());
+        copy[80..104].fill(0);
+        for (seed, harm) in
+            (0..100).flat_map(|seed| [(seed, Harm::Bit), (seed, Harm::Zeros), (seed, Harm::Noise)])
+        {
+            let mut disk = SimDisk::default();
+            for name in names {
+                disk.allocate(name, 4_096).unwrap();
+                disk.write_at(name, 0, &[&copy]).unwrap();
+            }
+            assert!(disk.lock().rot_manifest(harm, &mut Random::of(seed)).is_some());
+            for name in names {
+                assert_ne!(read(&disk, name).unwrap()[..104], copy[..104], "{harm:?} {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_finds_no_room_is_refused_and_leaves_what_it_could() {
+        let mut disk = disk();
+        disk.lock().limit(Some(1_000));
+        assert!(disk.lock().is_limited() && !disk.lock().take_refused());
+        disk.write_at("log-1.seg", 0, &[&[8; 2_048]]).unwrap();
+        let error = disk.allocate("log-3.seg", 1_001).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        assert!(disk.lock().take_refused());
+        let error = disk.write_at("log-1.seg", 2_048, &[&[9; 3_000]]).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(read(&disk, "log-1.seg").unwrap().len(), 3_048);
+        assert!(disk.allocate("log-3.seg", 1).is_err(), "what was begun takes room");
+        disk.lock().limit(None);
+        disk.allocate("log-3.seg", 5_000).unwrap();
+        disk.remove("log-3.seg").unwrap();
+        disk.lock().limit(Some(0));
+        disk.remove("log-2.seg").unwrap();
+        disk.allocate("log-3.seg", 2_048).unwrap();
+    }
+
+    #[test]
+    fn a_mark_outlives_a_power_cut_where_something_was_harmed() {
+        let kept = |harmed: bool| {
+            let one = |seed| {
+                let mut disk = disk();
+                let random = &mut Random::of(seed);
+                disk.allocate("mark", 8).unwrap();
+                if harmed {
+                    disk.lock().rot(Part::Log, Harm::Bit, random);
+                }
+                disk.write_at("mark", 0, &[b"far"]).unwrap();
+                disk.lock().crash(Loss::Power, Wear { tearing: true, recycling: true }, random);
+                read(&disk, "mark").is_some_and(|mark| mark.starts_with(b"far"))
+            };
+            (0..50).map(one).collect::<BTreeSet<bool>>()
+        };
+        assert_eq!(kept(true), BTreeSet::from([true]));
+        assert_eq!(kept(false), BTreeSet::from([false, true]));
+    }
+
+    fn content(disk: &SimDisk, name: &str) -> Vec<u8> {
+        let mut bytes = vec![0; 2_048];
+        disk.clone().read_at(name, 0, &mut bytes).unwrap();
+        bytes
+    }
+
+    /// Results of a synced write that goes wrong, over many seeds.
+    fn written(way: Way) -> BTreeSet<(usize, usize, usize)> {
+        let one = |seed| {
+            let mut disk = disk();
+            disk.lock().stray_next(Some(Stray { part: Part::Log, way, seed }));
+            disk.write_at("log-1.seg", 0, &[&[8; 1_024]]).unwrap();
+            disk.sync("log-1.seg").unwrap();
+            assert!(disk.lock().take_strayed().is_some());
+            let (first, second) = (content(&disk, "log-1.seg"), content(&disk, "log-2.seg"));
+            let eights = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == 8).count();
+            // The next write works.
+            disk.write_at("log-1.seg", 0, &[&[9; 1_024]]).unwrap();
+            assert!(content(&disk, "log-1.seg").starts_with(&[9; 1_024]));
+            (eights(&first[..1_024]), eights(&first[1_024..]), eights(&second))
+        };
+        (0..200).map(one).collect()
+    }
+
+    #[test]
+    fn a_write_lands_nowhere_elsewhere_or_in_part() {
+        assert_eq!(written(Way::Nowhere), BTreeSet::from([(0, 0, 0)]));
+        assert_eq!(written(Way::InPart), BTreeSet::from([(512, 0, 0)]));
+        let elsewhere = written(Way::Elsewhere);
+        assert!(elsewhere.contains(&(0, 0, 1_024)) && elsewhere.contains(&(0, 1_024, 0)), "{elsewhere:?}");
+        assert!(elsewhere.contains(&(0, 0, 512)), "at the end there is less room");
+    }
+}

@@ -1,0 +1,171 @@
+//! Crashes and starts of server processes.
+
+use atomix_storage::StorageError;
+
+use crate::sim::checks::checkers::{id_of, name_of};
+use crate::sim::checks::{Check, Subject, hold};
+use crate::sim::devices::network::{Node, Reach};
+use crate::sim::devices::power_loss::{Loss, Wear};
+use crate::sim::faults::Class;
+use crate::sim::faults::server_state::Armed;
+use crate::sim::nodes::server::{Server, place_of};
+use crate::sim::nodes::storage_threads::{LOG, Threads};
+use crate::sim::operator::upgrades::attempt;
+use crate::sim::run::coverage::Situation;
+use crate::sim::run::random::{Component, Random, mix};
+use crate::sim::run::settings::{MILLISECOND, SECOND, Time};
+use crate::sim::run::world::{Event, World};
+
+impl World {
+    /// Ends the running process after a time, unless all faults end before.
+    pub(crate) fn crash_after(&mut self, wait: Time, server: Node, armed: Armed) {
+        self.server_after(wait, server, move |world| {
+            if world.faults_on {
+                world.crash_as_armed(server, armed);
+            }
+            Ok(())
+        });
+    }
+
+    /// Carries out a planned crash.
+    pub(crate) fn crash_as_armed(&mut self, server: Node, armed: Armed) {
+        self.coverage.fault(armed.class);
+        // If too many servers would be without data, the operator restores the directory.
+        let is_lost = armed.class == Class::D17 && self.is_member(server) && self.may_lose(server);
+        self.crash_for(armed.down, server, armed.loss, armed.silent, &mut Random::of(armed.seed));
+        if is_lost {
+            self.wipe_directory(server);
+        }
+    }
+
+    /// Ends a process. `loss` decides whether the machine loses power too.
+    pub(crate) fn crash(&mut self, server: Node, loss: Loss, silent: bool, random: &mut Random) {
+        let wear = self.wear();
+        let at = &mut self.servers[server];
+        if at.process.is_none() {
+            return;
+        }
+        let in_repair = loss == Loss::Power && self.checker.is_repairing(server);
+        self.coverage.count(Situation::CutInRepair, u64::from(in_repair));
+        let damage = at.disk.lock().crash(loss, wear, random);
+        at.faults.gone();
+        at.rising = Some(Random::of(random.next()));
+        at.stop(if silent { Reach::Silent } else { Reach::Refuses });
+        self.checker.stopped(server);
+        self.trace.change(self.now, || format!("server {} is down ({loss:?}): {damage:?}", id_of(server)));
+        self.coverage.faults_of(Class::D2, damage.torn);
+        self.coverage.faults_of(Class::D3, damage.recycled);
+        self.network.gone(self.now, server, silent);
+        self.settle_network();
+        if !silent {
+            self.other_servers(server).for_each(|other| self.report_link(other, server, false));
+        }
+        self.deaf.remove(&server);
+    }
+
+    /// Ends a process, and starts the next one after a time.
+    pub(crate) fn crash_for(&mut self, down: Time, server: Node, loss: Loss, silent: bool, r: &mut Random) {
+        self.crash(server, loss, silent, r);
+        self.after(down, Event::Boot(server));
+    }
+
+    fn wear(&self) -> Wear {
+        Wear { tearing: self.swarm.has(Class::D2), recycling: self.swarm.has(Class::D3) }
+    }
+
+    /// An operator empties a data directory, but only if a majority remains without it.
+    pub(crate) fn wipe(&mut self, server: Node, down: Time, random: &mut Random) {
+        if self.is_member(server) && self.may_lose(server) {
+            self.coverage.fault(Class::M13);
+            self.crash_for(down, server, Loss::Process, false, random);
+            self.wipe_directory(server);
+        }
+    }
+
+    /// Moves a server to another address now and then. Each start gets the addresses of all servers.
+    fn move_server(&mut self, server: Node) {
+        let drawn = Random::of(mix(self.seed ^ u64::from(self.servers[server].epoch), server as u64)).unit();
+        // A joining server dials the addresses that it got at its start.
+        let asks = self.servers.iter().any(|other| other.process.is_some() && other.id.is_none());
+        let members = self.checker.membership.latest().map(|latest| &latest.members);
+        let places = members.into_iter().flatten().filter_map(|member| place_of(&member.peer_address));
+        let places: Vec<u32> = places.filter(|(of, _)| *of == server).map(|(_, moves)| moves).collect();
+        let at = &mut self.servers[server];
+        if at.id.is_none() {
+            // A server with an empty directory replaces the member at its address.
+            at.moves = places.first().copied().unwrap_or(at.moves);
+        } else if self.faults_on && !asks && places.len() < 2 && drawn < self.swarm.rate(Class::U4) {
+            at.moves += 1;
+            self.coverage.fault(Class::U4);
+        }
+        self.servers[server].list = self.servers.iter().map(Server::address).collect();
+    }
+
+    /// Starts a server. The process may be killed during the start.
+    pub(crate) fn boot(&mut self, server: Node) -> Check {
+        if self.stopped || self.servers[server].process.is_some() || self.left_out.contains(&server) {
+            return Ok(());
+        }
+        if self.is_foreign(server) {
+            return self.boot_foreign(server);
+        }
+        let id = id_of(server);
+        let segment_bytes = self.settings.segment_bytes;
+        let failed = |why: &dyn std::fmt::Display| format!("server {id} can't start: {why}");
+        let (threads, found, job) = match Threads::open(&self.servers[server].disk, segment_bytes) {
+            Ok(opened) => opened,
+            Err(error) if self.forgets(server, &error) => return Ok(()),
+            Err(StorageError::Full(_)) if self.checker.owes_nothing(server) => {
+                // The operator tries again until the start succeeds.
+                let mut random = Random::stream(self.seed, Component::Decay, mix(self.events, server as u64));
+                self.servers[server].disk.lock().crash(Loss::Process, Wear::default(), &mut random);
+                self.after(SECOND, Event::Boot(server));
+                return Ok(());
+            }
+            Err(error @ StorageError::Full(_)) => return hold("L5", false, || failed(&error)),
+            Err(error) => return hold("I15", false, || failed(&error)),
+        };
+        self.coverage.count(Situation::TornTail, u64::from(self.servers[server].disk.lock().has_zeroed(job)));
+        if let Some(mut random) = self.servers[server].rising.take()
+            && self.faults_on
+            && random.chance(self.swarm.rate(Class::P2))
+        {
+            self.coverage.fault(Class::P2);
+            self.servers[server].disk.lock().crash(Loss::Power, self.wear(), &mut random);
+            self.after(random.range(1, 200) * MILLISECOND, Event::Boot(server));
+            self.servers[server].rising = Some(random);
+            return Ok(());
+        }
+        self.servers[server].disk.lock().complete(job);
+        let hard_state = found.recovered.hard_state;
+        let snapshot = found.recovered.snapshot.clone();
+        self.checker.check_found(server, &found).context(|| name_of(server))?;
+        self.trace.change(self.now, || format!("server {id} starts: {hard_state:?} {snapshot:?}"));
+        let damage = found.recovered.damage.clone();
+        let version = self.servers[server].version;
+        self.checker.runs(server, version);
+        self.move_server(server);
+        let at = &mut self.servers[server];
+        match attempt(version, || at.start(self.now, self.profile, &self.settings, threads, found)) {
+            Ok(Ok(())) => {}
+            Ok(Err(why)) => return self.unreadable(server, "I15", failed(&why)),
+            Err(panic) => return self.panicked(server, panic),
+        }
+        self.record_stamps(server);
+        self.after_start(server, &damage);
+        let disk = &self.servers[server].disk;
+        let full = disk.lock().take_refused() && disk.lock().is_limited();
+        self.coverage.count(Situation::StartedFull, u64::from(full));
+        // If disks can be full, the server looks for room regularly.
+        if self.swarm.has(Class::D12) {
+            self.server_after(0, server, move |world| world.on_room(server, LOG));
+        }
+        for other in self.other_servers(server) {
+            if self.servers[other].process.is_some() {
+                self.report_link(server, other, true);
+                self.report_link(other, server, true);
+            }
+        }
+        if self.servers[server].paused == 0 { self.step(server) } else { Ok(()) }
+    }
+}

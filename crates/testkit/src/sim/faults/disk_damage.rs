@@ -1,0 +1,207 @@
+//! Faults that damage a disk, and what follows. A server that has lost data does not vote until a leader has
+//! sent the data again. Meanwhile it may crash again or lose more.
+
+use atomix_engine::Output;
+use atomix_storage::StorageError;
+
+use crate::sim::checks::Check;
+use crate::sim::checks::checkers::id_of;
+use crate::sim::devices::corruption::{Part, Stray, When};
+use crate::sim::devices::file::Harm;
+use crate::sim::devices::network::Node;
+use crate::sim::devices::power_loss::Loss;
+use crate::sim::faults::server_state::{Armed, Brittle};
+use crate::sim::faults::{Class, Damage};
+use crate::sim::nodes::server::Server;
+use crate::sim::nodes::storage_threads::{Moment, READS, Task};
+use crate::sim::run::coverage::Situation;
+use crate::sim::run::random::{Component, Random};
+use crate::sim::run::settings::Time;
+use crate::sim::run::world::{Event, World};
+
+impl World {
+    /// Damages a server's disk, now or at the next read or write.
+    pub(crate) fn damage(&mut self, class: Class, server: Node, how: Damage, down: Time, r: &mut Random) {
+        let disk = self.servers[server].disk.clone();
+        match how {
+            Damage::Rot { part, harm, when: When::Read, .. } => {
+                self.servers[server].damage.brittle =
+                    Some(Brittle { class, part, harm, down, seed: r.next() });
+            }
+            Damage::Astray { part, way } => {
+                self.servers[server].damage.astray = Some((Stray { part, way, seed: r.next() }, down));
+            }
+            _ if !self.may_harm(server) => {}
+            Damage::Rot { .. } if self.servers[server].process.is_none() => {}
+            Damage::Rot { part, harm, when: When::Running, .. } => {
+                disk.lock().let_marks_settle();
+                self.note_harm(class, server, part, disk.lock().rot(part, harm, r));
+                // The process ends later, so that the next start detects the damage.
+                self.relapse_after(down, server, r.next());
+            }
+            Damage::Rot { part, harm, when: When::Down, loss } => {
+                // With the power, the unsynced mark could be lost.
+                disk.lock().let_marks_settle();
+                self.crash(server, loss, false, r);
+                self.note_harm(class, server, part, disk.lock().rot(part, harm, r));
+                self.come_back(server, down, r);
+            }
+            Damage::Lose { part, which, loss } => {
+                disk.lock().let_marks_settle();
+                self.crash(server, loss, false, r);
+                let lost = self.note_harm(class, server, part, disk.lock().lose(part, which, r));
+                self.servers[server].damage.gap |= lost && part == Part::Log;
+                self.come_back(server, down, r);
+            }
+            Damage::Amnesia { .. } if !self.may_lose(server) => {}
+            Damage::Amnesia { harm } => {
+                self.crash(server, Loss::Process, false, r);
+                let lost = self.note_harm(class, server, Part::Manifest, disk.lock().rot_manifest(harm, r));
+                self.servers[server].damage.amnesia |= lost;
+                self.come_back(server, down, r);
+            }
+        }
+    }
+
+    /// Records the damage that a disk has described. Returns whether there is any.
+    fn note_harm(&mut self, class: Class, server: Node, part: Part, what: Option<String>) -> bool {
+        let Some(what) = what else { return false };
+        self.trace.change(self.now, || format!("disk of server {}: {what}", id_of(server)));
+        self.coverage.fault(class);
+        self.coverage.count(Situation::RotAgain, u64::from(self.checker.is_repairing(server)));
+        self.checker.harmed(server);
+        self.servers[server].damage.manifest |= part == Part::Manifest;
+        true
+    }
+
+    /// Lets the running process crash after a while.
+    pub(crate) fn relapse_after(&mut self, wait: Time, server: Node, seed: u64) {
+        self.server_after(wait, server, move |world| world.on_relapse(server, seed));
+    }
+
+    /// Starts a stopped server again after a while. More faults may follow.
+    fn come_back(&mut self, server: Node, down: Time, random: &mut Random) {
+        self.servers[server].damage.relapse = Some(random.next());
+        self.after(down, Event::Boot(server));
+    }
+
+    /// A server crashes because of damage, or during its recovery. More data may be damaged then.
+    fn on_relapse(&mut self, server: Node, seed: u64) -> Check {
+        if !self.faults_on && !self.servers[server].faults.broken {
+            return Ok(());
+        }
+        let random = &mut Random::of(seed);
+        let loss = if self.faults_on && random.chance(0.6) { Loss::Power } else { Loss::Process };
+        let repairing = self.checker.is_repairing(server);
+        if repairing {
+            self.servers[server].disk.lock().let_marks_settle();
+        }
+        self.crash(server, loss, false, random);
+        // A repairing server does not count for any quorum, so it may lose more.
+        if repairing && self.faults_on && random.chance(0.3) {
+            let what = self.servers[server].disk.lock().rot(Part::Log, Harm::Bit, random);
+            self.note_harm(Class::D4, server, Part::Log, what);
+        }
+        self.come_back(server, random.exponential(self.settings.longest_election() / 2), random);
+        Ok(())
+    }
+
+    /// A server has started.
+    pub(crate) fn after_start(&mut self, server: Node, reported: &[String]) {
+        let Server { disk, damage, armed, .. } = &mut self.servers[server];
+        disk.lock().looked_over();
+        damage.amnesia = false;
+        let manifest = std::mem::take(&mut damage.manifest);
+        let gap = std::mem::take(&mut damage.gap);
+        let mended = manifest && disk.lock().has_whole_manifest();
+        self.coverage.count(Situation::ManifestMended, u64::from(mended));
+        self.coverage.count(Situation::SegmentMissed, u64::from(gap && !reported.is_empty()));
+        for what in reported {
+            self.trace.change(self.now, || format!("server {}: {what}", id_of(server)));
+        }
+        let relapse = damage.relapse.take().filter(|_| self.faults_on && self.checker.is_repairing(server));
+        let Some(mut random) = relapse.map(Random::of) else { return };
+        let delay = self.settings.write_time(1);
+        match random.below(10) {
+            0..=2 => {
+                let down = random.exponential(self.settings.longest_election());
+                let seed = random.next();
+                let moment = Moment::Write;
+                let loss = Loss::Power;
+                *armed = Some(Armed { class: Class::D1, moment, loss, silent: false, down, seed });
+            }
+            3..=5 => self.relapse_after(random.exponential(8 * delay), server, random.next()),
+            _ => {}
+        }
+    }
+
+    /// A start has failed. If that is because identity and vote are lost, an operator empties the directory,
+    /// and the server joins again. Returns whether it is so.
+    pub(crate) fn forgets(&mut self, server: Node, error: &StorageError) -> bool {
+        let may_forget =
+            self.servers[server].damage.amnesia || self.checker.shadow(server).is_harmed_at_birth();
+        if !may_forget || !matches!(error, StorageError::Corrupt(_)) {
+            return false;
+        }
+        self.trace.change(self.now, || format!("server {} is begun anew: {error}", id_of(server)));
+        self.coverage.count(Situation::IdentityLost, 1);
+        self.wipe_directory(server);
+        self.after(self.settings.longest_election(), Event::Boot(server));
+        true
+    }
+
+    /// Damages data that a server is about to read.
+    pub(crate) fn may_damage_read(&mut self, server: Node, lane: usize) {
+        let at = &self.servers[server];
+        let Some(Brittle { class, part, harm, down, seed }) = at.damage.brittle else { return };
+        let read = match at.process.as_ref().and_then(|process| process.threads.next(lane)) {
+            Some(Task::Do(Output::Fetch { .. })) => Part::Log,
+            Some(Task::Do(Output::ReadChunk { .. } | Output::LoadSnapshot(_) | Output::Restore(..))) => {
+                Part::Snapshot
+            }
+            _ => return,
+        };
+        if self.faults_on && part == read && self.may_harm(server) {
+            self.servers[server].damage.brittle = None;
+            let how = Damage::Rot { part, harm, when: When::Running, loss: Loss::Process };
+            self.damage(class, server, how, down, &mut Random::of(seed));
+        }
+    }
+
+    /// Lets the next write go wrong, if that is planned.
+    pub(crate) fn may_misdirect(&mut self, server: Node, lane: usize) {
+        let stray = self.servers[server].damage.astray.map(|(stray, _)| stray);
+        let stray = stray.filter(|_| self.faults_on && lane != READS && self.may_harm(server));
+        self.servers[server].disk.lock().stray_next(stray);
+    }
+
+    /// A write has gone wrong.
+    pub(crate) fn look_for_stray(&mut self, server: Node) {
+        let what = self.servers[server].disk.lock().take_strayed();
+        if let Some((stray, down)) = self.servers[server].damage.astray.take_if(|_| what.is_some()) {
+            self.note_harm(Class::D6, server, stray.part, what);
+            self.relapse_after(down, server, stray.seed);
+        }
+    }
+
+    /// Whether a server is the only voter and has lost data.
+    pub(crate) fn decides_alone_in_vain(&self, server: Node) -> bool {
+        self.checker.is_repairing(server) && self.decides_alone(server)
+    }
+
+    /// The server stops for good. Only an operator could help.
+    pub(crate) fn stops_for_damage(&mut self, server: Node) {
+        self.trace.change(self.now, || format!("server {} can't be repaired by anybody", id_of(server)));
+        self.coverage.count(Situation::BeyondRepair, 1);
+        let n = crate::sim::run::random::mix(u64::from(self.servers[server].epoch), server as u64);
+        self.crash(server, Loss::Process, false, &mut Random::stream(self.seed, Component::Decay, n));
+    }
+
+    /// A server does not use a disk that has failed.
+    pub(crate) fn check_silent(&self, server: Node, output: &Output) -> Check {
+        let at = &self.servers[server];
+        let Some(engine) = at.engine() else { return Ok(()) };
+        let failed = at.faults.broken && engine.status(at.clock.read(self.now)).role == "failed";
+        check!("storage", !failed, "server {} asks its failed disk for {output:?}", id_of(server))
+    }
+}

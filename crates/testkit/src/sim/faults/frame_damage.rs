@@ -1,0 +1,104 @@
+//! Damaged, truncated and joined frames. A receiver must reject them and close the connection.
+//!
+//! Damage that a transport detects by its checksum is a broken connection, which is another fault. Damage
+//! that results in another valid frame is not simulated, because only that checksum could detect it.
+
+use atomix_protocol::codec::Frame;
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::sim::checks::Check;
+use crate::sim::devices::network::{Node, Parcel, Told};
+use crate::sim::faults::Class;
+use crate::sim::run::coverage::Situation;
+use crate::sim::run::random::Random;
+use crate::sim::run::settings::MILLISECOND;
+use crate::sim::run::world::{Event, World};
+
+/// Probability that a frame is damaged.
+const PROBABILITY: f64 = 0.001;
+
+impl World {
+    /// Whether the message arrives damaged. Then the message and its connection are lost.
+    pub(crate) fn is_damaged(&mut self, parcel: &Parcel) -> bool {
+        if self.may_damage(&parcel.bytes).is_none() {
+            return false;
+        }
+        self.coverage.fault(Class::X2);
+        self.coverage.count(Situation::DamageRefused, 1);
+        let Parcel { from, to, .. } = *parcel;
+        self.after(0, Event::Link { at: to, other: from, up: false });
+        for (at, other) in [(from, to), (to, from)] {
+            let wait = self.randoms.frames.range(1, 50) * MILLISECOND;
+            self.after(wait, Event::Link { at, other, up: true });
+        }
+        true
+    }
+
+    /// Now and then, returns a damaged copy of the frame.
+    fn may_damage(&mut self, frame: &Bytes) -> Option<Bytes> {
+        let strikes = self.faults_on && self.swarm.has(Class::X2) && self.randoms.frames.chance(PROBABILITY);
+        if strikes { damaged(&mut self.randoms.frames, frame) } else { None }
+    }
+
+    /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the
+    /// connection.
+    pub(crate) fn deliver(&mut self, node: Node, mut told: Told) -> Check {
+        let mut broken = None;
+        if let Told::Frame(link, frame) = &mut told
+            && let Some(damaged) = self.may_damage(frame)
+        {
+            self.trace.change(self.now, || format!("damaged on its way to node {node}, link {link}"));
+            (broken, *frame) = (Some(*link), damaged);
+        }
+        let is_handled = match node.checked_sub(self.servers.len()) {
+            _ if node == self.console_node() => return self.tell_console(told),
+            _ if node == self.impostor_node() => return self.tell_impostor(told),
+            Some(client) => self.tell_client(client, told).map(|()| self.clients[client].paused == 0)?,
+            None => self.tell_server(node, told).map(|()| self.servers[node].inbox.is_empty())?,
+        };
+        let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
+        self.coverage.fault(Class::X2);
+        self.coverage.count(Situation::DamageRefused, 1);
+        let closed = self.network.other_end(node, link).is_none();
+        check!("X2", closed, "node {node} got a damaged frame on link {link}, and goes on with it")
+    }
+}
+
+/// Damages a frame. Returns `None` if the result is valid.
+fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
+    let mut damaged = BytesMut::from(&bytes[..]);
+    match random.below(4) {
+        // Truncated.
+        0 => damaged.truncate(random.below(bytes.len() as u64) as usize),
+        // Joined with a copy.
+        1 => damaged.put_slice(bytes),
+        // With an additional byte.
+        2 => damaged.put_u8(random.next() as u8),
+        _ => {
+            // With a wrong bit in the header.
+            let at = random.below((bytes.len() as u64).min(24)) as usize;
+            damaged[at] ^= 1 << random.below(8);
+        }
+    }
+    let damaged = damaged.freeze();
+    Frame::decode(&damaged).is_err().then_some(damaged)
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::GroupId;
+
+    use super::*;
+    use crate::sim::run::random::Component;
+
+    #[test]
+    fn damage_is_always_such_as_can_be_told() {
+        let mut random = Random::stream(1, Component::Frames, 0);
+        let frame = Frame::Ping(77).encode(GroupId::DEFAULT);
+        let all: Vec<Bytes> = (0..200).filter_map(|_| damaged(&mut random, &frame)).collect();
+        assert!(all.len() > 100 && all.iter().all(|bytes| Frame::decode(bytes).is_err()));
+        assert!(all.iter().any(|bytes| bytes.len() < frame.len()));
+        assert!(all.iter().any(|bytes| bytes.len() == 2 * frame.len()));
+        assert!(all.iter().any(|bytes| bytes.len() == frame.len()));
+    }
+}

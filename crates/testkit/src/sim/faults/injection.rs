@@ -1,0 +1,260 @@
+//! Begins and ends faults.
+
+use crate::sim::checks::Check;
+use crate::sim::devices::network::Node;
+use crate::sim::devices::power_loss::Loss;
+use crate::sim::faults::server_state::Armed;
+use crate::sim::faults::{Class, ClientFault, DiskFault, Fault, Planned, Shape, Target};
+use crate::sim::nodes::client::Client;
+use crate::sim::nodes::storage_threads::{LANES, Moment};
+use crate::sim::run::random::{Component, Random};
+use crate::sim::run::settings::Time;
+use crate::sim::run::world::{Ending, Event, Later, World};
+
+impl World {
+    /// Schedules the next fault of a source.
+    pub(crate) fn schedule_fault(&mut self, source: usize) {
+        if let Some(planned) = self.sources[source](&self.settings) {
+            self.schedule(planned.at, Event::Fault(source, planned));
+        }
+    }
+
+    pub(crate) fn on_fault(&mut self, source: usize, planned: Planned) -> Check {
+        if !self.faults_on {
+            return Ok(());
+        }
+        self.schedule_fault(source);
+        let Planned { class, fault, seed, .. } = planned.clone();
+        self.trace.change(self.now, || format!("{class:?}: {fault:?}"));
+        self.struck.push(planned);
+        self.strike(class, fault, &mut Random::of(seed))
+    }
+
+    pub(crate) fn victim(&self, target: Target) -> Node {
+        // The plan may be for more servers.
+        match target {
+            Target::Server(server) => server % self.servers.len(),
+            Target::Leader(otherwise) => self.leader().unwrap_or(otherwise % self.servers.len()),
+        }
+    }
+
+    pub(crate) fn strike(&mut self, class: Class, fault: Fault, random: &mut Random) -> Check {
+        match fault {
+            Fault::Cut { shape, victim, with_clients, lasts } => {
+                let victim = self.victim(victim);
+                let pairs = self.partition(shape, victim, with_clients, random);
+                if !pairs.is_empty() {
+                    if shape == Shape::Moving {
+                        self.move_cut_later(victim, &pairs, lasts, random);
+                    }
+                    self.block(class, pairs, lasts, random);
+                }
+            }
+            Fault::Clog { victim, lasts } => self.clog(self.victim(victim), lasts, random),
+            Fault::Reset { victim, half_open } => self.reset(self.victim(victim), half_open, random),
+            Fault::Slow { victim, extra, lasts } => {
+                let server = self.victim(victim);
+                self.network.slow[server] = extra;
+                self.end_after(lasts, class, server, move |world| {
+                    world.network.slow[server] = 0;
+                    Ok(())
+                });
+            }
+            Fault::Crash { victim, .. } if self.servers[self.victim(victim)].process.is_none() => {}
+            Fault::Crash { victim, loss, silent, armed: true, down } => {
+                let server = self.victim(victim);
+                let moment = Moment::Write;
+                let seed = random.next();
+                self.servers[server].armed = Some(Armed { class, moment, loss, silent, down, seed });
+            }
+            Fault::Crash { victim, loss, silent, armed: false, down } => {
+                self.coverage.fault(class);
+                self.crash_for(down, self.victim(victim), loss, silent, random);
+            }
+            Fault::CrashAll { loss, down, stagger } => {
+                let up = self.servers.iter().any(|server| server.process.is_some());
+                self.coverage.faults_of(class, u64::from(up));
+                for server in 0..self.servers.len() {
+                    self.crash(server, loss, loss == Loss::Power, random);
+                    self.after(down + random.below(stagger + 1), Event::Boot(server));
+                }
+            }
+            Fault::Pause { victim, machine, lasts } => self.pause(class, self.victim(victim), machine, lasts),
+            Fault::Drift { victim, rate } => {
+                let server = self.victim(victim);
+                self.coverage.fault(class);
+                self.servers[server].clock.drift(self.now, rate);
+                self.set_server_timer(server);
+            }
+            Fault::Wipe { victim, down } => self.wipe(self.victim(victim), down, random),
+            Fault::Exchange { victim, lasts, down } => self.exchange(victim, lasts, down, random)?,
+            Fault::Restart { victim, how, down } => self.restart(class, victim, how, down, random)?,
+            Fault::Disk { victim, how, lasts } => {
+                let server = self.victim(victim);
+                // A full disk counts when it refuses a write.
+                let counts = self.servers[server].process.is_some() && class != Class::D12;
+                self.coverage.faults_of(class, u64::from(counts));
+                self.hinder_disk(class, server, how, lasts);
+            }
+            Fault::Damage { victim, how, down } => self.damage(class, self.victim(victim), how, down, random),
+            Fault::Client { client, how } => self.strike_client(class, client, how, random),
+        }
+        Ok(())
+    }
+
+    fn pause(&mut self, class: Class, server: Node, machine: bool, lasts: Time) {
+        let at = &mut self.servers[server];
+        // A stopped server starts paused. That does not count as a fault.
+        self.coverage.faults_of(class, u64::from(at.is_running()));
+        at.paused += 1;
+        at.hung += u32::from(machine);
+        at.asleep.get_or_insert(at.clock.read(self.now));
+        self.end_after(lasts, class, server, move |world| {
+            world.servers[server].paused -= 1;
+            world.servers[server].hung -= u32::from(machine);
+            world.release_disk(server);
+            world.wake_server(server)
+        });
+    }
+
+    /// Lets a disk work badly for a while.
+    pub(crate) fn hinder_disk(&mut self, class: Class, server: Node, how: DiskFault, lasts: Time) {
+        let at = &mut self.servers[server];
+        match how {
+            DiskFault::Hang => at.hung += 1,
+            DiskFault::Slow { slower } => at.slower = slower,
+            DiskFault::Lane { lane, slower } => at.faults.lanes[lane % LANES] = Some(slower),
+            DiskFault::Shortage => at.faults.shortages += 1,
+            DiskFault::Fill { more } => at.disk.lock().limit(Some(more)),
+        }
+        let fills = matches!(how, DiskFault::Fill { .. });
+        at.damage.filled |= fills;
+        self.end_after(lasts, class, server, move |world| {
+            let at = &mut world.servers[server];
+            match how {
+                DiskFault::Hang => at.hung -= 1,
+                DiskFault::Slow { .. } => at.slower = 1,
+                DiskFault::Lane { lane, .. } => at.faults.lanes[lane % LANES] = None,
+                DiskFault::Shortage => at.faults.shortages -= 1,
+                DiskFault::Fill { .. } => at.disk.lock().limit(None),
+            }
+            if !fills {
+                world.release_disk(server);
+            }
+            Ok(())
+        });
+    }
+
+    fn strike_client(&mut self, class: Class, client: usize, how: ClientFault, random: &mut Random) {
+        let client = client % self.settings.clients.max(1);
+        match how {
+            ClientFault::Cut => self.reset_node(class, self.servers.len() + client, false, || true),
+            ClientFault::Kill { .. } if self.clients[client].core.is_none() => {}
+            ClientFault::Kill { down } => self.lose_client(class, client, down),
+            ClientFault::Pause { lasts } => {
+                let holds = |one: &&Client| one.paused == 0 && one.contender.guards().next().is_some();
+                let holders: Vec<usize> = self.clients.iter().filter(holds).map(|one| one.number).collect();
+                let client =
+                    if random.chance(0.5) { random.pick(&holders).unwrap_or(client) } else { client };
+                self.coverage.faults_of(class, u64::from(self.clients[client].core.is_some()));
+                self.pause_client(client, lasts);
+            }
+            ClientFault::NearExpiry { after, lasts } => {
+                self.pause_client(client, lasts);
+                let seed = random.next();
+                self.end_after(after, class, self.servers.len() + client, move |world| {
+                    let Some(leader) = world.leader().filter(|_| world.faults_on) else { return Ok(()) };
+                    world.coverage.fault(class);
+                    world.remove_leader(leader, seed)
+                });
+            }
+        }
+    }
+
+    fn pause_client(&mut self, client: usize, lasts: Time) {
+        self.clients[client].paused += 1;
+        self.end_after(lasts, Class::S8, self.servers.len() + client, move |world| {
+            world.clients[client].paused -= 1;
+            if world.clients[client].paused == 0 { world.wake_client(client) } else { Ok(()) }
+        });
+    }
+
+    /// Calls `end` when all faults end.
+    pub(crate) fn end_with_all(&mut self, class: Class, node: Node, end: impl Later) {
+        self.next_ending += 1;
+        self.active.insert(self.next_ending, Ending(class, node, Box::new(end)));
+    }
+
+    /// Calls `end` after a time, or earlier if all faults end.
+    pub(crate) fn end_after(&mut self, lasts: Time, class: Class, node: Node, end: impl Later) {
+        self.end_with_all(class, node, end);
+        self.end_in(lasts, self.next_ending);
+    }
+
+    /// Ends a fault after a time, unless it has ended by then.
+    pub(crate) fn end_in(&mut self, wait: Time, fault: u64) {
+        self.call_after(wait, move |world| world.active.remove(&fault).map_or(Ok(()), |end| world.end(end)));
+    }
+
+    fn end(&mut self, Ending(class, node, end): Ending) -> Check {
+        self.trace.change(self.now, || format!("ends {class:?} at node {node}"));
+        end(self)
+    }
+
+    pub(crate) fn wake_server(&mut self, server: Node) -> Check {
+        self.deaf.remove(&server);
+        if self.servers[server].is_running() { self.step(server) } else { Ok(()) }
+    }
+
+    /// Completes the tasks that a slow or hanging disk has delayed.
+    fn release_disk(&mut self, server: Node) {
+        let at = &self.servers[server];
+        let Some(process) = at.process.as_ref().filter(|_| at.hung == 0 && at.slower == 1) else { return };
+        let wait = self.settings.disk_latency.0;
+        for (lane, job) in process.threads.running() {
+            if self.servers[server].faults.lanes[lane].is_none() {
+                self.server_after(wait, server, move |world| world.on_lane(server, lane, job));
+            }
+        }
+    }
+
+    /// Ends all faults for good.
+    pub(crate) fn heal(&mut self) -> Check {
+        self.check_deaf()?;
+        self.faults_on = false;
+        self.upgrade_all();
+        for server in 0..self.servers.len() {
+            self.servers[server].armed = None;
+            if self.servers[server].faults.broken {
+                let mut random = Random::stream(self.seed, Component::End, server as u64 + 1);
+                self.crash(server, Loss::Process, false, &mut random);
+            }
+        }
+        self.end_all()
+    }
+
+    /// Ends the active faults and starts all stopped servers.
+    pub(crate) fn end_all(&mut self) -> Check {
+        self.trace.change(self.now, || "all is healed".into());
+        for (_, ending) in std::mem::take(&mut self.active) {
+            self.end(ending)?;
+        }
+        self.left_out.clear();
+        self.end_console();
+        self.end_impostor();
+        self.network.heal(self.now);
+        self.settle_network();
+        self.deaf.clear();
+        for server in 0..self.servers.len() {
+            if self.servers[server].has_begun() {
+                self.boot(server)?;
+            }
+        }
+        for client in 0..self.settings.clients {
+            if self.clients[client].core.is_none() {
+                self.start_client(client)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,200 @@
+//! Faults of single servers: failing and full disks, panics, restarted clocks, higher terms, and frequent
+//! snapshots.
+//!
+//! As in a real server, the storage threads return or delay a task that finds no room, and try it again
+//! later.
+
+use atomix_engine::{Input as EngineInput, Output};
+use atomix_protocol::{HardState, Term, WriteBatch};
+use atomix_storage::{Storage, StorageError};
+
+use crate::sim::checks::checkers::{id_of, name_of};
+use crate::sim::checks::{Broken, Check, Subject};
+use crate::sim::devices::disk::Call;
+use crate::sim::devices::network::Node;
+use crate::sim::devices::power_loss::Loss;
+use crate::sim::faults::server_state::Armed;
+use crate::sim::faults::{Class, Restart, Target};
+use crate::sim::nodes::server::Input;
+use crate::sim::nodes::storage_threads::{LOG, Moment, SNAPSHOTS, Task, recover};
+use crate::sim::nodes::versions::Version;
+use crate::sim::run::coverage::Situation;
+use crate::sim::run::random::{Random, mix};
+use crate::sim::run::settings::{SECOND, Time};
+use crate::sim::run::world::{Ending, World};
+
+impl Armed {
+    /// Returns the call that fails in this task, if the fault is for this kind of task.
+    fn failing_call(&self, task: &Task, leads: bool) -> Option<Call> {
+        let vote = |batch: &WriteBatch| batch.hard_state.is_some_and(|state| state.voted_for.is_some());
+        match (self.class, task) {
+            (Class::D9 | Class::D17, task) if task.moment().is_some() => Some(Call::Sync),
+            // The leader has already sent these entries.
+            (Class::D10, Task::Do(Output::Write(_, batch))) if leads && !batch.entries.is_empty() => {
+                Some(Call::Write)
+            }
+            (Class::D11, Task::Do(Output::Write(_, batch))) if vote(batch) => {
+                Some(if self.seed.is_multiple_of(2) { Call::Write } else { Call::Sync })
+            }
+            (Class::D14, task) if task.moment().is_none() => Some(Call::Read),
+            _ => None,
+        }
+    }
+}
+
+/// Pause between two attempts, and between two looks at the free room.
+const AGAIN: Time = SECOND;
+/// Pause between two attempts to write a snapshot.
+pub(crate) const SNAPSHOT_AGAIN: Time = 5 * SECOND;
+
+impl World {
+    /// Ends a process, now or at a later occasion, and starts the next one after the time `down`.
+    pub(crate) fn restart(
+        &mut self,
+        class: Class,
+        victim: Target,
+        how: Restart,
+        down: Time,
+        random: &mut Random,
+    ) -> Check {
+        let server = self.victim(victim);
+        let seed = random.next();
+        let crash = Armed { class, moment: Moment::Write, loss: Loss::Process, silent: false, down, seed };
+        let at = &mut self.servers[server];
+        match how {
+            Restart::CrashAt { moment, loss, silent } => {
+                at.armed = Some(Armed { moment, loss, silent, ..crash })
+            }
+            Restart::Fail { loss } => at.faults.failing = Some(Armed { loss, ..crash }),
+            Restart::Panic => at.faults.panics = at.raft().map(|raft| (raft.applied_index(), crash)),
+            Restart::Snapshots { bytes } => {
+                at.faults.snapshots = Some(bytes);
+                self.crash_for(down, server, Loss::Process, false, random);
+            }
+            Restart::Reboot { shown } if at.process.is_some() => {
+                at.clock.restart(self.now, shown);
+                at.faults.rebooted = true;
+                self.crash_for(down, server, Loss::Power, true, random);
+            }
+            Restart::Inflate { terms } if at.raft().is_some() && self.checker.is_sound(server) => {
+                self.coverage.fault(class);
+                self.crash_for(down, server, Loss::Process, false, random);
+                self.raise_term(server, terms)?;
+            }
+            Restart::Reboot { .. } | Restart::Inflate { .. } => {}
+            Restart::Upgrade => self.set_version(server, Version::NEWEST, crash, random),
+            Restart::Downgrade { map, lock } => {
+                self.set_version(server, Version { map, lock }, crash, random)
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a stopped server a much higher term, as if it had campaigned alone for a long time.
+    fn raise_term(&mut self, server: Node, terms: u64) -> Check {
+        let (mut storage, found) = match recover(&self.servers[server].disk, self.settings.segment_bytes) {
+            // The server restarts without a change.
+            Err(StorageError::Full(_)) => return Ok(()),
+            opened => opened.map_err(|error| storage_failed(server, error))?,
+        };
+        self.checker.recovered(server, &found.recovered, &found.entries).context(|| name_of(server))?;
+        let raised = HardState { term: Term(found.recovered.hard_state.term.0 + terms), voted_for: None };
+        let batch = WriteBatch { hard_state: Some(raised), ..WriteBatch::default() };
+        self.checker.issued(server, u64::MAX, &batch)?;
+        match storage.write(&batch) {
+            Ok(()) => self.checker.written(server, u64::MAX),
+            // The term may be durable anyway.
+            Err(StorageError::Full(_)) => Ok(()),
+            Err(error) => Err(storage_failed(server, error)),
+        }
+    }
+
+    /// A storage thread begins a task. The disk may fail in it.
+    pub(crate) fn begin_task(&mut self, server: Node, lane: usize) {
+        let leads = self.leader() == Some(server);
+        let at = &mut self.servers[server];
+        let Some(task) = at.process.as_ref().and_then(|process| process.threads.next(lane)) else { return };
+        let failing = at.faults.failing.filter(|_| self.faults_on);
+        at.disk.lock().fail_next(failing.and_then(|failing| failing.failing_call(task, leads)));
+        let is_slow = |Ending(class, node, _): &Ending| *class == Class::N11 && *node != server;
+        match task.moment() {
+            Some(Moment::Snapshot) if at.faults.snaps => self.coverage.fault(Class::P6),
+            Some(Moment::Compact) if self.active.values().any(is_slow) => self.coverage.fault(Class::N11),
+            _ => {}
+        }
+    }
+
+    /// A storage task has failed. If that was planned, the server stops, and its next process recovers.
+    pub(crate) fn task_fails(&mut self, server: Node, lane: usize, error: &StorageError) -> Check {
+        let epoch = self.servers[server].epoch;
+        let at = &mut self.servers[server];
+        let is_damage = matches!(error, StorageError::Corrupt(_) | StorageError::BadSnapshot(_));
+        if let Some(armed) = at.faults.failing.filter(|_| at.disk.lock().failed) {
+            // After a failed write or sync, the storage must refuse all further writes.
+            let refuses =
+                lane != LOG || at.process.as_mut().is_none_or(|process| process.threads.is_poisoned());
+            check!("storage", refuses, "server {} goes on writing after {error}", id_of(server))?;
+            let wait = Random::of(armed.seed).exponential(self.settings.disk_latency.1);
+            self.crash_after(wait, server, armed);
+        } else if is_damage && self.checker.shadow(server).harmed {
+            self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
+            self.coverage.count(Situation::ReadRefused, 1);
+            self.relapse_after(self.settings.longest_election(), server, mix(epoch.into(), server as u64));
+        } else {
+            return Err(storage_failed(server, error));
+        }
+        // The server hands over leadership and no longer uses the disk.
+        let at = &mut self.servers[server];
+        at.disk.lock().break_off();
+        at.faults.broken = true;
+        at.inbox.push_back(Input::Common(EngineInput::DiskFailed(error.to_string())));
+        self.wake_after(1, server);
+        Ok(())
+    }
+
+    /// Whether the state machine panics in this step. Then no output of the step leaves the process.
+    pub(crate) fn panics(&mut self, server: Node) -> bool {
+        let at = &self.servers[server];
+        let is_due = |after| self.faults_on && at.raft().is_some_and(|raft| raft.applied_index() > after);
+        let Some((_, crash)) = at.faults.panics.filter(|(after, _)| is_due(*after)) else { return false };
+        self.crash_as_armed(server, crash);
+        true
+    }
+
+    /// Tries delayed tasks again.
+    pub(crate) fn on_room(&mut self, server: Node, lane: usize) -> Check {
+        let hung = self.servers[server].hung > 0;
+        if lane == LOG || hung {
+            self.server_after(AGAIN, server, move |world| world.on_room(server, lane));
+        }
+        let Some(process) = self.servers[server].process.as_mut().filter(|_| !hung) else { return Ok(()) };
+        let told = process.threads.try_again(lane);
+        self.start_lane(server, lane)?;
+        told.into_iter().try_for_each(|input| self.give(server, Input::Common(input)))
+    }
+
+    /// A thread has begun a task. Counts the fault if the disk was full.
+    pub(crate) fn look_for_room(&mut self, server: Node) {
+        let at = &mut self.servers[server];
+        if at.disk.lock().take_refused() && std::mem::take(&mut at.damage.filled) {
+            self.coverage.fault(Class::D12);
+        }
+        if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.shortage.holds)) {
+            self.server_after(SNAPSHOT_AGAIN, server, move |world| world.on_room(server, SNAPSHOTS));
+        }
+    }
+
+    /// Counts situations of full disks.
+    pub(crate) fn count_room(&mut self, server: Node, input: &EngineInput) {
+        self.coverage.count(Situation::WriteRefused, u64::from(matches!(input, EngineInput::NotWritten(..))));
+        if let EngineInput::Room(room) = input {
+            self.trace.change(self.now, || format!("server {}: room: {room}", server + 1));
+            self.coverage.count(if *room { Situation::RoomAgain } else { Situation::DiskFull }, 1);
+        }
+    }
+}
+
+/// The violation if a storage fails without a fault.
+pub(crate) fn storage_failed(server: Node, error: impl std::fmt::Display) -> Broken {
+    Broken { name: "storage", detail: format!("server {}: {error}", id_of(server)) }
+}

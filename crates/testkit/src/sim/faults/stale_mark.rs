@@ -1,0 +1,62 @@
+//! Scenario of one disk, for a bug that random seeds seldom show.
+
+use atomix_protocol::{
+    ClusterTime, Entry, EntryId, EntryKind, Identity, Incarnation, Index, Term, WriteBatch,
+};
+use atomix_storage::{Recovered, Storage};
+use bytes::Bytes;
+
+use crate::sim::devices::disk::SimDisk;
+use crate::sim::nodes::storage_threads::{Found, recover};
+
+const SEGMENT_BYTES: u64 = 16 << 10;
+
+/// The file `mark` records how far the log was synced, but is never synced itself. After a power cut it can
+/// have any earlier content. If it is older than a truncation, it names a longer log than exists. The storage
+/// must not take that for damage.
+///
+/// # Errors
+/// The violated invariant and the problem.
+pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
+    let found = recover_with_old_mark().map_err(|error| format!("I15: {error}"))?;
+    let Recovered { abstention, damage, .. } = found.recovered;
+    if abstention.is_some() || !damage.is_empty() {
+        return Err(format!("L5: repairs until {abstention:?} for {damage:?}, and nothing was damaged"));
+    }
+    let last = found.entries.last().map(|entry| entry.id);
+    let expected = Some(no_op(2, 3).id);
+    if last == expected { Ok(()) } else { Err(format!("I15: the log ends with {last:?}, not {expected:?}")) }
+}
+
+/// Shortens a log, puts the mark from before that write back, and recovers.
+fn recover_with_old_mark() -> Result<Found, Box<dyn std::error::Error>> {
+    let disk = SimDisk::default();
+    let (mut storage, _) = recover(&disk, SEGMENT_BYTES)?;
+    let identity = Some(Identity { incarnation: Incarnation(1) });
+    storage.write(&WriteBatch { identity, ..WriteBatch::default() })?;
+    let entries = (1..=5).map(|index| no_op(1, index)).collect();
+    storage.write(&WriteBatch { entries, ..WriteBatch::default() })?;
+    let mark = *disk.lock().names.get("mark").ok_or("there is no mark")?;
+    let aged = disk.lock().files[&mark].clone();
+    let truncate_after = Some(no_op(1, 2).id);
+    storage.write(&WriteBatch { truncate_after, entries: vec![no_op(2, 3)], ..WriteBatch::default() })?;
+    drop(storage);
+    if disk.lock().files.insert(mark, aged.clone()).is_none_or(|newer| newer.data == aged.data) {
+        return Err("the mark does not follow the log".into());
+    }
+    Ok(recover(&disk, SEGMENT_BYTES)?.1)
+}
+
+/// An entry without content.
+pub(crate) fn no_op(term: u64, index: u64) -> Entry {
+    let id = EntryId::new(Term(term), Index(index));
+    Entry { id, time: ClusterTime::ZERO, kind: EntryKind::NoOp, payload: Bytes::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn d3_a_mark_from_before_a_truncation_says_nothing_of_damage() {
+        assert_eq!(super::a_mark_from_before_a_truncation(), Ok(()));
+    }
+}

@@ -1,0 +1,307 @@
+//! A naive model of sessions, which applies each committed entry once. It shares no code with the product's
+//! session table.
+//!
+//! The [`Reference`] copy provides the effects of commands on resources. Tests of the crates `collections`
+//! and `coordination` compare maps and locks with naive models.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_coordination::lock::op::{Acquire, Acquired, LockEvent};
+use atomix_protocol::client::EndReason;
+use atomix_protocol::envelope::{Envelope, OperationStatus};
+use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
+use atomix_protocol::{
+    ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term, codec,
+};
+use atomix_resource::Operation;
+use atomix_session::Outcome;
+use atomix_session::table::Limits;
+use bytes::Bytes;
+
+use crate::sim::checks::{Broken, Check, Subject};
+use crate::sim::history::inspection;
+use crate::sim::history::reference_copy::{Done, Reference};
+use crate::sim::run::coverage::Situation;
+use crate::sim::run::settings::Settings;
+use crate::sim::workload::operation::{is_refusal, read_reply};
+
+/// Names a command.
+type Request = (SessionId, Sequence);
+
+/// Decodes an entry that concerns sessions.
+pub(crate) fn session_entry(entry: &Entry) -> Option<SessionEntry> {
+    SessionEntry::decode(&entry.payload).ok().filter(|_| entry.kind == EntryKind::Session)
+}
+
+/// The open session of a client. Its id is the index of the entry that opened it.
+#[derive(Clone)]
+pub(crate) struct Opened {
+    pub(crate) session: SessionId,
+    request: Open,
+    /// The attempt whose session this one has taken over.
+    predecessor: Option<u64>,
+}
+
+/// A session.
+#[derive(Clone, Default)]
+pub(crate) struct SessionRecord {
+    pub(crate) ended: Option<(Index, EndReason)>,
+    lowest: Sequence,
+    effects: Vec<Effect>,
+    /// Events that the client must get, in order.
+    pub(crate) events: Vec<Told>,
+    /// Index of the entry after which the session gets no more events.
+    pub(crate) given_up: Option<Index>,
+}
+
+/// Effect of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Effect {
+    pub(crate) index: Index,
+    /// `None` if the client has skipped the sequence number.
+    pub(crate) reply: Option<Bytes>,
+}
+
+/// An event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Told {
+    pub(crate) index: Index,
+    pub(crate) instance: InstanceId,
+    pub(crate) body: Bytes,
+}
+
+impl SessionRecord {
+    pub(crate) fn effect(&self, sequence: Sequence) -> Option<&Effect> {
+        self.effects.get(usize::try_from(sequence.0.checked_sub(1)?).ok()?)
+    }
+
+    /// Only open sessions that were not given up get events.
+    pub(crate) fn gets_events(&self) -> bool {
+        self.ended.is_none() && self.given_up.is_none()
+    }
+
+    /// The client has the replies below this sequence number.
+    fn acknowledge(&mut self, lowest_unanswered: Sequence) {
+        self.lowest = self.lowest.max(lowest_unanswered.min(self.last().next()));
+    }
+
+    /// The last sequence number in the log.
+    pub(crate) fn last(&self) -> Sequence {
+        Sequence(self.effects.len() as u64)
+    }
+}
+
+/// All sessions.
+#[derive(Clone)]
+pub(crate) struct Model {
+    pub(crate) applied: Index,
+    limits: Limits,
+    pub(crate) sessions: BTreeMap<SessionId, SessionRecord>,
+    /// The open session of each client.
+    pub(crate) open: BTreeMap<ClientId, Opened>,
+    /// The commands that clients have submitted.
+    pub(crate) submitted: BTreeMap<Request, Bytes>,
+    not_done: BTreeSet<Request>,
+    /// Grants of the first release's locks, by lock and token. True if the term changed while the holder
+    /// waited.
+    pub(crate) grants: BTreeMap<(ResourceId, Index), bool>,
+    /// Term in which each request for such a lock began to wait.
+    waiting: BTreeMap<Request, Term>,
+    pub(crate) reference: Reference,
+    /// Situations that are not counted yet.
+    pub(crate) situations: Vec<Situation>,
+}
+
+impl Model {
+    pub(crate) fn new(settings: &Settings) -> Self {
+        let limits = Limits { sessions: settings.server_sessions, window: settings.server_window };
+        let reference = Reference::new(limits, settings.program.as_ref());
+        Model {
+            applied: Index::ZERO,
+            limits,
+            sessions: BTreeMap::new(),
+            open: BTreeMap::new(),
+            submitted: BTreeMap::new(),
+            not_done: BTreeSet::new(),
+            grants: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            reference,
+            situations: Vec::new(),
+        }
+    }
+
+    /// The sessions that were open after an entry.
+    pub(crate) fn open_at(&self, index: Index) -> impl Iterator<Item = SessionId> + '_ {
+        let by_then = self.sessions.range(..=SessionId(index.0));
+        by_then.filter(move |(_, record)| record.ended.is_none_or(|(at, _)| at > index)).map(|(id, _)| *id)
+    }
+
+    /// A client got the reply that a command was not executed. It must never be.
+    pub(crate) fn not_done(&mut self, session: SessionId, sequence: Sequence) -> Check {
+        let effect = self.sessions.get(&session).and_then(|record| record.effect(sequence));
+        self.not_done.insert((session, sequence));
+        check!("I7", effect.is_none_or(|effect| effect.reply.is_none()), "the command has {effect:?}")
+    }
+
+    /// All servers are restored to a copy. Open sessions keep their submitted commands and the results that
+    /// they know.
+    pub(crate) fn return_to(&mut self, copy: Model) {
+        let later = std::mem::replace(self, copy);
+        let applied = self.applied;
+        let goes_on = |session: SessionId| session.0 <= applied.0;
+        self.submitted.extend(later.submitted.into_iter().filter(|((session, _), _)| goes_on(*session)));
+        self.not_done.extend(later.not_done.into_iter().filter(|(session, _)| goes_on(*session)));
+    }
+
+    /// Applies the next committed entry. Returns the session that it ended.
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<(SessionId, EndReason)>, Broken> {
+        self.applied = entry.id.index;
+        let term = entry.id.term;
+        let decoded = session_entry(entry);
+        let mut ended = None;
+        let Done { reply, events } = self.reference.apply(entry);
+        match decoded {
+            Some(SessionEntry::Open(open)) => ended = self.open(open),
+            Some(SessionEntry::Command(header, body)) if self.take_sequence(&header, reply.clone()) => {
+                let checked = self.command(term, (header.session, header.sequence), &body, reply);
+                checked.context(|| format!("command {} of session {}", header.sequence, header.session))?;
+            }
+            Some(SessionEntry::Skip(header)) => _ = self.take_sequence(&header, None),
+            Some(SessionEntry::Close(close)) => ended = self.end(close.session, EndReason::Closed),
+            Some(SessionEntry::Expire(expire)) if expire.decided_in == term => {
+                ended = self.end(expire.session, EndReason::Expired);
+            }
+            Some(SessionEntry::Acknowledge(list)) => {
+                self.note(Situation::AcknowledgeFolded, !list.is_empty());
+                for one in list {
+                    let Some(record) = self.sessions.get_mut(&one.session) else { continue };
+                    record.acknowledge(one.lowest_unanswered);
+                }
+            }
+            Some(SessionEntry::Overflow(overflow)) if overflow.decided_in == term => {
+                if let Some(record) = self.receiver(overflow.session) {
+                    record.given_up = Some(entry.id.index);
+                    self.situations.push(Situation::OutboxOverflow);
+                }
+            }
+            Some(SessionEntry::RaiseLevel(raise)) if raise.decided_in == term => {
+                let before = self.reference.levels_at(self.applied.previous()).of(&raise.kind);
+                self.note(Situation::LevelRaised, 0 < before && before < raise.level);
+            }
+            _ => {}
+        }
+        events.into_iter().try_for_each(|(session, events)| self.add_events(term, session, &events))?;
+        Ok(ended)
+    }
+
+    /// Records a situation if it has occurred.
+    fn note(&mut self, situation: Situation, occurred: bool) {
+        self.situations.extend(occurred.then_some(situation));
+    }
+
+    /// The record of a session that gets events.
+    fn receiver(&mut self, session: SessionId) -> Option<&mut SessionRecord> {
+        self.sessions.get_mut(&session).filter(|record| record.gets_events())
+    }
+
+    fn add_events(&mut self, term: Term, session: SessionId, events: &[Told]) -> Check {
+        let Some(record) = self.receiver(session) else {
+            return fail!("I11", "the entry at {} has events for session {session}", self.applied);
+        };
+        record.events.extend_from_slice(events);
+        for Told { instance, body, .. } in events {
+            if let Some(lock) = self.reference.lock_of(*instance)
+                && let Ok(LockEvent::Granted { contender, token }) = codec::from_bytes(body)
+            {
+                self.grant(term, (session, contender), lock, token)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a grant. The token is the index of the entry that has granted the lock. So the tokens of a lock
+    /// ascend.
+    fn grant(&mut self, term: Term, request: Request, lock: ResourceId, token: Index) -> Check {
+        self.grants.insert((lock, token), self.waiting.remove(&request).is_some_and(|since| since != term));
+        check!("I12", token == self.applied, "{request:?} got token {token} of {lock} at {}", self.applied)
+    }
+
+    fn open(&mut self, request: Open) -> Option<(SessionId, EndReason)> {
+        let (predecessor, ended) = match self.open.get(&request.client) {
+            // Retries and late requests open no session.
+            Some(old) if old.request.attempt == request.attempt && old.request.key == request.key => {
+                return None;
+            }
+            Some(old) if old.predecessor == Some(request.attempt) => return None,
+            Some(old) => (Some(old.request.attempt), self.end(old.session, EndReason::TakenOver)),
+            None if self.open.len() >= self.limits.sessions => return None,
+            None => (None, None),
+        };
+        let session = SessionId(self.applied.0);
+        self.open.insert(request.client, Opened { session, request, predecessor });
+        self.sessions.insert(session, SessionRecord { lowest: Sequence(1), ..SessionRecord::default() });
+        ended
+    }
+
+    fn end(&mut self, session: SessionId, reason: EndReason) -> Option<(SessionId, EndReason)> {
+        let record = self.sessions.get_mut(&session).filter(|record| record.ended.is_none())?;
+        record.ended = Some((self.applied, reason));
+        self.open.retain(|_, open| open.session != session);
+        let before = self.reference.registry_at(self.applied.previous())?;
+        let held = inspection::holders(before).iter().any(|request| request.session == session);
+        let waited = inspection::waiters(before).iter().any(|request| request.session == session);
+        self.note(Situation::ExpiredWhileHolding, reason == EndReason::Expired && held);
+        self.note(Situation::ExpiredWhileWaiting, reason == EndReason::Expired && waited);
+        self.note(Situation::GhostTakenOver, reason == EndReason::TakenOver && (held || waited));
+        Some((session, reason))
+    }
+
+    /// Records the effect of a command or a skip. Returns `false` if it is not the next one of an open
+    /// session.
+    fn take_sequence(&mut self, header: &CommandHeader, reply: Option<Bytes>) -> bool {
+        let record = self.sessions.get_mut(&header.session);
+        let Some(record) = record.filter(|record| record.ended.is_none()) else { return false };
+        record.acknowledge(header.lowest_unanswered);
+        let fits = header.sequence.since(record.lowest) < self.limits.window;
+        let is_next = fits && header.sequence == record.last().next();
+        record.effects.extend(is_next.then_some(Effect { index: self.applied, reply }));
+        is_next
+    }
+
+    /// Checks a command that takes effect. `reply` is that of the reference copy.
+    fn command(&mut self, term: Term, request: Request, body: &Bytes, reply: Option<Bytes>) -> Check {
+        check!("I8", !self.not_done.contains(&request), "it was called not done, now it is done")?;
+        let submitted = self.submitted.get(&request);
+        check!("I7", submitted == Some(body), "it is {body:?}, submitted was {submitted:?}")?;
+        let Some(reply) = reply else { return fail!("I7", "the reference copy has not executed it") };
+        self.note(Situation::LevelRefused, is_refusal(&reply, OperationStatus::UnknownOperation));
+        if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
+            && operation.number == Acquire::NUMBER
+            && let Some(lock) = self.reference.lock_of(operation.instance)
+        {
+            match read_reply::<Acquire>(&reply) {
+                Some(Acquired::Granted { token }) => self.grant(term, request, lock, token)?,
+                Some(Acquired::Waiting) => _ = self.waiting.insert(request, term),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the answer to a query with that of the reference copy. Servers don't know a session after its
+    /// end.
+    pub(crate) fn check_answer(
+        &mut self,
+        invariant: &'static str,
+        session: SessionId,
+        query: &Bytes,
+        outcome: &Outcome,
+    ) -> Check {
+        if !self.open_at(outcome.index).any(|open| open == session) {
+            return Ok(());
+        }
+        let expected = self.reference.answer(session, query, outcome.index);
+        let query = Envelope::decode(query);
+        check!(invariant, outcome.body == expected, "{query:?} got {outcome:?}, must be {expected:?}")
+    }
+}

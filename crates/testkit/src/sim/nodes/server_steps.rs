@@ -1,0 +1,364 @@
+//! Steps of servers: handles inputs, carries out outputs, and checks all invariants.
+
+use atomix_engine::{Input as EngineInput, Notice, Output, StopReason};
+use atomix_protocol::client::{ClientResponse, EndReason};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::{Address, EntryKind, LinkId, limits};
+use atomix_raft::Role;
+use bytes::Bytes;
+
+use crate::sim::checks::checkers::{id_of, name_of};
+use crate::sim::checks::{Check, Subject};
+use crate::sim::devices::disk::Job;
+use crate::sim::devices::network::{Node, Reach, Told};
+use crate::sim::faults::Class;
+use crate::sim::faults::divergence::with_slip;
+use crate::sim::nodes::raft_only::Emitted;
+use crate::sim::nodes::server::{Input, Machine, Process, server_at};
+use crate::sim::nodes::storage_threads::{Moment, lane_of};
+use crate::sim::operator::upgrades::attempt;
+use crate::sim::run::coverage::Situation;
+use crate::sim::run::profile::Profile;
+use crate::sim::run::random::Random;
+use crate::sim::run::settings::{MILLISECOND, Time};
+use crate::sim::run::world::World;
+
+impl World {
+    pub(crate) fn tell_server(&mut self, server: Node, told: Told) -> Check {
+        let input = match told {
+            Told::Dialed(link) => EngineInput::Dialed(link),
+            Told::Closed(link) => EngineInput::Closed(link),
+            Told::Frame(link, frame) => {
+                self.note(frame.len() as u64);
+                self.check_told_foreign(server, &frame)?;
+                EngineInput::Frame(link, frame)
+            }
+            Told::Accepted(connection) => {
+                let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
+                let link = engine.accept();
+                self.network.accepted(connection, link);
+                EngineInput::Accepted(link)
+            }
+        };
+        self.give(server, Input::Common(input))
+    }
+
+    /// Delivers an input to a server. The server handles it at once or with the next batch.
+    pub(crate) fn give(&mut self, server: Node, input: Input) -> Check {
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
+        at.inbox.push_back(input);
+        if at.paused > 0 || process.wake {
+            return Ok(());
+        }
+        if self.settings.batch == 0 {
+            return self.step(server);
+        }
+        let wait = self.randoms.workload.below(self.settings.batch);
+        self.wake_after(wait, server);
+        Ok(())
+    }
+
+    /// Lets a server handle its inbox after a time, unless that is scheduled already.
+    pub(crate) fn wake_after(&mut self, wait: Time, server: Node) {
+        let Some(Process { wake: wake @ false, .. }) = &mut self.servers[server].process else { return };
+        *wake = true;
+        self.server_after(wait, server, move |world| {
+            let at = &mut world.servers[server];
+            at.process.iter_mut().for_each(|process| process.wake = false);
+            if at.is_running() { world.step(server) } else { Ok(()) }
+        });
+    }
+
+    /// Handles all inputs in one batch.
+    pub(crate) fn step(&mut self, server: Node) -> Check {
+        self.watch_rival(server);
+        let asked = if self.profile == Profile::Full { self.listen(server) } else { Vec::new() };
+        let slip = self.draw_slip(server);
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
+        let turn = || process.machine.turn(at.clock.read(self.now), at.asleep.take(), &mut at.inbox);
+        let emitted = match with_slip(slip, || attempt(at.version, turn)) {
+            Ok(emitted) => emitted,
+            Err(panic) => return self.panicked(server, panic),
+        };
+        self.note(server as u64 + emitted.len() as u64 * 8);
+        self.note_stale(server, asked);
+        self.record_stamps(server);
+        if self.panics(server) {
+            return Ok(());
+        }
+        if self.stands_still(&emitted) {
+            return self.stand_still(server, emitted);
+        }
+        self.finish_step(server, emitted)
+    }
+
+    /// Records the true time of the entries that a server has just appended as leader.
+    pub(crate) fn record_stamps(&mut self, server: Node) {
+        if let Some(raft) = self.servers[server].raft().filter(|_| !self.is_foreign(server)) {
+            self.checker.pace.record(raft, self.now);
+        }
+    }
+
+    /// Carries out the outputs of a step, and checks the server.
+    pub(crate) fn finish_step(&mut self, server: Node, emitted: Vec<Emitted>) -> Check {
+        emitted.into_iter().try_for_each(|one| self.carry_out(server, one)).context(|| name_of(server))?;
+        self.settle_network();
+        self.observe(server).context(|| name_of(server))?;
+        self.check_rival(server).context(|| name_of(server))?;
+        self.set_server_timer(server);
+        let at = &mut self.servers[server];
+        let Some(Process { timer, machine, .. }) = &mut at.process else { return Ok(()) };
+        timer.check_spin(at.clock.read(self.now), machine.next_deadline()).context(|| name_of(server))
+    }
+
+    fn carry_out(&mut self, server: Node, emitted: Emitted) -> Check {
+        self.trace.event(self.now, || format!("server {} {emitted:?}", id_of(server)));
+        match emitted {
+            Emitted::Common(output) => self.carry_out_common(server, output),
+            Emitted::Message(to, message) => self.send_message(server, to, message),
+            Emitted::Acknowledged(proposal, id) => {
+                // The checker must know the commit before the acknowledgement.
+                self.observe(server)?;
+                self.coverage.operations += 1;
+                self.proposals.acknowledged(proposal, id, &self.checker.ledger)
+            }
+            Emitted::ReadsReady(reads, index, not_after) => {
+                let at = &mut self.servers[server];
+                let local = at.clock.read(self.now);
+                for read in reads {
+                    if not_after.is_none_or(|not_after| local <= not_after) {
+                        self.coverage.reads += u64::from(self.proposals.ready(read, index)?);
+                    } else if let Some(Machine::Core(bare)) = at.machine_mut() {
+                        bare.read_again(local, read);
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+
+    pub(crate) fn carry_out_common(&mut self, server: Node, output: Output) -> Check {
+        match output {
+            Output::Dial(link, address) => self.dial(server, link, &address),
+            Output::Send(link, frame) => self.send(server, link, frame)?,
+            Output::Answer { not_after, .. } => self.answer_by_lease(server, output, not_after)?,
+            Output::Close(link) => self.network.close(self.now, server, link),
+            Output::Notice(notice) => self.on_notice(server, &notice)?,
+            Output::Stop(reason) if self.is_foreign(server) => {
+                self.foreign_stops(server, &reason.to_string())
+            }
+            Output::Stop(StopReason::Damaged(_)) if self.decides_alone_in_vain(server) => {
+                self.stops_for_damage(server)
+            }
+            Output::Stop(reason) => self.unreadable(server, "stop", format!("stops: {reason}"))?,
+            other => self.start_task(server, other)?,
+        }
+        Ok(())
+    }
+
+    pub(crate) fn dial(&mut self, node: Node, link: LinkId, address: &Address) {
+        let Some(to) = server_at(address) else { return };
+        // Clients find a server by its name, even after a move.
+        if node < self.servers.len() && self.servers[to].address() != *address {
+            return self.network.dial_in_vain(self.now, node, link);
+        }
+        let to = if node < self.servers.len() && self.is_deceived(to) { self.impostor_node() } else { to };
+        self.network.dial(self.now, node, link, to);
+    }
+
+    /// Checks a frame of a server and sends it.
+    fn send(&mut self, server: Node, link: LinkId, frame: Bytes) -> Check {
+        check!("I17", frame.len() <= limits::FRAME_BYTES, "sends a frame of {} bytes", frame.len())?;
+        match (Frame::decode(&frame), self.network.other_end(server, link)) {
+            (Ok(Frame::Peer(message)), Some(to)) if !self.is_foreign(server) => {
+                // Another server may have got this address since the dial.
+                let to = self.servers.get(to).and_then(|to| to.id);
+                let to = to.filter(|to| self.links_with(server, *to).contains(&link));
+                self.checker.sent(server, to, &message)?;
+            }
+            (Ok(Frame::Response(ClientResponse::Event(header, bodies))), client) => {
+                let duplicates = self.swarm.rate(Class::N2);
+                if self.faults_on && duplicates > 0.0 && self.randoms.message.chance(duplicates) {
+                    // A leader repeats events if it does not know whether they arrived.
+                    self.coverage.fault(Class::N2);
+                    self.send_frame(server, link, frame.clone());
+                }
+                let rare = client.is_some_and(|to| self.model.reference.sent(server, to, header, &bodies));
+                self.send_frame(server, link, frame);
+                self.after_event(server, link, rare);
+                return Ok(());
+            }
+            (Ok(Frame::Response(response)), _) => self.check_fresh(server, link, &response)?,
+            _ => {}
+        }
+        self.send_frame(server, link, frame);
+        Ok(())
+    }
+
+    pub(crate) fn send_frame(&mut self, node: Node, link: LinkId, frame: Bytes) {
+        let other = self.network.other_end(node, link);
+        let peer = other.and_then(|other| self.servers.get(other)).map_or(Reach::Up, |server| server.reach);
+        self.network.send(self.now, node, link, frame, peer);
+    }
+
+    fn on_notice(&mut self, server: Node, notice: &Notice) -> Check {
+        self.trace.change(self.now, || format!("server {} {notice:?}", id_of(server)));
+        match notice {
+            Notice::SnapshotInstalled(_) => self.installed(),
+            Notice::Failed { told, .. } => {
+                self.coverage.count(Situation::LastWord, u64::from(told.is_some()))
+            }
+            Notice::Role { role, term, .. } => {
+                self.note(term.0);
+                if *role == Role::Leader {
+                    let rebooted = std::mem::take(&mut self.servers[server].faults.rebooted);
+                    self.coverage.faults_of(Class::C4, u64::from(rebooted));
+                    self.ask_early(server);
+                    self.after_lost_leader();
+                    self.check_leases(server)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn start_task(&mut self, server: Node, output: Output) -> Check {
+        self.check_silent(server, &output)?;
+        let Some(lane) = lane_of(&output) else { return fail!("stop", "asks for the unknown {output:?}") };
+        if let Output::Write(token, batch) = &output
+            && !self.is_foreign(server)
+        {
+            self.checker.issued(server, *token, batch)?;
+            self.may_lose_leader(server, batch);
+        }
+        let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
+        process.threads.push(lane, output);
+        self.start_lane(server, lane)
+    }
+
+    pub(crate) fn start_lane(&mut self, server: Node, lane: usize) -> Check {
+        if self.servers[server].faults.broken {
+            return Ok(());
+        }
+        self.begin_task(server, lane);
+        self.may_misdirect(server, lane);
+        self.may_damage_read(server, lane);
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
+        let started = process.threads.start(lane);
+        self.look_for_stray(server);
+        self.look_for_room(server);
+        let job = match started {
+            Ok(Some(job)) => job,
+            Ok(None) => return Ok(()),
+            Err(error) => return self.task_fails(server, lane, &error),
+        };
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
+        let (least, mean) = self.settings.disk_latency;
+        let wait = (least + self.randoms.storage.exponential(mean)).saturating_mul(at.slower);
+        let wait = wait.saturating_mul(at.faults.lanes[lane].unwrap_or(1));
+        if let Some(armed) = at.armed.take_if(|armed| process.threads.is_at(lane, armed.moment)) {
+            let early = Random::of(armed.seed).below(wait + 1);
+            self.crash_after(early, server, armed);
+        }
+        self.server_after(wait, server, move |world| world.on_lane(server, lane, job));
+        Ok(())
+    }
+
+    pub(crate) fn on_lane(&mut self, server: Node, lane: usize, job: Job) -> Check {
+        let foreign = self.is_foreign(server);
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
+        let is_at = |moment| process.threads.is_at(lane, moment);
+        let lacks_file = at.faults.shortages > 0 && (is_at(Moment::Roll) || is_at(Moment::Snapshot));
+        if at.hung > 0 || lacks_file {
+            return Ok(());
+        }
+        let Some(running) = process.threads.done(lane, job) else { return Ok(()) };
+        if !foreign {
+            self.checker.task_done(server, &running).context(|| name_of(server))?;
+        }
+        self.start_lane(server, lane)?;
+        for report in running.reports {
+            self.count_room(server, &report);
+            self.give(server, Input::Common(report))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_server_timer(&mut self, server: Node) {
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return };
+        if let Some(due) = process.timer.set(self.now, &at.clock, process.machine.next_deadline()) {
+            self.server_after(due - self.now, server, move |world| world.on_server_timer(server));
+        }
+    }
+
+    fn on_server_timer(&mut self, server: Node) -> Check {
+        let at = &mut self.servers[server];
+        let Some(process) = at.process.as_mut() else { return Ok(()) };
+        if process.timer.fires(self.now) && at.paused == 0 {
+            if process.machine.next_deadline().is_some_and(|deadline| deadline <= at.clock.read(self.now)) {
+                return self.give(server, Input::Common(EngineInput::Tick));
+            }
+            self.set_server_timer(server);
+        }
+        Ok(())
+    }
+
+    /// Checks the server that has stepped.
+    fn observe(&mut self, server: Node) -> Check {
+        let at = &self.servers[server];
+        let Some(raft) = at.raft() else { return Ok(()) };
+        // Messages that arrived before the cut still count.
+        let grace = 50 * MILLISECOND + self.settings.batch;
+        if let Some(deaf) = self.deaf.get_mut(&server).filter(|deaf| self.now - deaf.0 < grace) {
+            deaf.1 = raft.term().0;
+        }
+        self.checker.check_identity(server, raft)?;
+        let seen = self.checker.observe(server, raft)?;
+        let id = raft.server();
+        let receives = raft.is_installing();
+        let at = &mut self.servers[server];
+        let joined = at.id.replace(id).is_none() && at.joins;
+        self.coverage.count(Situation::Joined, u64::from(joined));
+        if !std::mem::replace(&mut at.receives, receives) && receives {
+            self.receiving(server);
+        }
+        self.extend_model()?;
+        if let Some(applied) = seen {
+            self.note(applied.0);
+            self.compare_state(server, applied)?;
+        }
+        self.take_stats(server);
+        let sessions = self.servers[server].engine().map_or(0, |engine| engine.table().len());
+        check!("I17", sessions <= self.settings.server_sessions, "{sessions} sessions are open")
+    }
+
+    fn extend_model(&mut self) -> Check {
+        while let Some(committed) = self.checker.ledger.at(self.model.applied.next()) {
+            self.coverage.committed += 1;
+            self.coverage.count(Situation::TwoVersions, u64::from(self.is_mixed()));
+            let entry = committed.entry.clone();
+            if entry.kind == EntryKind::Configuration {
+                self.configured();
+            }
+            if self.profile == Profile::Core {
+                self.model.applied = entry.id.index;
+            } else if let Some((session, reason)) = self.model.apply(&entry)? {
+                self.trace.change(self.now, || format!("session {session} ended: {reason:?}"));
+                self.coverage.count(Situation::SessionExpired, u64::from(reason == EndReason::Expired));
+            }
+            self.clients.iter().try_for_each(|client| client.check_promises(self.now, &self.model))?;
+        }
+        for situation in self.model.situations.drain(..) {
+            self.trace.change(self.now, || situation.as_str().into());
+            self.coverage.count(situation, 1);
+        }
+        Ok(())
+    }
+}

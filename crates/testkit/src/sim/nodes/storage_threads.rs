@@ -1,0 +1,372 @@
+//! Storage threads of a server. Each one carries out a task on the disk at once and reports it later.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+
+use atomix_engine::{Input, Output};
+use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::{Entry, EntryId, Index};
+use atomix_raft::ChunkOutcome;
+use atomix_session::SnapshotSource;
+use atomix_storage::{Received, Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
+use atomix_storage_file::{FileOptions, FileStorage};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::sim::devices::disk::{Job, SimDisk};
+
+/// The threads: for the log, for written snapshots, and for reads.
+pub(crate) const LANES: usize = 3;
+pub(crate) const LOG: usize = 0;
+pub(crate) const SNAPSHOTS: usize = 1;
+pub(crate) const READS: usize = 2;
+
+/// A task of a storage thread.
+#[expect(clippy::large_enum_variant, reason = "nearly every task is an output")]
+pub(crate) enum Task {
+    /// Carries out an output of the server.
+    Do(Output),
+    /// Looks whether there is room.
+    Look,
+}
+
+/// Returns the thread for an output, unless the output is not for the storage.
+pub(crate) fn lane_of(output: &Output) -> Option<usize> {
+    match output {
+        Output::Write(..) | Output::Publish(_) | Output::Compact(_) => Some(LOG),
+        Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
+        Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
+        Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
+        _ => None,
+    }
+}
+
+impl Task {
+    /// The kind of write, if the task writes.
+    pub(crate) fn moment(&self) -> Option<Moment> {
+        match self {
+            Task::Do(Output::Write(..)) => Some(Moment::Write),
+            Task::Do(Output::Publish(_)) => Some(Moment::Publish),
+            Task::Do(Output::Compact(_)) => Some(Moment::Compact),
+            Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(Moment::Snapshot),
+            _ => None,
+        }
+    }
+}
+
+/// A task of the snapshot thread that found no room.
+enum Held {
+    Own(Box<Output>),
+    /// Chunks whose answers are delayed. Otherwise the sender would begin again at once.
+    Chunks(Vec<EntryId>),
+}
+
+/// Complete content of a snapshot that was written or read.
+#[derive(Debug)]
+pub(crate) enum Content {
+    Written(EntryId, Bytes),
+    Read(EntryId, Bytes),
+}
+
+/// A kind of write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Moment {
+    /// A batch.
+    Write,
+    /// A batch that begins a new segment.
+    Roll,
+    Compact,
+    Publish,
+    Snapshot,
+}
+
+/// A task that was carried out and not reported yet.
+#[derive(Debug, Default)]
+pub(crate) struct Running {
+    pub(crate) job: Job,
+    pub(crate) reports: Vec<Input>,
+    pub(crate) content: Option<Content>,
+    moment: Option<Moment>,
+}
+
+#[derive(Default)]
+struct Lane {
+    queue: VecDeque<Task>,
+    running: Option<Running>,
+}
+
+/// The storage threads of one process.
+pub(crate) struct Threads {
+    disk: SimDisk,
+    storage: FileStorage,
+    writer: Box<dyn SnapshotWriter>,
+    reader: Box<dyn StorageReader>,
+    lanes: [Lane; LANES],
+    pub(crate) shortage: Shortage,
+}
+
+/// What the threads know of a full disk, and the work that waits for room.
+#[derive(Default)]
+pub(crate) struct Shortage {
+    /// Whether the disk was full at the last report.
+    pub(crate) is_full: bool,
+    /// Whether a write was refused since the last look.
+    refused: bool,
+    /// Snapshots that wait for room to be published.
+    waiting: VecDeque<SnapshotMeta>,
+    held: Option<Held>,
+    /// Whether the snapshot thread has delayed a task since the last call.
+    pub(crate) holds: bool,
+}
+
+/// Result of a start.
+pub(crate) struct Found {
+    pub(crate) recovered: Recovered,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) snapshot: Option<Bytes>,
+}
+
+impl Threads {
+    /// Opens the disk and recovers. The operations belong to a job until the disk completes the job, or a
+    /// crash.
+    pub(crate) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, Found, Job), StorageError> {
+        let job = disk.lock().begin();
+        let (mut storage, mut found) = recover(disk, segment_bytes)?;
+        let writer = storage.snapshot_writer()?;
+        let mut reader = storage.reader()?;
+        if let Some(meta) = &found.recovered.snapshot {
+            found.snapshot = Some(atomix_storage::load(reader.as_mut(), meta)?);
+        }
+        disk.lock().current = None;
+        Ok((
+            Threads {
+                disk: disk.clone(),
+                storage,
+                writer,
+                reader,
+                lanes: Default::default(),
+                shortage: Shortage::default(),
+            },
+            found,
+            job,
+        ))
+    }
+
+    /// Adds an output to the tasks of its thread.
+    pub(crate) fn push(&mut self, lane: usize, output: Output) {
+        let Lane { queue, running } = &mut self.lanes[lane];
+        // A received snapshot replaces an own one that is being written.
+        if let Output::WriteChunk { meta, .. } = &output {
+            queue.retain(|task| !matches!(task, Task::Do(Output::TakeSnapshot(..))));
+            if let Some(running) = running {
+                running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
+            }
+            match &mut self.shortage.held {
+                Some(Held::Chunks(answers)) => return answers.push(meta.last),
+                held => *held = None,
+            }
+        }
+        queue.push_back(Task::Do(output));
+    }
+
+    /// Begins the next task if the thread is idle.
+    pub(crate) fn start(&mut self, lane: usize) -> Result<Option<Job>, StorageError> {
+        let Lane { queue, running: None } = &mut self.lanes[lane] else { return Ok(None) };
+        let Some(task) = queue.pop_front() else { return Ok(None) };
+        let mut running =
+            Running { job: self.disk.lock().begin(), moment: task.moment(), ..Running::default() };
+        self.carry_out(task, &mut running)?;
+        self.disk.lock().current = None;
+        Ok(Some(self.lanes[lane].running.insert(running).job))
+    }
+
+    /// The next task of an idle thread.
+    pub(crate) fn next(&self, lane: usize) -> Option<&Task> {
+        self.lanes[lane].queue.front().filter(|_| self.lanes[lane].running.is_none())
+    }
+
+    /// Whether a thread is writing something of this kind.
+    pub(crate) fn is_at(&self, lane: usize, moment: Moment) -> bool {
+        let Some(running) = &self.lanes[lane].running else { return false };
+        match moment {
+            Moment::Write => lane == LOG,
+            Moment::Roll => lane == LOG && self.disk.lock().has_allocated(running.job),
+            other => running.moment == Some(other),
+        }
+    }
+
+    /// Whether the storage refuses all further writes.
+    pub(crate) fn is_poisoned(&mut self) -> bool {
+        self.storage.compact(Index::ZERO).is_err()
+    }
+
+    /// Threads with their current jobs.
+    pub(crate) fn running(&self) -> Vec<(usize, Job)> {
+        let job = |(lane, at): (usize, &Lane)| at.running.as_ref().map(|running| (lane, running.job));
+        self.lanes.iter().enumerate().filter_map(job).collect()
+    }
+
+    /// Completes a job, if the thread still works on it.
+    pub(crate) fn done(&mut self, lane: usize, job: Job) -> Option<Running> {
+        let running = self.lanes[lane].running.take_if(|running| running.job == job)?;
+        self.disk.lock().complete(running.job);
+        Some(running)
+    }
+
+    /// Carries out a task, and records its results in `run`.
+    fn carry_out(&mut self, task: Task, run: &mut Running) -> Result<(), StorageError> {
+        match task {
+            Task::Do(Output::Write(token, batch)) => {
+                if unless_full(self.storage.write(&batch))?.is_some() {
+                    run.reports.push(Input::Written(token));
+                    return Ok(());
+                }
+                self.storage.has_room()?;
+                self.shortage.refused = true;
+                run.reports.push(Input::NotWritten(token, batch));
+                run.reports.extend(
+                    (!std::mem::replace(&mut self.shortage.is_full, true)).then_some(Input::Room(false)),
+                );
+            }
+            Task::Do(Output::Publish(meta)) => {
+                let waiting = &mut self.shortage.waiting;
+                waiting.push_back(meta);
+                if unless_full(self.storage.publish(&waiting[0]))?.is_some() {
+                    run.reports.extend(waiting.pop_front().map(|meta| Input::Published(meta.last)));
+                }
+            }
+            Task::Do(Output::Compact(through)) => {
+                self.storage.compact(through)?;
+                self.publish_again();
+            }
+            Task::Look => {
+                // The server repeats a refused write when it gets any such input.
+                let Shortage { is_full, refused, .. } = &mut self.shortage;
+                let room = self.storage.has_room()? && !*refused;
+                run.reports.extend((*refused || room == *is_full).then_some(Input::Room(room)));
+                (*is_full, *refused) = (!room, false);
+            }
+            Task::Do(output) => run.reports.extend(self.answer(output, &mut run.content)?),
+        }
+        Ok(())
+    }
+
+    /// Writes a snapshot or reads. Returns the input for the server, and sets `content` to a whole snapshot.
+    fn answer(&mut self, task: Output, content: &mut Option<Content>) -> Result<Option<Input>, StorageError> {
+        let mut load = |meta: &SnapshotMeta| {
+            let loaded = atomix_storage::load(self.reader.as_mut(), meta);
+            loaded.inspect(|bytes| *content = Some(Content::Read(meta.last, bytes.clone())))
+        };
+        Ok(Some(match task {
+            Output::LoadSnapshot(meta) => Input::SnapshotLoaded(meta.last, load(&meta)?),
+            Output::Restore(meta, restoring) => Input::Restored(meta.last, restoring.read(&load(&meta)?)),
+            Output::Fetch { to, from, through, bytes } => {
+                Input::Fetched { to, from, entries: self.reader.entries(from, through, bytes)? }
+            }
+            Output::ReadChunk { to, meta: SnapshotMeta { last, .. }, offset, bytes } => {
+                Input::ChunkRead { to, last, offset, data: self.reader.snapshot(last, offset, bytes)? }
+            }
+            Output::ReadBackup { link, last, offset, bytes } => {
+                Input::BackupRead { link, offset, data: self.reader.snapshot(last, offset, bytes)? }
+            }
+            Output::TakeSnapshot(mut meta, mut source) => {
+                let Some(bytes) = unless_full(self.take(&mut meta, &mut *source))? else {
+                    return self.hold(meta.last, Held::Own(Box::new(Output::TakeSnapshot(meta, source))));
+                };
+                *content = Some(Content::Written(meta.last, bytes));
+                Input::SnapshotTaken(meta)
+            }
+            Output::WriteChunk { meta, offset, data, done } => {
+                let received = atomix_storage::receive(self.writer.as_mut(), &meta, offset, &data, done);
+                let outcome = match unless_full(received)? {
+                    Some(Received::Next(next)) => ChunkOutcome::Next(next),
+                    Some(Received::Whole) => ChunkOutcome::Whole,
+                    Some(Received::Bad) => ChunkOutcome::Bad,
+                    None => return self.hold(meta.last, Held::Chunks(vec![meta.last])),
+                };
+                Input::ChunkWritten { last: meta.last, outcome }
+            }
+            // A retired state is only dropped.
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Writes an own snapshot. Returns its content.
+    fn take(&mut self, meta: &mut SnapshotMeta, of: &mut dyn SnapshotSource) -> Result<Bytes, StorageError> {
+        self.writer.begin(meta.last)?;
+        let mut sink = Sink { writer: self.writer.as_mut(), result: Ok(()), copy: Vec::new() };
+        let written = of.write_to(&mut sink).map_err(|error| StorageError::Failed(error.to_string()));
+        sink.result.and(written)?;
+        (meta.size, meta.checksum) = sink.writer.written();
+        sink.writer.finish(meta)?;
+        Ok(sink.copy.into())
+    }
+
+    /// Delays a snapshot that found no room, and removes its incomplete file. The server gets no input yet.
+    fn hold(&mut self, last: EntryId, mut held: Held) -> Result<Option<Input>, StorageError> {
+        unless_full(self.writer.begin(last))?;
+        if let Held::Chunks(answers) = &mut held {
+            for task in self.lanes[SNAPSHOTS].queue.drain(..) {
+                let Task::Do(Output::WriteChunk { meta, .. }) = task else { continue };
+                answers.push(meta.last);
+            }
+        }
+        (self.shortage.held, self.shortage.holds) = (Some(held), true);
+        Ok(None)
+    }
+
+    /// Tries to publish the next waiting snapshot.
+    fn publish_again(&mut self) {
+        if let Some(meta) = self.shortage.waiting.pop_front() {
+            self.lanes[LOG].queue.push_front(Task::Do(Output::Publish(meta)));
+        }
+    }
+
+    /// Tries delayed tasks again. Returns the inputs for the server.
+    pub(crate) fn try_again(&mut self, lane: usize) -> Vec<Input> {
+        let queue = &mut self.lanes[lane].queue;
+        if lane == LOG {
+            queue.extend(queue.is_empty().then_some(Task::Look));
+            self.publish_again();
+        } else if let Some(held) = self.shortage.held.take() {
+            let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
+            match held {
+                Held::Own(output) => queue.push_front(Task::Do(*output)),
+                Held::Chunks(answers) => return answers.into_iter().map(bad).collect(),
+            }
+        }
+        Vec::new()
+    }
+}
+
+/// Opens a disk and reads its log. Does not read the content of the snapshot.
+pub(crate) fn recover(disk: &SimDisk, segment_bytes: u64) -> Result<(FileStorage, Found), StorageError> {
+    let mut storage = FileStorage::open(Box::new(disk.clone()), FileOptions { segment_bytes })?;
+    let mut entries = Vec::new();
+    let recovered = storage.recover(&mut |entry| entries.push(entry))?;
+    Ok((storage, Found { recovered, entries, snapshot: None }))
+}
+
+/// Turns the error of a full disk into `None`.
+fn unless_full<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+    if matches!(result, Err(StorageError::Full(_))) { Ok(None) } else { result.map(Some) }
+}
+
+/// Passes a snapshot on to the storage until the first error, and keeps a copy.
+struct Sink<'a> {
+    writer: &'a mut dyn SnapshotWriter,
+    result: Result<(), StorageError>,
+    copy: Vec<u8>,
+}
+
+impl Write for Sink<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.result = self.result.clone().and_then(|()| self.writer.write(data));
+        self.result.clone().map_err(io::Error::other)?;
+        self.copy.write(data)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,353 @@
+//! Counts faults and special situations. A batch of runs fails if it misses one of them.
+
+use std::collections::BTreeMap;
+
+use atomix_session::StateMachine;
+
+use crate::sim::faults::Class;
+use crate::sim::nodes::versions::Version;
+use crate::sim::run::profile::{BOTH, CORE, FULL, Profile};
+
+macro_rules! situations {
+    ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident;)*) => {
+        /// Situations that must occur at least once in a batch.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Situation {
+            $($(#[$meta])* $name,)*
+        }
+
+
+        impl Situation {
+            /// All situations.
+            pub const ALL: [Situation; [$(Situation::$name),*].len()] = [$(Situation::$name),*];
+
+            /// Description.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                [$($words),*][self as usize]
+            }
+
+            /// Whether the situation can occur in a profile.
+            #[must_use]
+            pub fn is_in(self, profile: Profile) -> bool {
+                [$($profiles),*][self as usize].contains(&profile)
+            }
+        }
+    };
+}
+
+situations! {
+    /// An entry of an earlier term was durable on a majority and yet uncommitted.
+    OldTermOnMajority "old-term entry on a majority uncommitted" BOTH;
+    /// A suffix of a log was truncated.
+    SuffixTruncated "suffix truncated" BOTH;
+    /// A read waited for the leader's own-term entry.
+    ReadWaitedForOwnTerm "read waited for the own-term entry" CORE;
+    /// A read's round had to be repeated.
+    ReadRoundRepeated "read round repeated" BOTH;
+    /// A leader was deposed with requests in flight.
+    DeposedWithRequests "leader deposed with requests in flight" BOTH;
+    /// A retry was answered from the table by another leader than the one that applied it.
+    RetryAfterFailover "retry answered from the table after a failover" FULL;
+    /// A retry was answered from the table by a server that had restarted since.
+    RetryAfterRestart "retry answered from the table after a restart" FULL;
+    /// A retry was answered from a table that had come from a snapshot.
+    RetryAfterSnapshot "retry answered from the table after a snapshot" FULL;
+    /// A session expired.
+    SessionExpired "session expired" FULL;
+    /// A program continued with its handles in the next session of its client.
+    ClientRecovered "client recovered" FULL;
+    /// A torn tail was found at a start.
+    TornTail "torn tail" BOTH;
+    /// A vote that was not yet synced was lost in a crash.
+    UnsyncedVoteLost "unsynced vote lost" BOTH;
+    /// A server refused a pre-vote because it hears a leader.
+    PreVoteSticky "pre-vote refused by stickiness" BOTH;
+    /// A leader that heard no majority stepped down.
+    CheckQuorum "check-quorum step-down" BOTH;
+    /// A client's window was full.
+    WindowFull "window full" BOTH;
+    /// A snapshot was installed.
+    SnapshotInstalled "snapshot installed" BOTH;
+    /// The sender of a snapshot was lost during the transfer.
+    InstallAborted "snapshot install aborted at a chunk" BOTH;
+    /// A leader continued an interrupted transfer of a snapshot.
+    TransferResumed "snapshot transfer resumed" BOTH;
+    /// Another leader continued the transfer.
+    InstallTakenOver "snapshot transfer resumed by another leader" BOTH;
+    /// A follower behind the newest snapshot still received entries.
+    ServedFromTail "follower served from the tail" BOTH;
+    /// Events were sent again after a reconnection.
+    EventResent "events resent" FULL;
+    /// A client dropped a duplicate event.
+    EventDeduplicated "events deduplicated" FULL;
+    /// Acknowledgements got a log entry of their own.
+    AcknowledgeFolded "Acknowledge entry folded" FULL;
+    /// A stream ended because its user was slow.
+    StreamLagged "stream lagged" FULL;
+    /// A session was given up because its outbox was full.
+    OutboxOverflow "outbox overflow" FULL;
+    /// A session expired while it held a lock.
+    ExpiredWhileHolding "expiry while holding" FULL;
+    /// A session expired while it waited for a lock.
+    ExpiredWhileWaiting "expiry while waiting" FULL;
+    /// A grant arrived after the user had cancelled the request.
+    GrantCrossedCancel "grant crossing a cancel" FULL;
+    /// The term changed while the next holder waited for a lock.
+    HandOverAcrossLeaders "hand-over across a leader change" FULL;
+    /// A holder was paused until its session had expired.
+    HolderOverslept "holder paused past its timeout" FULL;
+    /// A client came back and took over its session, which held a lock or waited for one.
+    GhostTakenOver "take-over of a ghost" FULL;
+    /// The guarded file refused a write of an earlier holder.
+    StaleWriteRefused "stale write refused by what is guarded" FULL;
+    /// A lock was revoked from its holder.
+    LockRevoked "lock revoked" FULL;
+    /// A client had seen a later state than that of a restored backup.
+    ClientOutlivedRestore "client ahead of a restored cluster" FULL;
+    /// A majority worked alone, while the other servers were stopped or cut off.
+    MajorityAlone "majority on its own" BOTH;
+    /// A session entry was committed during a joint configuration.
+    CommitWhileJoint "commit while joint" BOTH;
+    /// A leader completed a change that removed it from the voters.
+    LeaderRemoved "leader removed itself" BOTH;
+    /// A server used a configuration that was never committed.
+    ConfigurationRolledBack "configuration rolled back" BOTH;
+    /// Another leader than the first completed a change.
+    CompletedByAnother "change completed by another leader" BOTH;
+    /// A learner became a voter.
+    LearnerPromoted "learner promoted" BOTH;
+    /// A new member replaced a server that had lost its data.
+    WipedReplaced "wiped server replaced" BOTH;
+    /// A leader began a change.
+    ChangeBegun "change begun" BOTH;
+    /// A leader refused a change.
+    ChangeRefused "change refused" BOTH;
+    /// A leader began to hand over leadership.
+    HandOverBegun "hand-over begun" BOTH;
+    /// A hand-over failed.
+    HandOverFailed "hand-over failed" BOTH;
+    /// A leader handed over to a server with a higher priority.
+    PriorityHandOver "hand-over for priority" BOTH;
+    /// A leader answered a read by its lease.
+    ReadByLease "read by lease" BOTH;
+    /// A follower gave no vote because of its promise to the leader.
+    PromiseKept "promise kept" BOTH;
+    /// Servers ignored a removed server.
+    RemovedIgnored "removed server ignored" CORE;
+    /// A server refused the handshake of a removed server.
+    RemovedRefused "removed server refused" FULL;
+    /// A server handed over leadership before its shutdown.
+    HandedOverAtShutdown "hand-over at shutdown" FULL;
+    /// A leader refused a change, because it had committed nothing in its term.
+    RefusedEarly "change refused right after an election" CORE;
+    /// A leader refused a change, because a learner had not caught up.
+    RefusedBehind "change refused, learner behind" BOTH;
+    /// A leader refused a change, because another one was in progress.
+    RefusedPending "change refused, another under way" BOTH;
+    /// A leader refused a change, because too few of the new voters answered.
+    RefusedNoQuorum "change refused, no quorum" BOTH;
+    /// A transfer that an operator requested has completed.
+    Transferred "leadership transferred" FULL;
+    /// A server that was not a founder joined the cluster.
+    Joined "server joined by itself" FULL;
+    /// A server of another cluster was refused.
+    ForeignRefused "foreign cluster refused" FULL;
+    /// A process was refused because another process has the same identity.
+    DuplicateRefused "duplicate identity refused" FULL;
+    /// A damaged frame was refused.
+    DamageRefused "damaged frame refused" BOTH;
+    /// An entry was committed while servers had different versions.
+    TwoVersions "commit with two versions" FULL;
+    /// Servers agreed on more operations of a kind after an upgrade.
+    LevelRaised "level raised after an upgrade" FULL;
+    /// Servers refused an operation that not all of them support.
+    LevelRefused "operation refused for its level" FULL;
+    /// A server stopped because its version lacked an operation that the others have.
+    LevelStopped "replica stopped by a level beyond its binary" FULL;
+    /// A message that no correct server sends was ignored.
+    HostileRefused "hostile message refused" BOTH;
+    /// A start detected damage.
+    DamageFound "damage found at a start" BOTH;
+    /// A start detected damage that had caused no loss.
+    DamageCovered "damage that lost nothing" BOTH;
+    /// A start detected a missing segment of the log.
+    SegmentMissed "lost segment noticed" BOTH;
+    /// A server used an older snapshot, because the newest was damaged or missing.
+    FellBack "fallback to the older snapshot" BOTH;
+    /// A server restored a damaged or missing copy of the manifest.
+    ManifestMended "manifest copy repaired" BOTH;
+    /// Both copies of the manifest were damaged. The server joined again as a new one.
+    IdentityLost "identity lost, directory emptied" BOTH;
+    /// A running server read damaged data and stopped.
+    ReadRefused "damage met by a running server" BOTH;
+    /// A server lost data and began to repair its log.
+    RepairBegun "repair begun" BOTH;
+    /// A server was still repairing its log after a restart.
+    RepairKept "repair kept over a start" BOTH;
+    /// The power failed while a server was repairing its log.
+    CutInRepair "power cut during a repair" BOTH;
+    /// More data was damaged while a server was repairing its log.
+    RotAgain "damage during a repair" BOTH;
+    /// A server had recovered all lost data.
+    RepairEnded "repair ended" BOTH;
+    /// It recovered the data with log entries.
+    RepairedByEntries "repaired by entries" BOTH;
+    /// It recovered the data with a snapshot.
+    RepairedBySnapshot "repaired by a snapshot" BOTH;
+    /// A server reported a full disk.
+    DiskFull "disk full" BOTH;
+    /// A full disk refused a write. The server repeated it later.
+    WriteRefused "write given back for want of room" BOTH;
+    /// A server reported that its disk has room again.
+    RoomAgain "room again" BOTH;
+    /// A server was started on a full disk.
+    StartedFull "started on a full disk" BOTH;
+    /// The only voter lost data and stopped.
+    BeyondRepair "only voter damaged, and stopped" FULL;
+    /// A leader with a full disk handed over to another server.
+    FullHandOver "hand-over for a full disk" BOTH;
+    /// A command was refused because disks are full.
+    FullRefused "command refused, disk full" FULL;
+    /// A leader whose disk had failed handed over leadership before it stopped.
+    LastWord "leadership given away by a failed server" FULL;
+    /// A repairing server gave no vote.
+    VoteWithheld "vote not given for want of a log" BOTH;
+    /// A follower lacked entries that it had acknowledged.
+    MatchWentBack "follower that lost what it acknowledged" BOTH;
+    /// A server stopped because its data directory belongs to another cluster.
+    StrangerStopped "directory of another cluster refused" FULL;
+    /// A program with real handles dropped all guards, and no lock was left behind.
+    HandlesLeft "program with handles gone, nothing left" FULL;
+}
+
+/// An operation or an event of a kind of resource.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Use {
+    /// The operation with this number was executed.
+    Operation(String, u16),
+    /// Another leader repeated the event with this variant.
+    Event(String, u8),
+}
+
+/// Number of event variants of each kind. Situations cover the kinds of the first release.
+const EVENTS: [(&str, u8); 13] = [
+    ("std/barrier", 1),
+    // Workloads never delete it.
+    ("std/bus", 1),
+    ("std/election", 3),
+    // Workloads never delete it.
+    ("std/group", 5),
+    ("std/ids", 0),
+    ("std/latch", 1),
+    ("std/lock", 2),
+    // Workloads never delete it.
+    ("std/long", 1),
+    // Sets and multimaps have the same operations.
+    ("std/map", 5),
+    // Workloads never delete it.
+    ("std/queue", 3),
+    ("std/semaphore", 2),
+    // Workloads never delete it.
+    ("std/topic", 1),
+    ("std/value", 2),
+];
+
+/// Counters of one run or a batch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    faults: BTreeMap<Class, u64>,
+    situations: BTreeMap<Situation, u64>,
+    /// Number of runs with each use.
+    pub(crate) uses: BTreeMap<Use, u64>,
+    /// Commands that clients have completed.
+    pub operations: u64,
+    /// Queries that were answered and checked.
+    pub reads: u64,
+    /// Entries committed.
+    pub committed: u64,
+    /// Comparisons of the states of two servers.
+    pub digests: u64,
+    /// Sessions opened.
+    pub sessions: u64,
+    /// Repairs of wrong copies.
+    pub slips: Slips,
+    /// Runs that ended without service, because no resource could ever be created.
+    pub without_service: u64,
+    /// Runs in which no majority worked alone, because all servers were needed.
+    pub without_majority: u64,
+}
+
+impl Coverage {
+    pub(crate) fn fault(&mut self, class: Class) {
+        *self.faults.entry(class).or_default() += 1;
+    }
+
+    pub(crate) fn faults_of(&mut self, class: Class, times: u64) {
+        if times > 0 {
+            *self.faults.entry(class).or_default() += times;
+        }
+    }
+
+    pub(crate) fn count(&mut self, situation: Situation, times: u64) {
+        if times > 0 {
+            *self.situations.entry(situation).or_default() += times;
+        }
+    }
+
+    /// Number of injected faults of a class.
+    #[must_use]
+    pub fn faults(&self, class: Class) -> u64 {
+        self.faults.get(&class).copied().unwrap_or(0)
+    }
+
+    /// Number of times that a situation occurred.
+    #[must_use]
+    pub fn occurrences(&self, situation: Situation) -> u64 {
+        self.situations.get(&situation).copied().unwrap_or(0)
+    }
+
+    /// Each operation and each repeated event, with the number of runs that had it.
+    #[must_use]
+    pub fn uses(&self) -> Vec<(String, u64)> {
+        let mut all = Vec::new();
+        for (kind, events) in EVENTS {
+            let kinds = Version::NEWEST.registry(None).kinds();
+            let level = kinds.iter().find(|known| known.kind == kind).map_or(0, |known| known.level);
+            all.extend((1..=level).map(|number| Use::Operation(kind.into(), number)));
+            all.extend((0..events).map(|variant| Use::Event(kind.into(), variant)));
+        }
+        let count = |one: &Use| (format!("{one:?}"), self.uses.get(one).copied().unwrap_or(0));
+        all.iter().map(count).collect()
+    }
+
+    /// Adds the counters of another run.
+    pub fn add(&mut self, other: &Coverage) {
+        other.faults.iter().for_each(|(class, times)| self.faults_of(*class, *times));
+        other.situations.iter().for_each(|(situation, times)| self.count(*situation, *times));
+        for (one, n) in &other.uses {
+            *self.uses.entry(one.clone()).or_default() += n;
+        }
+        self.operations += other.operations;
+        self.reads += other.reads;
+        self.committed += other.committed;
+        self.digests += other.digests;
+        self.sessions += other.sessions;
+        self.slips.replaced += other.slips.replaced;
+        self.slips.odd_leaders += other.slips.odd_leaders;
+        self.slips.stopped += other.slips.stopped;
+        self.without_service += other.without_service;
+        self.without_majority += other.without_majority;
+    }
+}
+
+/// Repairs of servers with wrong copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Slips {
+    /// Number of states that a leader has begun to replace.
+    pub replaced: u64,
+    /// Number of leaders that handed over because their own copy was wrong.
+    pub odd_leaders: u64,
+    /// Number of resources that servers have stopped.
+    pub stopped: u64,
+}

@@ -1,0 +1,71 @@
+//! Simulation of a resource that is not part of Atomix.
+
+use std::ops::Range;
+
+use atomix_resource::{Operations, Resource, ResourceHandle};
+
+use crate::sim::faults::divergence::DistributedSlippery;
+use crate::sim::run::coverage::{Coverage, Slips, Use};
+use crate::sim::run::plan::Options;
+use crate::sim::run::profile::Profile;
+use crate::sim::run::random::Random;
+use crate::sim::run::{Violation, run};
+use crate::sim::workload::programs::Program;
+
+/// Runs a resource in simulated clusters, one for each seed. Servers, disks, networks and clients fail.
+///
+/// Clients call `act` repeatedly and sometimes drop its future early. All replies, answers and events must
+/// fit a single order of commands that agrees with real time. So this test needs no model of the resource.
+/// All servers must have the same state, too.
+///
+/// # Panics
+/// If a check fails, or if an operation was never executed.
+pub fn check_resource<H>(seeds: Range<u64>, act: impl AsyncFn(&H, &mut Random) + Send + Sync + 'static)
+where
+    H: ResourceHandle + 'static,
+{
+    let coverage = try_seeds(Program::new(act), seeds).unwrap_or_else(|violation| panic!("{violation}"));
+    assert_eq!(coverage.slips, Slips::default(), "servers with equal copies took them for different ones");
+    let kind = H::State::KIND;
+    let was_opened = coverage.uses.keys().any(|one| matches!(one, Use::Operation(used, _) if used == kind));
+    assert!(was_opened, "{kind} was never used: can it be created with its default configuration?");
+    for number in <H::State as Resource>::Operations::NUMBERS {
+        let is_used = coverage.uses.contains_key(&Use::Operation(kind.into(), *number));
+        let hint = "let clients use it, or try more seeds";
+        assert!(is_used, "operation {number} of {kind} was never applied: {hint}");
+    }
+}
+
+/// Simulates a resource with wrong copies on some servers, while everything else fails too. Finally all
+/// servers must have equal states.
+///
+/// # Errors
+/// If the states differ, or if another check fails.
+pub fn check_slips(seeds: Range<u64>) -> Result<Slips, Violation> {
+    let program = Program::new::<DistributedSlippery>(async |slippery: &DistributedSlippery, _| {
+        // The resource may have been stopped.
+        let _ = slippery.call().await;
+    });
+    try_seeds(Program { slips: true, ..program }, seeds).map(|coverage| coverage.slips)
+}
+
+/// Runs enough seeds of [`check_slips`] to include a leader with a wrong copy.
+///
+/// # Errors
+/// As [`check_slips`].
+pub fn wrong_copies() -> Result<(), String> {
+    let violation = check_slips(0..300).err();
+    violation.map_or(Ok(()), |Violation { name, detail, .. }| Err(format!("{name}: {detail}")))
+}
+
+/// Runs a program in simulated clusters, one for each seed.
+fn try_seeds(program: Program, seeds: Range<u64>) -> Result<Coverage, Violation> {
+    let options = Options { program: Some(program), ..Options::new(Profile::Full) };
+    let mut coverage = Coverage::default();
+    for seed in seeds {
+        let report = run(seed, &options);
+        report.violation.map_or(Ok(()), Err)?;
+        coverage.add(&report.coverage);
+    }
+    Ok(coverage)
+}

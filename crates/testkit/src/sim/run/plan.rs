@@ -1,0 +1,233 @@
+//! What a run does: the options of its caller, and its faults as a list, which can be written, reduced and
+//! repeated.
+//!
+//! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other
+//! decisions depend on the seed. A plan keeps its meaning even if seeds draw other settings later. Lines that
+//! begin with `#` are ignored. Times are in microseconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use ron::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::sim::faults::{Class, Planned, Source, Swarm};
+use crate::sim::run::profile::Profile;
+use crate::sim::run::settings::{Settings, Time};
+use crate::sim::trace::Verbosity;
+use crate::sim::workload::programs::Program;
+
+/// Settings of a run.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// What is simulated.
+    pub profile: Profile,
+    /// Minimum number of events.
+    pub events: u64,
+    /// Detail of the trace.
+    pub trace: Verbosity,
+    /// Classes of faults that are left out.
+    pub without: Vec<Class>,
+    /// A plan that replaces the seed's faults. Its profile, seed and length also apply.
+    pub plan: Option<Plan>,
+    /// A resource of another program.
+    pub program: Option<Program>,
+}
+
+impl Options {
+    /// The default length: 20,000 events for whole servers, 5,000 for Raft alone.
+    #[must_use]
+    pub fn new(profile: Profile) -> Self {
+        let events = if profile == Profile::Full { 20_000 } else { 5_000 };
+        Options { profile, events, trace: Verbosity::Silent, without: Vec::new(), plan: None, program: None }
+    }
+}
+
+/// The faults of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    pub(crate) profile: Profile,
+    pub(crate) seed: u64,
+    /// Minimum number of events.
+    pub(crate) events: u64,
+    /// Time at which all faults end.
+    pub(crate) until: Time,
+    /// Settings by name. All others depend on the seed.
+    pub(crate) settings: BTreeMap<String, Value>,
+    pub(crate) rates: BTreeMap<Class, f64>,
+    /// Ordered by time.
+    pub(crate) faults: Vec<Planned>,
+}
+
+/// An invalid plan.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {problem}")]
+pub struct NoPlan {
+    /// Line number, from one. For a wrong setting, the line where the settings begin.
+    pub line: usize,
+    /// The problem.
+    pub problem: String,
+}
+
+/// Returns the settings and faults of a run, from its plan or its seed.
+pub(crate) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Source>) {
+    let mut settings = Settings::draw(seed, options.profile);
+    let (swarm, sources);
+    if let Some(plan) = &options.plan {
+        settings = plan.settings().expect("the parser has checked the settings");
+        // Additional clients must not get the roles of missing ones.
+        settings.demand.roles.truncate(settings.clients);
+        swarm = Swarm { rates: plan.rates.clone(), classes: plan.classes() };
+        sources = swarm.classes.iter().map(|class| plan.source(*class)).collect();
+    } else {
+        swarm = Swarm::draw(seed, options.profile, &settings, &options.without);
+        sources = swarm.sources(seed);
+    }
+    for role in &mut settings.demand.roles {
+        role.slow &= swarm.has(Class::S18);
+    }
+    if swarm.has(Class::C6) {
+        settings.election_timeout.1 = settings.election_timeout.0 * 11 / 10;
+    }
+    settings.program = options.program.clone();
+    settings.demand.handles |= options.program.is_some();
+    (settings, swarm, sources)
+}
+
+impl Plan {
+    /// Number of single faults.
+    #[must_use]
+    pub fn faults(&self) -> usize {
+        self.faults.len()
+    }
+
+    /// All classes of faults.
+    #[must_use]
+    pub fn classes(&self) -> Vec<Class> {
+        let all = self.rates.keys().copied().chain(self.faults.iter().map(|fault| fault.class));
+        BTreeSet::from_iter(all).into_iter().collect()
+    }
+
+    /// Returns the plan without some classes.
+    #[must_use]
+    pub fn without(mut self, classes: &[Class]) -> Plan {
+        self.rates.retain(|class, _| !classes.contains(class));
+        self.faults.retain(|fault| !classes.contains(&fault.class));
+        self
+    }
+
+    pub(crate) fn settings(&self) -> Result<Settings, String> {
+        Settings::draw(self.seed, self.profile).with(&self.settings)
+    }
+
+    fn source(&self, class: Class) -> Source {
+        let mut faults = self.faults.clone().into_iter();
+        Box::new(move |_| faults.find(|fault| fault.class == class))
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let layout = ron::ser::PrettyConfig::new().depth_limit(2);
+        writeln!(f, "{}", ron::ser::to_string_pretty(self, layout).map_err(|_| fmt::Error)?)
+    }
+}
+
+impl FromStr for Plan {
+    type Err = NoPlan;
+
+    fn from_str(text: &str) -> Result<Plan, NoPlan> {
+        let mut plan: Plan = ron::from_str(&text.replace('#', "//"))
+            .map_err(|error| NoPlan { line: error.span.end.line, problem: error.code.to_string() })?;
+        let line = 1 + text.lines().take_while(|line| !line.contains("settings:")).count();
+        plan.settings().map_err(|problem| NoPlan { line, problem })?;
+        plan.rates.retain(|_, rate| *rate > 0.0);
+        plan.faults.sort_by_key(|fault| fault.at);
+        Ok(plan)
+    }
+}
+
+impl Settings {
+    /// Name and value of each setting.
+    pub(crate) fn numbers(&self) -> BTreeMap<String, Value> {
+        let text = ron::to_string(self).expect("settings are plain data");
+        ron::from_str(&text).expect("a structure with flattened fields is written as a map")
+    }
+
+    /// Returns these settings with some values replaced.
+    pub(crate) fn with(&self, changes: &BTreeMap<String, Value>) -> Result<Settings, String> {
+        let mut all = self.numbers();
+        for (name, value) in changes {
+            all.insert(name.clone(), value.clone()).ok_or(format!("no setting is called `{name}`"))?;
+        }
+        Value::Map(all.into_iter().collect()).into_rust().map_err(|error| format!("settings: {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = r#"(
+    profile: Core,
+    seed: 17,
+    events: 5000,
+    until: 12000345,
+    settings: {
+        "latency": [30, 289],
+        "servers": 3,
+    },
+    rates: {
+        N1: 0.002,
+        D2: 1.0,
+    },
+    faults: [
+        (at: 100000, class: N3, seed: 255, fault: Cut(shape: Moving, victim: Leader(2), with_clients: false, lasts: 700000)),
+        (at: 1000007, class: S7, seed: 18446744073709551615, fault: Client(client: 1, how: Kill(down: 20000))),
+        (at: 3500000, class: C2, seed: 1, fault: Drift(victim: Server(0), rate: 1.0123456789)),
+    ],
+)
+"#;
+
+    #[test]
+    fn a_plan_is_read_back_as_it_was_written() {
+        assert_eq!(TEXT.parse::<Plan>().unwrap().to_string(), TEXT);
+    }
+
+    #[test]
+    fn whatever_is_wrong_is_named_with_its_line() {
+        for (right, wrong, line, named) in [
+            ("Core", "Half", 3, "Half"),
+            ("seed: 17", "seed: 1 2", 4, "comma"),
+            ("12000345", "soon", 6, "integer"),
+            ("servers", "nothing", 7, "no setting is called `nothing`"),
+            ("[30, 289]", "true", 7, "true"),
+            ("Moving", "Round", 16, "Round"),
+            ("down: 20000", "", 17, "down"),
+            (TEXT, "", 2, "Plan"),
+            (TEXT, "seed 3", 2, "Plan"),
+        ] {
+            let error = format!("# a word\n{}", TEXT.replace(right, wrong)).parse::<Plan>().unwrap_err();
+            assert!(error.line == line && error.problem.contains(named), "{wrong}: {error}");
+        }
+    }
+
+    #[test]
+    fn every_setting_that_is_said_can_be_set() {
+        for profile in [Profile::Full, Profile::Core] {
+            let drawn = Settings::draw(1, profile);
+            let other = Settings::draw(2, profile).with(&drawn.numbers()).unwrap();
+            assert_eq!(format!("{other:?}"), format!("{drawn:?}"));
+        }
+    }
+
+    #[test]
+    fn a_shorter_fault_has_half_the_duration() {
+        let faults =
+            |text: &str| text.parse::<Plan>().unwrap().faults.into_iter().map(|planned| planned.fault);
+        let halved = faults(&TEXT.replace("700000", "350000").replace("down: 20000", "down: 10000"));
+        assert!(faults(TEXT).filter_map(|fault| fault.shorter()).eq(halved.take(2)));
+    }
+}

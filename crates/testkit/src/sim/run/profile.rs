@@ -1,0 +1,28 @@
+//! The two kinds of simulated clusters.
+
+use serde::{Deserialize, Serialize};
+
+/// Profiles in which a class of faults or a situation can occur.
+pub(crate) const BOTH: &[Profile] = &[Profile::Full, Profile::Core];
+pub(crate) const FULL: &[Profile] = &[Profile::Full];
+pub(crate) const CORE: &[Profile] = &[Profile::Core];
+
+/// What is simulated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Profile {
+    /// Whole servers and clients.
+    Full,
+    /// Raft state machines with the real log, without sessions.
+    Core,
+}
+
+impl Profile {
+    /// Name on the command line.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Profile::Full => "full",
+            Profile::Core => "core",
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Commands and queries of the users of a client, and their encoding.
+
+use std::collections::BTreeMap;
+
+use atomix_collections::map::MapState;
+use atomix_coordination::lock::LockState;
+use atomix_coordination::lock::op::{Acquire, Cancel, Release, Wait};
+use atomix_protocol::envelope::{
+    DeleteResource, Envelope, OpenReply, OpenResource, Operation as Header, OperationStatus, Sharing,
+};
+use atomix_protocol::{Index, InstanceId, ResourceId, Sequence, codec};
+use atomix_resource::{Operation, Resource};
+use bytes::Bytes;
+
+use crate::sim::run::random::Random;
+
+/// Path of a resource that the users of all clients share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    Map,
+    Lock(u64),
+}
+
+impl Place {
+    pub(crate) fn path(self) -> String {
+        match self {
+            Place::Map => "/sim/map".into(),
+            Place::Lock(number) => format!("/sim/lock/{number}"),
+        }
+    }
+
+    fn at(path: &str) -> Option<Place> {
+        if path == Place::Map.path() {
+            return Some(Place::Map);
+        }
+        path.strip_prefix("/sim/lock/")?.parse().ok().map(Place::Lock)
+    }
+
+    /// The command that opens the resource.
+    pub(crate) fn open(self) -> Command {
+        let kind = if self == Place::Map { MapState::KIND } else { LockState::KIND }.into();
+        let path = self.path();
+        let configuration = Bytes::new();
+        let open = Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared });
+        Command { purpose: Purpose::Open(self), to: None, body: open.encode() }
+    }
+
+    /// The command that deletes the resource. `force` does so even if the resource is in use.
+    pub(crate) fn delete(self, force: bool) -> Command {
+        let delete = Envelope::Delete(DeleteResource { path: self.path(), force });
+        Command { purpose: Purpose::Other, to: None, body: delete.encode() }
+    }
+
+    /// Name of the invariant that a wrong reply or answer breaks; `otherwise` unless the resource is a lock.
+    pub(crate) fn invariant(self, otherwise: &'static str) -> &'static str {
+        if let Place::Lock(_) = self { "I12" } else { otherwise }
+    }
+}
+
+/// An operation of a resource: its number, and its encoded arguments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Call {
+    number: u16,
+    arguments: Bytes,
+}
+
+impl Call {
+    pub(crate) fn new<O: Operation>(operation: &O) -> Call {
+        Call { number: O::NUMBER, arguments: codec::to_bytes(operation) }
+    }
+
+    /// A call whose arguments neither a map nor a lock can decode.
+    pub(crate) fn undecodable(random: &mut Random) -> Call {
+        Call { number: 1, arguments: [0x7F].into_iter().chain(random.next().to_le_bytes()).collect() }
+    }
+
+    pub(crate) fn encode(&self, instance: InstanceId) -> Bytes {
+        Envelope::Operation(Header { instance, number: self.number }, self.arguments.clone()).encode()
+    }
+}
+
+/// A resource that a client has open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Handle {
+    pub(crate) place: Place,
+    pub(crate) instance: InstanceId,
+    pub(crate) resource: ResourceId,
+}
+
+/// A command of a session.
+#[derive(Clone, Debug)]
+pub(crate) struct Command {
+    pub(crate) purpose: Purpose,
+    /// The called resource. `None` for commands of workloads, and for those that open or delete resources.
+    pub(crate) to: Option<Handle>,
+    pub(crate) body: Bytes,
+}
+
+/// Decides which user gets the outcome of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Open(Place),
+    Lock(LockCommand),
+    Watch,
+    /// A workload opens a shared resource.
+    WorkloadOpen(Place),
+    /// A workload calls the operation with this number of a shared lock.
+    WorkloadLock(u16),
+    /// Only the checks read the outcome.
+    Other,
+}
+
+impl Purpose {
+    /// Classifies a command that a real handle has submitted.
+    pub(crate) fn of_workload(body: &Bytes, instances: &BTreeMap<InstanceId, Place>) -> Purpose {
+        let is_lock = |instance| matches!(instances.get(&instance), Some(Place::Lock(_)));
+        let contends = |number| matches!(number, Acquire::NUMBER | Release::NUMBER | Cancel::NUMBER);
+        match Envelope::decode(body) {
+            Ok(Envelope::Open(open)) => Place::at(&open.path).map_or(Purpose::Other, Purpose::WorkloadOpen),
+            Ok(Envelope::Operation(call, _)) if is_lock(call.instance) && contends(call.number) => {
+                Purpose::WorkloadLock(call.number)
+            }
+            _ => Purpose::Other,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LockCommand {
+    Acquire(Wait),
+    Release(Index),
+    Cancel(Sequence),
+}
+
+impl LockCommand {
+    pub(crate) fn call(self) -> Call {
+        match self {
+            LockCommand::Acquire(wait) => Call::new(&Acquire { wait }),
+            LockCommand::Release(token) => Call::new(&Release { token }),
+            LockCommand::Cancel(contender) => Call::new(&Cancel { contender }),
+        }
+    }
+}
+
+/// Encodes a key of the map.
+pub(crate) fn key_bytes(key: u64) -> Bytes {
+    Bytes::copy_from_slice(&key.to_be_bytes())
+}
+
+/// Decodes a reply. Returns `None` if the operation was refused.
+pub(crate) fn read_reply<O: Operation>(body: &Bytes) -> Option<O::Reply> {
+    let (status, reply) = codec::from_bytes::<(OperationStatus, O::Reply)>(body).ok()?;
+    (status == OperationStatus::Ok).then_some(reply)
+}
+
+/// Whether a reply consists of this status.
+pub(crate) fn is_refusal(body: &Bytes, status: OperationStatus) -> bool {
+    codec::from_bytes::<OperationStatus>(body) == Ok(status)
+}
+
+/// Decodes the reply to an opening. A further byte follows it if the resource is unwritten.
+pub(crate) fn read_opened(body: &Bytes) -> Option<(InstanceId, ResourceId)> {
+    let OpenReply::Opened { instance, resource } = codec::take_from_bytes(body).ok()?.0 else { return None };
+    Some((instance, resource))
+}

@@ -1,0 +1,68 @@
+//! Workload of an election. Candidates lead, resign, are evicted and promoted. Other clients watch the
+//! leader.
+
+use atomix_coordination::election::Leader;
+use atomix_coordination::{DistributedLeaderElection, Leadership};
+use atomix_resource::fencing::Fencing;
+
+use super::{ELECTION, Pass, User, before};
+use crate::sim::checks::Check;
+
+/// Number of candidacies before a client opens the election again.
+const ROUNDS: usize = 5;
+
+impl User {
+    /// Runs for leadership repeatedly.
+    pub(super) async fn stand(&mut self) -> Pass {
+        let election = DistributedLeaderElection::open(&self.session, ELECTION).await?;
+        let mut elections = election.on_election().await?;
+        for _ in 0..ROUNDS {
+            self.think().await?;
+            let patience = self.patience().min(2 * self.settings.demand.wait);
+            match before(elections.next(), self.sleep(patience)).await {
+                Some(Ok(leadership)) if leadership.valid_for().is_zero() => {}
+                Some(Ok(leadership)) => self.lead(&election, leadership).await?,
+                Some(Err(_)) => break,
+                None => self.meddle(&election).await,
+            }
+        }
+        drop(elections);
+        self.delete(ELECTION).await
+    }
+
+    /// Leads for a while. After it has resigned, the client must not be leader.
+    async fn lead(&mut self, election: &DistributedLeaderElection, leadership: Leadership) -> Check {
+        let epoch = leadership.epoch();
+        self.count_on(leadership.fencing_token(), leadership.lost()).await;
+        let resigned = self.random.chance(0.5) && leadership.resign().await.is_ok();
+        let still_leads = resigned && matches!(election.is_leader(epoch).await, Ok(true));
+        check!("I12", !still_leads, "the client resigned {epoch:?}, and leads")
+    }
+
+    /// Evicts the leader, or promotes the last candidate.
+    async fn meddle(&mut self, election: &DistributedLeaderElection) {
+        let Ok(inspection) = election.inspect().await else { return };
+        // Both calls may come too late.
+        match (inspection.leader, inspection.candidates.last()) {
+            (Some(leader), _) if self.random.chance(0.5) => drop(election.evict(leader.epoch).await),
+            (_, Some(last)) => drop(election.promote(*last).await),
+            _ => {}
+        }
+    }
+
+    /// Watches the leader. Epochs must ascend.
+    pub(super) async fn follow_leaders(&mut self) -> Pass {
+        let election = DistributedLeaderElection::open(&self.session, ELECTION).await?;
+        let mut leaders = election.watch().await?;
+        let mut last: Option<Leader> = None;
+        loop {
+            let leader = leaders.next().await?;
+            let ascends = last.zip(leader).is_none_or(|(last, next)| last.epoch < next.epoch);
+            check!("I11", ascends, "{leader:?} leads after {last:?}")?;
+            last = leader.or(last);
+            if self.random.chance(0.05) && !self.rests() {
+                return Ok(());
+            }
+        }
+    }
+}

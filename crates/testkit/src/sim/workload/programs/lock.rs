@@ -1,0 +1,62 @@
+//! Workload of a lock. Clients use all ways to acquire and release it.
+
+use std::time::Duration;
+
+use atomix_coordination::{DistributedLock, LockGuard};
+use atomix_resource::fencing::Fencing;
+use atomix_resource::{Handle, ResourceHandle, Sharing};
+
+use super::{LOCK, Pass, User, before};
+use crate::sim::workload::operation::Place;
+
+/// Number of acquisitions before a client opens the lock again.
+const ROUNDS: usize = 8;
+
+impl User {
+    /// Uses a lock of the first release.
+    pub(super) async fn contend_earlier(&mut self, place: Place) -> Pass {
+        let handle = Handle::open(&self.session, &place.path(), &(), Sharing::Shared).await?;
+        let resource = handle.resource();
+        self.take(&DistributedLock::from_handle(handle.clone())).await;
+        let now = handle.resource();
+        Ok(check!("S14", now == resource, "a handle of {resource} reached {now} at {place:?}")?)
+    }
+
+    /// Uses a lock.
+    pub(super) async fn contend(&mut self) -> Pass {
+        let lock = DistributedLock::open(&self.session, LOCK).await?;
+        self.take(&lock).await;
+        // Another client may hold it.
+        self.delete(LOCK).await
+    }
+
+    async fn take(&mut self, lock: &DistributedLock) {
+        for _ in 0..ROUNDS {
+            let Ok(()) = self.think().await else { return };
+            match self.acquire(lock).await {
+                Some(guard) if guard.valid_for().is_zero() => {}
+                Some(guard) => self.hold(guard).await,
+                None if matches!(lock.holder().await, Ok(None)) => {}
+                None => return,
+            }
+        }
+    }
+
+    async fn acquire(&mut self, lock: &DistributedLock) -> Option<LockGuard> {
+        let limit = Duration::from_micros(self.random.below(self.settings.demand.wait));
+        // A dropped request is cancelled.
+        let patience = self.patience();
+        match self.random.below(4) {
+            0 => before(lock.try_lock(), self.sleep(patience)).await?.ok()?,
+            1 => before(lock.try_lock_for(limit), self.sleep(patience)).await?.ok()?,
+            _ => before(lock.lock(), self.sleep(patience)).await?.ok(),
+        }
+    }
+
+    async fn hold(&mut self, guard: LockGuard) {
+        self.count_on(guard.fencing_token(), guard.lost()).await;
+        if self.random.chance(0.5) {
+            self.work_until(guard.unlock()).await;
+        }
+    }
+}

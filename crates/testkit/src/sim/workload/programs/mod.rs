@@ -1,0 +1,331 @@
+//! Workloads: programs that use the real handles like an application. They know only what the handles return,
+//! and drop some futures early.
+//!
+//! Their futures are polled in a fixed order after each step of the client, without a runtime. So a seed
+//! repeats them exactly.
+
+mod barrier_latch;
+mod bus;
+mod bus_calls;
+mod deadlines;
+mod deletion;
+mod election;
+mod fencing;
+mod group;
+mod lock;
+mod map;
+mod own_data;
+mod permits;
+mod queue;
+mod tasks;
+mod topic;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use atomix_collections::Versioned;
+use atomix_protocol::Index;
+use atomix_resource::fencing::FencingToken;
+use atomix_resource::{Registry, ResourceHandle, Session, Sharing, management, open};
+use parking_lot::Mutex;
+
+use crate::sim::checks::Broken;
+use crate::sim::run::random::Random;
+use crate::sim::run::settings::{MILLISECOND, Settings, Time};
+use crate::sim::workload::operation::Place;
+use crate::sim::workload::raw_bytes::Raw;
+
+/// Resources of newer kinds. Only workloads use them.
+const LOCK: &str = "/sim/current/lock";
+const MAP: &str = "/sim/current/map";
+const ELECTION: &str = "/sim/current/election";
+const READ_WRITE_LOCK: &str = "/sim/current/read-write-lock";
+const SEMAPHORE: &str = "/sim/current/semaphore";
+/// A semaphore whose number is set. It stays when all clients have gone.
+pub(crate) const RESIZED_SEMAPHORE: &str = "/sim/current/resized-semaphore";
+const BARRIER: &str = "/sim/current/barrier";
+const LATCH: &str = "/sim/current/latch";
+const GROUP: &str = "/sim/current/group";
+const TOPIC: &str = "/sim/current/topic";
+const VALUE: &str = "/sim/current/value";
+const TEXT: &str = "/sim/current/text";
+const LONG: &str = "/sim/current/long";
+const IDS: &str = "/sim/current/ids";
+const QUEUE: &str = "/sim/current/queue";
+/// A queue that gets only the operations that released servers know.
+const PLAIN_QUEUE: &str = "/sim/current/plain-queue";
+
+/// Path of a program's own resource.
+const OWN: &str = "/sim/own";
+/// Number of uses before a client opens that resource again.
+const OWN_ROUNDS: usize = 15;
+
+/// A running workload.
+pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
+
+/// State that the workloads of a session and its checks share.
+#[derive(Default)]
+pub(crate) struct Board {
+    /// Whether the workloads must not begin new operations.
+    pub(crate) rests: bool,
+    /// Locks that the workloads hold.
+    pub(crate) held: Vec<FencingToken>,
+    /// Number of guards that the workloads keep without using them.
+    pub(crate) forgotten: usize,
+    /// Shares of resources that the workloads hold.
+    pub(crate) shares: Vec<Share>,
+    /// Known content of the first release's map.
+    pub(crate) copy: Rc<MapCopy<Raw, Raw>>,
+    /// The first violation.
+    pub(crate) broken: Option<Broken>,
+}
+
+/// The watched key, if it is only one, and the known content of a map. `None` while no workload watches it.
+type MapCopy<K, V> = RefCell<Option<(Option<K>, BTreeMap<K, Versioned<V>>)>>;
+
+/// The part of a resource that a client holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Share {
+    pub(crate) path: &'static str,
+    pub(crate) part: u32,
+    pub(crate) whole: u32,
+}
+
+/// Results that all clients of a run share.
+#[derive(Default)]
+pub(crate) struct Meetings {
+    /// Number of restores from a backup.
+    restores: u64,
+    /// Numbers that clients have got, by path. No other client may get the same.
+    given: BTreeSet<(&'static str, u64)>,
+    /// Number of runs of each task of the group.
+    runs: BTreeMap<u64, u32>,
+    /// The successor of each message of the topic, by number of restores. It is the same for all subscribers.
+    successors: BTreeMap<(u64, u64), u64>,
+    /// Number of arrivals at the barrier.
+    arrivals: u64,
+    /// For each round of the barrier, whether a client was the last party.
+    rounds: BTreeMap<Index, bool>,
+    bus: bus_calls::Network,
+}
+
+impl Meetings {
+    /// After a restore, the same numbers, rounds and tasks can occur again.
+    pub(crate) fn restored(&mut self) {
+        self.restores += 1;
+        self.given.clear();
+        self.rounds.clear();
+        self.runs.clear();
+    }
+}
+
+/// Why a pass of a workload has ended early. `?` converts both violations and the errors of handles.
+enum Stop {
+    /// An operation has failed, as it may during faults. The workload begins its next pass.
+    Failed,
+    /// The run fails.
+    Violated(Broken),
+}
+
+impl<E: std::error::Error> From<E> for Stop {
+    fn from(_: E) -> Self {
+        Stop::Failed
+    }
+}
+
+impl From<Broken> for Stop {
+    fn from(broken: Broken) -> Self {
+        Stop::Violated(broken)
+    }
+}
+
+/// Result of one pass of a workload, which opens a resource and uses it for a while.
+type Pass = Result<(), Stop>;
+
+/// A kind of resource that all servers of the newest version have, and the actions of clients.
+#[derive(Clone)]
+pub struct Program {
+    pub(crate) register: fn(Registry) -> Registry,
+    pub(crate) start: Arc<dyn Fn(User) -> Task + Send + Sync>,
+    /// Whether servers sometimes apply its commands wrongly.
+    pub(crate) slips: bool,
+}
+
+impl Program {
+    pub(crate) fn new<H: ResourceHandle + 'static>(
+        act: impl AsyncFn(&H, &mut Random) + Send + Sync + 'static,
+    ) -> Self {
+        let act = Arc::new(act);
+        let start = move |user: User| user.act(act.clone());
+        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), slips: false }
+    }
+}
+
+impl fmt::Debug for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Program")
+    }
+}
+
+/// Starts all workloads of a client, each with its own user.
+pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<Task> {
+    if let Some(program) = &settings.program {
+        return vec![(program.start)(user())];
+    }
+    let contend = |lock| user().repeat(async move |user| user.contend_earlier(Place::Lock(lock)).await);
+    let mut tasks: Vec<Task> = (0..settings.demand.locks).map(contend).collect();
+    tasks.push(user().repeat(User::follow_earlier));
+    if settings.demand.current {
+        tasks.push(user().repeat(User::contend));
+        tasks.push(user().repeat(User::stand));
+        tasks.push(user().repeat(User::follow_leaders));
+        tasks.push(user().repeat(User::read_or_write));
+        tasks.push(user().repeat(User::take_permits));
+        tasks.push(user().repeat(User::resize_permits));
+        // A round needs two of them.
+        tasks.push(user().repeat(User::meet));
+        tasks.push(user().repeat(User::meet));
+        tasks.push(user().repeat(User::count_down));
+        tasks.push(user().repeat(User::join));
+        tasks.push(user().repeat(User::delegate));
+        tasks.push(user().repeat(User::listen));
+        tasks.push(user().repeat(User::publish));
+        tasks.push(user().repeat(User::subscribe));
+        tasks.push(user().repeat(User::collect));
+        tasks.push(user().repeat(User::toil));
+        tasks.push(user().repeat(User::write));
+        tasks.push(user().repeat(User::follow));
+        tasks.push(user().repeat(User::fence));
+        tasks.push(user().repeat(User::end_resource));
+        tasks.push(user().repeat(User::use_task_queue));
+    }
+    tasks
+}
+
+/// State of one workload.
+pub(crate) struct User {
+    pub(crate) session: Arc<dyn Session>,
+    pub(crate) board: Rc<RefCell<Board>>,
+    pub(crate) meetings: Arc<Mutex<Meetings>>,
+    pub(crate) random: Random,
+    pub(crate) settings: Settings,
+}
+
+impl User {
+    /// Repeats the pass of a workload as long as the client has a session.
+    fn repeat(mut self, mut pass: impl AsyncFnMut(&mut User) -> Pass + 'static) -> Task {
+        Box::pin(async move {
+            while self.think().await.is_ok() {
+                if let Err(Stop::Violated(broken)) = pass(&mut self).await {
+                    self.board.borrow_mut().broken.get_or_insert(broken);
+                }
+            }
+        })
+    }
+
+    /// Starts the workload of a program's own resource, which calls the function of its author.
+    pub(crate) fn act<H: ResourceHandle + 'static>(
+        mut self,
+        act: Arc<impl AsyncFn(&H, &mut Random) + 'static>,
+    ) -> Task {
+        let mut random = Random::of(self.random.next());
+        self.repeat(async move |user| {
+            let handle = open::<H>(&user.session, OWN, &Default::default(), Sharing::Shared).await?;
+            for _ in 0..OWN_ROUNDS {
+                user.think().await?;
+                user.patiently(act(&handle, &mut random)).await;
+            }
+            user.delete(OWN).await
+        })
+    }
+
+    async fn sleep(&self, time: Time) {
+        self.session.sleep_until(self.session.now() + Duration::from_micros(time.max(1))).await;
+    }
+
+    fn rests(&self) -> bool {
+        self.board.borrow().rests
+    }
+
+    /// Waits for the next operation. Fails if the session has ended and the client does not recover.
+    async fn think(&mut self) -> Pass {
+        let pause = MILLISECOND + self.random.exponential(2 * self.settings.think);
+        self.sleep(pause).await;
+        while self.rests() {
+            self.sleep(MILLISECOND).await;
+        }
+        let goes_on = match self.session.client() {
+            Some(client) => client.recovered(|| !client.state().is_final()).await,
+            None => !self.session.state().is_final(),
+        };
+        if goes_on { Ok(()) } else { Err(Stop::Failed) }
+    }
+
+    /// Draws the time after which the workload drops a request.
+    fn patience(&mut self) -> Time {
+        if self.random.chance(0.3) { self.random.below(self.settings.demand.wait) } else { u64::MAX / 2 }
+    }
+
+    /// Waits for a future. Sometimes drops it early, and then returns `None`.
+    async fn patiently<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        let patience = self.patience();
+        before(future, self.sleep(patience)).await
+    }
+
+    /// Waits for a future that may never be ready. Drops it after the longest wait of the run, or earlier.
+    async fn briefly<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        let patience = self.patience().min(self.settings.demand.wait);
+        before(future, self.sleep(patience)).await
+    }
+
+    /// Waits for as long as a user holds a lock, or until the future is ready.
+    async fn work_until(&mut self, end: impl Future) {
+        let span = self.random.exponential(self.settings.demand.hold);
+        before(end, self.sleep(span)).await;
+    }
+
+    /// Holds a lock for a while, or until it is lost. The program of a recovering client may then keep the
+    /// guard without using it.
+    async fn count_on(&mut self, token: FencingToken, lost: impl Future<Output = ()>) {
+        self.board.borrow_mut().held.push(token);
+        self.work_until(lost).await;
+        self.board.borrow_mut().held.retain(|held| *held != token);
+        if self.session.client().is_some() && self.random.chance(0.2) {
+            self.board.borrow_mut().forgotten += 1;
+            let span = self.random.below(20 * self.settings.demand.hold);
+            self.sleep(span).await;
+            self.board.borrow_mut().forgotten -= 1;
+        }
+    }
+
+    /// Sometimes deletes a resource, in half of the cases by force.
+    async fn delete(&mut self, path: &str) -> Pass {
+        if self.random.chance(0.3) {
+            management::delete(&self.session, path, self.random.chance(0.5)).await?;
+        }
+        Ok(())
+    }
+
+    /// No client has got this number from the resource before.
+    fn check_unique(&self, path: &'static str, number: u64) -> Pass {
+        Ok(check!("I12", self.meetings.lock().given.insert((path, number)), "{path} gave {number} twice")?)
+    }
+}
+
+/// Returns the output of a future, or `None` if the other one is ready first.
+async fn before<T>(future: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
+    let mut future = pin!(future);
+    let mut other = pin!(other);
+    poll_fn(|cx| match future.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending => other.as_mut().poll(cx).map(|()| None),
+    })
+    .await
+}
