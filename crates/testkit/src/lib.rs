@@ -9,6 +9,7 @@
 //! | `sim` (feature) | whole clusters with clients, on a simulated clock, network and disk |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod conformance;
 pub mod loopback;

@@ -33,18 +33,19 @@ fn bare_consensus() {
 }
 
 #[test]
-fn inv_i18_a_seed_is_replayed_exactly() {
+fn a_seed_is_replayed_exactly() {
     for (profile, seed) in [(Profile::Full, 1), (Profile::Core, 2), (Profile::Core, 3)] {
         let options = Options { trace: Verbosity::All, ..Options::new(profile) };
         let (first, second) = (sim::run(seed, &options), sim::run(seed, &options));
         let apart = first.trace.iter().zip(&second.trace).find(|(a, b)| a != b);
         assert_eq!(apart, None, "seed {seed}");
+        assert_eq!(first.hash, sim::run(seed, &Options::new(profile)).hash, "a trace changes seed {seed}");
         assert_eq!((first.hash, first.events), (second.hash, second.events), "seed {seed}");
     }
 }
 
 #[test]
-fn what_happened_can_be_written_down_and_run_again() {
+fn the_plan_of_a_run_repeats_the_run() {
     for (profile, seeds) in [(Profile::Full, 0..6), (Profile::Core, 0..30)] {
         for seed in seeds {
             let drawn = sim::run(seed, &Options::new(profile));
@@ -91,7 +92,7 @@ fn the_smallest_plan_is_found() {
 
 /// Each file is the smallest plan that showed a bug, planted or not, and says which.
 #[test]
-fn what_once_failed_does_not_fail_any_more() {
+fn no_stored_plan_fails_any_more() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     let mut count = 0;
     for file in fs::read_dir(folder).unwrap() {
@@ -130,9 +131,26 @@ mod unsound {
 }
 
 #[test]
-#[should_panic(expected = "violated in seed")]
-fn a_resource_that_is_not_deterministic_is_found() {
-    sim::check_resource(0..20, async |counter: &unsound::DistributedCounter, _| drop(counter.count().await));
+fn a_resource_that_is_not_deterministic_is_found_and_its_violation_explained() {
+    let check = || {
+        sim::check_resource(0..20, async |counter: &unsound::DistributedCounter, _| {
+            drop(counter.count().await)
+        });
+    };
+    let panic = std::panic::catch_unwind(check).unwrap_err();
+    let text = panic.downcast_ref::<String>().unwrap();
+    println!("{text}");
+    for part in [
+        "violated in seed",
+        "must hold: ",
+        "seen: ",
+        "faults in effect:",
+        "server 1: ",
+        "last events",
+        "replay: ",
+    ] {
+        assert!(text.contains(part), "`{part}` is missing");
+    }
 }
 
 /// `ATOMIX_SEEDS=A..B` runs others.
@@ -140,20 +158,20 @@ fn a_resource_that_is_not_deterministic_is_found() {
 fn m6_servers_with_wrong_copies_are_found_and_get_right_ones() {
     let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..40".into());
     let (first, end) = seeds.split_once("..").expect("A..B");
-    let slips = sim::check_slips(first.parse().expect("a number")..end.parse().expect("a number"));
-    let slips = slips.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("{slips:?}");
-    assert!(slips.replaced > 0 && slips.odd_leaders > 0 && slips.stopped > 0, "never met: {slips:?}");
+    let repairs = sim::check_divergence(first.parse().expect("a number")..end.parse().expect("a number"));
+    let repairs = repairs.unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{repairs:?}");
+    assert!(repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped > 0, "never met: {repairs:?}");
 }
 
 #[test]
 fn m6_a_follower_whose_memory_is_full_gets_a_right_state() {
-    sim::check_slips(359..360).unwrap_or_else(|violation| panic!("{violation}"));
+    sim::check_divergence(359..360).unwrap_or_else(|violation| panic!("{violation}"));
 }
 
 #[test]
 fn m6_two_servers_with_wrong_copies_do_not_hand_over_to_each_other() {
-    sim::check_slips(419..420).unwrap_or_else(|violation| panic!("{violation}"));
+    sim::check_divergence(419..420).unwrap_or_else(|violation| panic!("{violation}"));
 }
 
 #[test]

@@ -45,12 +45,12 @@ pub(super) fn search(mutant: &Mutant, effort: Effort) -> Result<Found> {
 
 /// Runs seeds until the mutant is caught.
 fn seeds(mutant: &Mutant, profile: Profile, effort: Effort) -> Result<Found> {
-    let options = Options::new(profile);
+    let options = Options { explain: false, ..Options::new(profile) };
     let mut found = Found::default();
     let run = |seed| sim::run(seed, &options).violation;
     each_seed(0..effort.seeds, effort.jobs, run, |seed, violation| {
         found.seeds += 1;
-        let Some(name) = violation.map(|violation| violation.name.to_owned()) else { return true };
+        let Some(name) = violation.map(|violation| violation.invariant.to_string()) else { return true };
         if !mutant.checkers.contains(&name) {
             found.others.insert(name);
             return true;

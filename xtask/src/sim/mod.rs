@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use crate::mutants;
 use crate::seeds::{each_seed, hush, profile};
 use crate::task::{End, Result, usage};
-use atomix_testkit::sim::{self, Class, Coverage, Options, Profile, Report, Situation, Verbosity, Violation};
+use atomix_testkit::sim::{
+    self, Class, Coverage, Invariant, Options, Profile, Report, Situation, Verbosity, Violation,
+};
 
 /// From this number of seeds on, a batch must have met every situation and every class of faults of its
 /// profiles, except rare ones.
@@ -21,8 +23,8 @@ const ALL_CLASSES: u64 = 1_000;
 const ALL_EVENTS: u64 = 5_000;
 /// Rare classes of faults, and why they are rare.
 const RARE: [(Class, &str); 2] = [
-    (Class::M11, "a snapshot must be on its way long enough for the log to outgrow it"),
-    (Class::S19, "a session must own very much when it ends"),
+    (Class::LogOutgrowsSnapshot, "a snapshot must be on its way long enough for the log to outgrow it"),
+    (Class::LargeSessionEnd, "a session must have very many watches when it ends"),
 ];
 /// Number of violations after which a batch stops.
 const ENOUGH: usize = 5;
@@ -53,11 +55,11 @@ pub(crate) struct Asked {
     /// Print what happens in the run of one seed or plan
     #[arg(long)]
     trace: bool,
-    /// Print each event
+    /// Print each message and each write too
     #[arg(long)]
     all: bool,
     /// Classes of faults to leave out
-    #[arg(long, value_name = "N3,P1,..", value_delimiter = ',', value_parser = class)]
+    #[arg(long, value_name = "ProcessKill,FullDisk,..", value_delimiter = ',', value_parser = class)]
     without: Vec<Class>,
     /// Write the smallest plan that fails like one seed or plan to crates/testkit/regressions
     #[arg(long)]
@@ -99,8 +101,7 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 }
 
 fn class(text: &str) -> Result<Class, String> {
-    let found = Class::ALL.into_iter().find(|class| format!("{class:?}") == text);
-    found.ok_or_else(|| "there is no such class of faults".into())
+    Class::named(text).ok_or_else(|| format!("the classes are {}", Class::ALL.map(Class::name).join(", ")))
 }
 
 pub(crate) fn run(asked: &Asked) -> Result<End> {
@@ -121,7 +122,7 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     for situation in situations(asked) {
         println!("  {:<50} {:>10}", situation.as_str(), sums.coverage.occurrences(situation));
     }
-    Ok(verdict(asked, &sums).into())
+    Ok(print_failures(asked, &sums).into())
 }
 
 /// Runs one seed or plan.
@@ -134,7 +135,13 @@ fn one(asked: &Asked) -> Result<End> {
     let trace = if asked.shrink { Verbosity::Silent } else { asked.verbosity() };
     let report = match &asked.plan {
         None => sim::run(asked.seeds().start, &Options { trace, ..asked.options(asked.profiles()[0]) }),
-        Some(path) => sim::run_plan(&plans::read(path).map_err(usage)?.without(&asked.without), trace),
+        Some(path) => {
+            let plan = plans::read(path).map_err(usage)?.without(&asked.without);
+            sim::run(
+                plan.seed(),
+                &Options { trace, without: asked.without.clone(), ..Options::of_plan(&plan) },
+            )
+        }
     };
     if asked.shrink {
         return plans::shrink(&report, asked.mutant.as_deref(), asked.stdout);
@@ -164,7 +171,9 @@ impl Sums {
         self.coverage.add(&report.coverage);
         self.few_kinds += u64::from(report.few_kinds);
         self.equal += u64::from(again == Some(report.hash));
-        self.unequal.extend(again.is_some_and(|hash| hash != report.hash).then_some(report.seed));
+        if again.is_some_and(|hash| hash != report.hash) {
+            self.unequal.push(report.seed);
+        }
         self.violations.extend(report.violation.clone());
     }
 }
@@ -197,7 +206,7 @@ fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
     print!("  runs without a majority on its own: {}; ", coverage.without_majority);
     println!("without service at the end: {}\n  faults:", coverage.without_service);
     for class in Class::ALL.into_iter().filter(|class| class.is_in(profile)) {
-        println!("    {:<5} {:<28} {:>10}", format!("{class:?}"), class.as_str(), coverage.faults(class));
+        println!("    {class:<24} {:<40} {:>10}", class.as_str(), coverage.faults(class));
     }
     Ok(())
 }
@@ -209,16 +218,17 @@ fn situations(asked: &Asked) -> impl Iterator<Item = Situation> {
 }
 
 /// Prints what failed. Returns whether nothing did.
-fn verdict(asked: &Asked, sums: &Sums) -> bool {
+fn print_failures(asked: &Asked, sums: &Sums) -> bool {
     if asked.twice > 0 {
         println!("double runs: {} of {} equal", sums.equal, sums.equal + sums.unequal.len() as u64);
     }
-    sums.unequal.iter().for_each(|seed| println!("I18 violated: two runs of seed {seed} differ"));
+    for seed in &sums.unequal {
+        println!("{} violated: two runs of seed {seed} differ", Invariant::Determinism);
+    }
     let seeds = asked.seeds().end - asked.seeds().start;
     let gaps = if seeds >= VACUITY && sums.violations.is_empty() { gaps(asked, sums, seeds) } else { vec![] };
     gaps.iter().for_each(|gap| println!("vacuous: {gap}"));
-    let events = asked.events.map_or(String::new(), |events| format!(" --events {events}"));
-    sums.violations.iter().for_each(|violation| println!("{violation}{events}"));
+    sums.violations.iter().for_each(plans::print_violation);
     let good = sums.unequal.is_empty() && gaps.is_empty() && sums.violations.is_empty();
     if good {
         println!("0 violations");
@@ -237,7 +247,7 @@ fn gaps(asked: &Asked, sums: &Sums, seeds: u64) -> Vec<String> {
     }
     let possible = |class: &Class| asked.profiles().iter().any(|profile| class.is_in(*profile));
     for class in Class::ALL.into_iter().filter(possible).filter(|class| sums.coverage.faults(*class) == 0) {
-        let name = format!("{class:?} {}", class.as_str());
+        let name = format!("{class} ({})", class.as_str());
         match RARE.iter().find(|(rare, _)| *rare == class && seeds < ALL_CLASSES) {
             Some((_, why)) => println!("rare, and not required of so few seeds: {name}: {why}"),
             None => gaps.push(format!("never struck: {name}")),

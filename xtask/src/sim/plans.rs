@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use atomix_testkit::sim::{self, Plan, Report, Verbosity, Violation};
+use atomix_testkit::sim::{self, Options, Plan, Report, Violation};
 
 use crate::task::{Context as _, End, Result};
 
@@ -13,7 +13,7 @@ use crate::task::{Context as _, End, Result};
 const REGRESSIONS: &str = "crates/testkit/regressions";
 /// Greatest number of runs, and longest time, for making a plan smaller.
 const RUNS: u64 = 400;
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIME_LIMIT: Duration = Duration::from_secs(180);
 
 /// Reads a plan from a file.
 pub(super) fn read(path: &Path) -> Result<Plan> {
@@ -36,10 +36,17 @@ pub(super) fn print(report: Report, plan: Option<&Path>) -> bool {
         return true;
     };
     if let Some(plan) = plan {
-        violation.replay = format!("cargo xtask sim --plan {} --trace", plan.display());
+        violation.replay = violation.replay.replace("FILE", &plan.display().to_string());
     }
-    println!("{violation}");
+    print_violation(&violation);
     false
+}
+
+/// Prints a violation, and how to learn more about it.
+pub(super) fn print_violation(violation: &Violation) {
+    println!("{violation}");
+    println!("  With --all in place of --trace, it prints each message and each write.");
+    println!("  With --shrink --stdout, it finds the faults that the violation needs.");
 }
 
 /// Leaves out the faults that the violation does not need, and writes the rest to a file.
@@ -52,10 +59,11 @@ pub(super) fn shrink(report: &Report, mutant: Option<&str>, to_stdout: bool) -> 
     let begin = Instant::now();
     let mut runs = 0;
     let fails = |plan: &Plan| {
-        sim::run_plan(plan, Verbosity::Silent).violation.filter(|found| found.name == first.name)
+        let options = Options { explain: false, ..Options::of_plan(plan) };
+        sim::run(plan.seed(), &options).violation.filter(|found| found.invariant == first.invariant)
     };
     let smallest = sim::shrink(&report.plan, |plan| {
-        if runs >= RUNS || begin.elapsed() >= PATIENCE {
+        if runs >= RUNS || begin.elapsed() >= TIME_LIMIT {
             return None;
         }
         runs += 1;
@@ -67,15 +75,20 @@ pub(super) fn shrink(report: &Report, mutant: Option<&str>, to_stdout: bool) -> 
     let all = report.plan.faults();
     let seconds = begin.elapsed().as_secs_f64();
     println!("{left} of {all} faults are left, after {runs} runs in {seconds:.1} s");
-    let Violation { name, detail, at, profile, seed, .. } = violation;
+    let Violation { invariant, detail, at, profile, seed, .. } = violation;
     let planted = |before: &str| mutant.map_or(String::new(), |mutant| format!("{before}{mutant}"));
-    let text =
-        format!("# {name} at {:.6} s{}: {detail}\n{smallest}", at.as_secs_f64(), planted(" with mutant "));
+    let mut text =
+        format!("# {invariant} at {at:?}{}: {}\n", planted(" with mutant "), detail.replace('\n', " "));
+    for fault in smallest.timeline() {
+        text += &format!("# {fault}\n");
+    }
+    text += &smallest.to_string();
     if to_stdout {
         print!("{text}");
         return Ok(End::Failed);
     }
-    let path = format!("{REGRESSIONS}/{name}-{}-{seed}{}.txt", profile.as_str(), planted("-"));
+    let subject = mutant.unwrap_or(invariant.name());
+    let path = format!("{REGRESSIONS}/{subject}-{}-{seed}.txt", profile.as_str());
     fs::write(&path, text).context(format!("cannot write {path}"))?;
     println!("replay: cargo xtask sim --plan {path} --trace{}", planted(" --mutant "));
     Ok(End::Failed)

@@ -4,38 +4,42 @@ use atomix_collections::map::op::{Entries, MapEvent, Watch};
 use atomix_coordination::lock::op::{Acquire, LockEvent};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
-use atomix_protocol::{Index, Sequence, SessionId, codec};
+use atomix_protocol::{Index, Sequence, codec};
 use atomix_session::core::{Core, Output};
 use atomix_session::{NotDone, Outcome, SessionEnd, SessionError, SessionState};
 
-use crate::sim::checks::{Check, Subject};
+use crate::sim::checks::{Check, Invariant, Subject};
 use crate::sim::history::inspection;
-use crate::sim::history::session_model::{Model, SessionRecord, Told};
-use crate::sim::nodes::client::{Asked, Client, Shared, Submitted};
+use crate::sim::history::session_model::{ExpectedEvent, Model, SessionRecord};
+use crate::sim::nodes::client::{Client, ClientContext, PendingCommand, PendingQuery};
 use crate::sim::run::coverage::Situation;
 use crate::sim::workload::contender::Lock;
 use crate::sim::workload::operation::{
-    Call, Handle, LockCommand, Place, Purpose, is_refusal, read_opened, read_reply,
+    Call, Handle, LockCommand, Purpose, SharedResource, is_refusal, read_opened, read_reply,
 };
 
 /// How a command or a query has ended.
-type Ended = Result<Outcome, SessionError>;
+type CallResult = Result<Outcome, SessionError>;
 
 impl Client {
     /// Checks an output of the client core, and gives it to the user who waits for it.
-    pub(crate) fn receive(&mut self, seed: u64, output: &Output, shared: &mut Shared<'_>) -> Check {
+    pub(crate) fn receive(&mut self, seed: u64, output: &Output, context: &mut ClientContext<'_>) -> Check {
         match *output {
             Output::Opened(session) => {
                 self.session.id = Some(session);
-                shared.coverage.sessions += 1;
-                check!("I21", self.record(shared.model).is_some(), "no committed entry opened the session")?;
-                self.begin_application(seed, shared)
+                context.coverage.sessions += 1;
+                check!(
+                    Invariant::SessionLifecycle,
+                    self.record(context.model).is_some(),
+                    "no committed entry opened the session"
+                )?;
+                self.begin_application(seed, context)
             }
-            Output::State(state) if state.is_final() => self.ended(state, shared.model),
-            Output::Completed(sequence, ref result) => self.completed(sequence, result, shared),
-            Output::Answered(query, ref result) => self.answered(query, result, shared),
+            Output::State(state) if state.is_final() => self.ended(state, context.model),
+            Output::Completed(sequence, ref result) => self.completed(sequence, result, context),
+            Output::Answered(query, ref result) => self.answered(query, result, context),
             Output::Event { instance, index, ref body } => {
-                self.event(&Told { index, instance, body: body.clone() }, shared)
+                self.event(&ExpectedEvent { index, instance, body: body.clone() }, context)
             }
             _ => Ok(()),
         }
@@ -49,44 +53,74 @@ impl Client {
         let ahead = self.session.ahead;
         if ahead || end == Some(SessionEnd::Restored) {
             let is_right = self.session.outlived && end == Some(SessionEnd::Restored);
-            return check!("S12", is_right, "the end is {end:?}; had it seen more than the servers? {ahead}");
+            return check!(
+                Invariant::RestoreSafety,
+                is_right,
+                "the end is {end:?}; had it seen more than the servers? {ahead}"
+            );
         }
-        check!("I21", self.end_reason(model).is_some(), "no committed entry ended the session")
+        check!(
+            Invariant::SessionLifecycle,
+            self.end_reason(model).is_some(),
+            "no committed entry ended the session"
+        )
     }
 
     /// A command has ended, with or without a reply.
-    fn completed(&mut self, sequence: Sequence, result: &Ended, shared: &mut Shared<'_>) -> Check {
+    fn completed(
+        &mut self,
+        sequence: Sequence,
+        result: &CallResult,
+        context: &mut ClientContext<'_>,
+    ) -> Check {
         let Some(session) = self.session.id else { return Ok(()) };
         let Some(sent) = self.session.commands.remove(&sequence) else {
-            return fail!("I7", "it ended twice");
+            return fail!(Invariant::AtMostOnce, "it ended twice");
         };
-        self.take_result(sequence, &sent, result, shared);
+        self.take_result(sequence, &sent, result, context);
         match result {
             Ok(outcome) => {
-                let checked = self.check_reply(sequence, &sent, outcome, shared.model);
+                let checked = self.check_reply(sequence, &sent, outcome, context.model);
                 checked.context(|| format!("{:?}", Envelope::decode(&sent.command.body)))?;
-                shared.coverage.operations += 1;
-                self.observe(outcome.index, shared)
+                context.coverage.operations += 1;
+                self.observe(outcome.index, context)
             }
             Err(SessionError::NotDone(why)) => {
-                shared.coverage.count(Situation::FullRefused, u64::from(*why == NotDone::Full));
+                context.coverage.count(Situation::FullRefused, u64::from(*why == NotDone::Full));
                 // After a restore, other sessions can get the ids that the cluster has forgotten.
-                if self.session.ahead { Ok(()) } else { shared.model.not_done(session, sequence) }
+                if self.session.ahead { Ok(()) } else { context.model.not_done(session, sequence) }
             }
             Err(_) => Ok(()),
         }
     }
 
-    fn check_reply(&self, sequence: Sequence, sent: &Submitted, outcome: &Outcome, model: &Model) -> Check {
+    fn check_reply(
+        &self,
+        sequence: Sequence,
+        sent: &PendingCommand,
+        outcome: &Outcome,
+        model: &Model,
+    ) -> Check {
         let Some(effect) = self.record(model).and_then(|record| record.effect(sequence)) else {
             // A restore may have undone the command. The client had held its reply back for an event until
             // the session ended.
-            return check!("I7", self.session.outlived && self.is_over(), "the command is not committed");
+            return check!(
+                Invariant::AtMostOnce,
+                self.session.outlived && self.is_over(),
+                "the command is not committed"
+            );
         };
-        check!("I7", effect.index == outcome.index, "the reply must be {effect:?}")?;
-        let invariant = sent.command.to.map_or("I7", |handle| handle.place.invariant("I7"));
+        check!(Invariant::AtMostOnce, effect.index == outcome.index, "the reply must be {effect:?}")?;
+        let invariant = sent
+            .command
+            .to
+            .map_or(Invariant::AtMostOnce, |handle| handle.place.invariant(Invariant::AtMostOnce));
         check!(invariant, effect.reply.as_ref() == Some(&outcome.body), "the reply must be {effect:?}")?;
-        check!("I9", outcome.index > sent.committed, "the command took effect before it was submitted")?;
+        check!(
+            Invariant::Linearizability,
+            outcome.index > sent.committed,
+            "the command took effect before it was submitted"
+        )?;
         self.check_order(outcome.index, model)
     }
 
@@ -95,14 +129,24 @@ impl Client {
     fn check_order(&self, index: Index, model: &Model) -> Check {
         let Some(record) = self.record(model).filter(|_| !self.is_over()) else { return Ok(()) };
         match (record.given_up, record.events.get(self.session.told)) {
-            (Some(since), _) => check!("I11", index <= since, "the session was given up at {since}"),
-            (None, Some(next)) => check!("I11", next.index > index, "the event {next:?} must come first"),
+            (Some(since), _) => {
+                check!(Invariant::EventDelivery, index <= since, "the session was given up at {since}")
+            }
+            (None, Some(next)) => {
+                check!(Invariant::EventDelivery, next.index > index, "the event {next:?} must come first")
+            }
             (None, None) => Ok(()),
         }
     }
 
     /// Gives the result of a command to the user who waits for it.
-    fn take_result(&mut self, sequence: Sequence, sent: &Submitted, result: &Ended, shared: &mut Shared<'_>) {
+    fn take_result(
+        &mut self,
+        sequence: Sequence,
+        sent: &PendingCommand,
+        result: &CallResult,
+        context: &mut ClientContext<'_>,
+    ) {
         let reply = result.as_ref().ok().map(|outcome| &outcome.body);
         let not_done = matches!(result, Err(SessionError::NotDone(_)));
         let refused = |status| reply.is_some_and(|reply| is_refusal(reply, status));
@@ -118,7 +162,9 @@ impl Client {
             // Servers of an earlier version can refuse a release or a cancel. Then the lock is free only when
             // the session ends.
             (Purpose::WorkloadLock(_), _) if unsupported => {
-                self.application.iter_mut().for_each(|application| application.contenders.clear());
+                if let Some(application) = &mut self.application {
+                    application.contenders.clear();
+                }
             }
             (Purpose::Watch, _) if not_done || reply.is_some_and(is_no_watch) => {
                 self.watcher.watches.retain(|watch| *watch != sequence);
@@ -127,7 +173,7 @@ impl Client {
                 LockCommand::Acquire(_) if not_done => self.contender.end((Lock::of(&handle), sequence)),
                 LockCommand::Acquire(_) => {
                     let reply = reply.and_then(read_reply::<Acquire>);
-                    self.contender.acquired((Lock::of(&handle), sequence), reply, shared);
+                    self.contender.acquired((Lock::of(&handle), sequence), reply, context);
                 }
                 // The user still has to release the lock.
                 _ if not_done => self.contender.owed.push((Lock::of(&handle), command)),
@@ -140,7 +186,7 @@ impl Client {
 
     /// A resource was deleted.
     fn forget_handle(&mut self, handle: Handle) {
-        if self.session.handles.get(&Place::Map) == Some(&handle) {
+        if self.session.handles.get(&SharedResource::Map) == Some(&handle) {
             self.watcher.forget();
         }
         self.session.handles.retain(|_, open| *open != handle);
@@ -148,9 +194,9 @@ impl Client {
     }
 
     /// The client gets exactly the expected events, in order. A lock has really granted each token.
-    fn event(&mut self, event: &Told, shared: &mut Shared<'_>) -> Check {
+    fn event(&mut self, event: &ExpectedEvent, context: &mut ClientContext<'_>) -> Check {
         match self.session.handles.values().find(|handle| handle.instance == event.instance).copied() {
-            Some(map) if map.place == Place::Map => {
+            Some(map) if map.place == SharedResource::Map => {
                 self.watcher.told();
                 if codec::from_bytes(&event.body) == Ok(MapEvent::Deleted) {
                     self.forget_handle(map);
@@ -158,62 +204,93 @@ impl Client {
             }
             Some(lock) if let Ok(told) = codec::from_bytes(&event.body) => {
                 if let LockEvent::Granted { token, .. } = told {
-                    let grant = shared.model.grants.get(&(lock.resource, token));
-                    check!("I12", grant.is_some(), "the lock has never granted {token}")?;
-                    shared.coverage.count(Situation::HandOverAcrossLeaders, u64::from(grant == Some(&true)));
+                    let grant = context.model.grants.get(&(lock.resource, token));
+                    check!(
+                        Invariant::ResourceGuarantees,
+                        grant.is_some(),
+                        "the lock has never granted {token}"
+                    )?;
+                    context.coverage.count(Situation::HandOverAcrossLeaders, u64::from(grant == Some(&true)));
                 }
-                self.contender.told(Lock::of(&lock), told, shared);
+                self.contender.told(Lock::of(&lock), told, context);
             }
             _ => {}
         }
-        let expected = self.record(shared.model).and_then(|record| record.events.get(self.session.told));
-        check!("I11", expected == Some(event), "event {} must be {expected:?}", self.session.told)?;
+        let expected = self.record(context.model).and_then(|record| record.events.get(self.session.told));
+        check!(
+            Invariant::EventDelivery,
+            expected == Some(event),
+            "event {} must be {expected:?}",
+            self.session.told
+        )?;
         self.session.told += 1;
-        self.observe(event.index, shared)
+        self.observe(event.index, context)
     }
 
     /// A query has ended, with or without an answer.
-    fn answered(&mut self, number: u64, result: &Ended, shared: &mut Shared<'_>) -> Check {
+    fn answered(&mut self, number: u64, result: &CallResult, context: &mut ClientContext<'_>) -> Check {
         let is_first = self.session.answered.insert(number);
         let Some(asked) = self.session.queries.remove(&number) else {
             // The query of a real handle. Its answer is checked separately.
-            return check!("I10", self.application.is_some() && is_first, "the query ended twice");
+            return check!(
+                Invariant::SessionOrder,
+                self.application.is_some() && is_first,
+                "the query ended twice"
+            );
         };
         let Ok(outcome) = result else { return Ok(()) };
-        let checked = self.check_answer(&asked, outcome, shared.model);
+        let checked = self.check_answer(&asked, outcome, context.model);
         checked.context(|| format!("{:?} {:?}", asked.consistency, Envelope::decode(&asked.query)))?;
         let refused = is_refusal(&outcome.body, OperationStatus::UnknownOperation);
-        shared.coverage.count(Situation::LevelRefused, u64::from(refused));
-        shared.coverage.reads += 1;
-        self.observe(outcome.index, shared)
+        context.coverage.count(Situation::LevelRefused, u64::from(refused));
+        context.coverage.reads += 1;
+        self.observe(outcome.index, context)
     }
 
     /// A linearizable read sees all commands that were completed before. A client never sees an earlier state
     /// again.
-    fn check_answer(&self, asked: &Asked, outcome: &Outcome, model: &mut Model) -> Check {
-        let (index, Asked { consistency, completed, after, .. }) = (outcome.index, asked);
-        check!("I9", index <= model.applied, "{index} is not committed")?;
+    fn check_answer(&self, asked: &PendingQuery, outcome: &Outcome, model: &mut Model) -> Check {
+        let (index, PendingQuery { consistency, completed, after, .. }) = (outcome.index, asked);
+        check!(Invariant::Linearizability, index <= model.applied, "{index} is not committed")?;
         let is_recent = *consistency != Consistency::Linearizable || index >= *completed;
-        check!("I9", is_recent, "{completed} was completed before the query began")?;
-        check!("I10", index >= self.session.observed, "the client has seen {}", self.session.observed)?;
+        check!(Invariant::Linearizability, is_recent, "{completed} was completed before the query began")?;
+        check!(
+            Invariant::SessionOrder,
+            index >= self.session.observed,
+            "the client has seen {}",
+            self.session.observed
+        )?;
         let (Some(session), Some(record)) = (self.session.id, self.record(model)) else { return Ok(()) };
         if *consistency != Consistency::Causal && *after > Sequence::ZERO {
             let own = record.effect(*after).map(|effect| effect.index);
-            check!("I10", own.is_some_and(|own| own <= index), "its own command {after} is at {own:?}")?;
+            check!(
+                Invariant::SessionOrder,
+                own.is_some_and(|own| own <= index),
+                "its own command {after} is at {own:?}"
+            )?;
         }
-        model.check_answer(asked.place.invariant("I9"), session, &asked.query, outcome)?;
+        model.check_answer(
+            asked.place.invariant(Invariant::Linearizability),
+            session,
+            &asked.query,
+            outcome,
+        )?;
         self.check_order(index, model)
     }
 
     /// The client has learned of an index.
-    fn observe(&mut self, index: Index, shared: &mut Shared<'_>) -> Check {
+    fn observe(&mut self, index: Index, context: &mut ClientContext<'_>) -> Check {
         self.session.observed = self.session.observed.max(index);
         // A session that ends after a restore releases the replies that it held back. Their indexes may be of
         // the undone log.
         if !(self.session.outlived && self.is_over()) {
-            *shared.completed = index.max(*shared.completed);
+            *context.completed = index.max(*context.completed);
         }
-        check!("S12", !self.session.ahead, "the servers know less than the client has seen")
+        check!(
+            Invariant::RestoreSafety,
+            !self.session.ahead,
+            "the servers know less than the client has seen"
+        )
     }
 
     /// A program has dropped all its guards and requests, so no lock may have any of them.
@@ -222,13 +299,17 @@ impl Client {
         let registry = &model.reference.registry;
         let mut left = [inspection::holders(registry), inspection::waiters(registry)].concat();
         left.retain(|left| left.session == session && program.contenders.contains(&left.sequence));
-        check!("I12", left.is_empty(), "the dropped requests {left:?} still hold or await locks")
+        check!(
+            Invariant::ResourceGuarantees,
+            left.is_empty(),
+            "the dropped requests {left:?} still hold or await locks"
+        )
     }
 
     /// A copy that follows the changes of the map is equal to the map.
     pub(crate) fn check_copy(&self, model: &mut Model) -> Check {
         let (Some(program), Some(session)) = (&self.application, self.session.id) else { return Ok(()) };
-        let Some(handle) = self.session.handles.get(&Place::Map) else { return Ok(()) };
+        let Some(handle) = self.session.handles.get(&SharedResource::Map) else { return Ok(()) };
         let query = Call::new(&Entries { after: None }).encode(handle.instance);
         let page = read_reply::<Entries>(&model.reference.answer(session, &query, model.applied));
         page.map_or(Ok(()), |page| program.check_copy(&page)).context(|| format!("session {session}"))
@@ -239,8 +320,8 @@ impl Client {
         self.record(model).filter(|record| record.gets_events() && !self.is_over())
     }
 
-    /// The next event that the client lacks, and its session.
-    pub(crate) fn missing(&self, model: &Model) -> Option<(SessionId, Told)> {
-        self.session.id.zip(self.served(model)?.events.get(self.session.told).cloned())
+    /// The next event that the client lacks.
+    pub(crate) fn missing(&self, model: &Model) -> Option<ExpectedEvent> {
+        self.served(model)?.events.get(self.session.told).cloned()
     }
 }

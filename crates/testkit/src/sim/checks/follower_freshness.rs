@@ -1,19 +1,20 @@
-//! Followers answer queries only if their state is fresh.
+//! [`Invariant::FollowerFreshness`]: followers answer queries only if their state is fresh.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_engine::Input as EngineInput;
-use atomix_protocol::LinkId;
 use atomix_protocol::client::Consistency::Linearizable;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_raft::Role;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
-use crate::sim::nodes::server::{Heard, Hearing, Input};
-use crate::sim::run::world::World;
+use crate::sim::history::History;
+use crate::sim::nodes::server::{Input, Server};
+use crate::sim::run::settings::{Settings, Time};
 
 /// Number of heartbeat intervals for which a state is fresh.
 const HEARTBEATS: u32 = 2;
@@ -21,25 +22,63 @@ const HEARTBEATS: u32 = 2;
 const HEARTBEAT_BYTES: usize = 128;
 
 /// A query for a follower, by connection and ticket, with the follower's last contact at that time.
-type Asked = ((LinkId, u64), Heard);
+type FollowerQuery = ((LinkId, u64), LeaderContact);
 
-impl World {
+/// The last contact of a server with its leader.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct LeaderContact {
+    at: Option<LocalTime>,
+    /// Commit index of the last heartbeat.
+    commit: Index,
+}
+
+/// Contacts of a server with its leader, and the queries that it must not answer.
+#[derive(Clone, Debug, Default)]
+struct FollowerRecord {
+    /// The process of the server.
+    epoch: u32,
+    last: LeaderContact,
+    /// Queries that came when the state was too old, by connection and ticket.
+    stale: BTreeSet<(LinkId, u64)>,
+}
+
+/// What each server has heard from its leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FollowerFreshness {
+    servers: BTreeMap<Node, FollowerRecord>,
+}
+
+impl FollowerFreshness {
+    /// The record of a server's present process.
+    fn record(&mut self, server: &Server) -> &mut FollowerRecord {
+        let record = self.servers.entry(server.number).or_default();
+        if record.epoch != server.epoch {
+            *record = FollowerRecord { epoch: server.epoch, ..FollowerRecord::default() };
+        }
+        record
+    }
+
     /// Reads the next inputs of a server. Returns the queries that a follower may answer.
-    pub(crate) fn listen(&mut self, server: Node) -> Vec<Asked> {
-        let committed = self.checker.ledger.last();
-        let at = &mut self.servers[server];
-        let mut term = at.raft().map(atomix_raft::Raft::term).unwrap_or_default();
-        let local = at.clock.read(self.now);
+    pub(crate) fn before_step(
+        &mut self,
+        history: &History,
+        server: &Server,
+        now: Time,
+    ) -> Vec<FollowerQuery> {
+        let committed = history.ledger.last();
+        let record = self.record(server);
+        let mut term = server.raft().map(atomix_raft::Raft::term).unwrap_or_default();
+        let local = server.clock.read(now);
         let mut asked = Vec::new();
         // An invalid frame ends its connection, so the server ignores all later frames.
         let mut ended = BTreeSet::new();
-        for input in &at.inbox {
+        for input in &server.inbox {
             let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
             match Frame::decode(frame) {
                 _ if ended.contains(link) => {}
                 Err(_) => _ = ended.insert(*link),
                 Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
-                    at.hearing.last.at = Some(local);
+                    record.last.at = Some(local);
                     // Messages of a leader with an earlier term don't count.
                     term = term.max(append.term);
                     // A higher commit index comes from an invalid message, which the server rejects.
@@ -47,11 +86,11 @@ impl World {
                         && append.term == term
                         && append.leader_commit <= committed
                     {
-                        at.hearing.last.commit = append.leader_commit;
+                        record.last.commit = append.leader_commit;
                     }
                 }
                 Ok(Frame::Request(ClientRequest::Query(query, _))) if query.consistency != Linearizable => {
-                    asked.push(((*link, query.ticket), at.hearing.last));
+                    asked.push(((*link, query.ticket), record.last));
                 }
                 _ => {}
             }
@@ -60,26 +99,44 @@ impl World {
     }
 
     /// Records which of the queries the server must not answer.
-    pub(crate) fn note_stale(&mut self, server: Node, asked: Vec<Asked>) {
-        let at = &mut self.servers[server];
-        let Some((role, applied)) = at.raft().map(|raft| (raft.role(), raft.applied_index())) else { return };
-        let is_leader = role == Role::Leader || self.checker.seen[server].role == Some(Role::Leader);
-        let local = at.clock.read(self.now);
-        let age = self.settings.heartbeat * HEARTBEATS;
+    pub(crate) fn after_step(
+        &mut self,
+        history: &History,
+        server: &Server,
+        asked: Vec<FollowerQuery>,
+        now: Time,
+        settings: &Settings,
+    ) {
+        let record = self.record(server);
+        let Some((role, applied)) = server.raft().map(|raft| (raft.role(), raft.applied_index())) else {
+            return;
+        };
+        let is_leader = role == Role::Leader || history.views[server.number].role == Some(Role::Leader);
+        let local = server.clock.read(now);
+        let age = settings.heartbeat * HEARTBEATS;
         for (query, heard) in asked {
             let hears = heard.at.is_some_and(|heard| local.since(heard) <= age);
             if is_leader || hears && applied >= heard.commit {
-                at.hearing.stale.remove(&query);
+                record.stale.remove(&query);
             } else {
-                at.hearing.stale.insert(query);
+                record.stale.insert(query);
             }
         }
     }
 
     /// Checks a response of a server to a client.
-    pub(crate) fn check_fresh(&self, server: Node, link: LinkId, response: &ClientResponse) -> Check {
-        let Hearing { last, stale } = &self.servers[server].hearing;
+    pub(crate) fn check_response(
+        &mut self,
+        server: &Server,
+        link: LinkId,
+        response: &ClientResponse,
+    ) -> Check {
+        let FollowerRecord { last, stale, .. } = self.record(server);
         let ClientResponse::Answer(answer, _) = response else { return Ok(()) };
-        check!("I23", !stale.contains(&(link, answer.ticket)), "sends {answer:?} after {last:?}")
+        check!(
+            Invariant::FollowerFreshness,
+            !stale.contains(&(link, answer.ticket)),
+            "sends {answer:?} after {last:?}"
+        )
     }
 }

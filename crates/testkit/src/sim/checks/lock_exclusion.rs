@@ -1,14 +1,13 @@
-//! No client gets a lock that another client still holds.
+//! [`Invariant::LockExclusion`]: no client gets a lock that another client still holds.
 
 use atomix_protocol::client::EndReason;
 use atomix_resource::fencing::FencingToken;
 use atomix_session::core::Core;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::history::session_model::Model;
 use crate::sim::nodes::client::Client;
 use crate::sim::run::settings::Time;
-use crate::sim::run::world::World;
 use crate::sim::workload::programs::Share;
 
 impl Client {
@@ -41,34 +40,44 @@ impl Client {
     pub(crate) fn check_promises(&self, now: Time, model: &Model) -> Check {
         let Some(session) = self.session.id.filter(|_| self.is_promised(now, model)) else { return Ok(()) };
         let expired = self.end_reason(model) == Some(EndReason::Expired);
-        check!("I20", !expired, "session {session} has expired while client {} counts on it", self.number)?;
+        check!(Invariant::LockExclusion, !expired, "counts on session {session}, which has expired")?;
         for held in self.counts_on() {
             let lock = self.session.handles.values().find(|at| at.resource == held.lock);
             let Some(lock) = lock else { continue };
             let holder = model.reference.holder(session, lock.instance);
             let is_holder = holder == Some((session, held.token));
-            check!("I20", is_holder, "session {session} counts on {held:?}, the holder is {holder:?}")?;
+            check!(
+                Invariant::LockExclusion,
+                is_holder,
+                "counts on {held:?} in session {session}, but the holder is {holder:?}"
+            )?;
         }
         Ok(())
     }
 }
 
-impl World {
-    /// No two clients hold the same lock, and their shares do not exceed the resource.
-    pub(crate) fn check_exclusive(&self, number: usize) -> Check {
-        let promised = |client: &&Client| client.is_promised(self.now, &self.model);
-        let Some(client) = self.clients.get(number).filter(promised) else { return Ok(()) };
-        for own in client.counts_on() {
-            let others = self.clients.iter().filter(|other| other.number != number).filter(promised);
-            let twice = others.flat_map(Client::counts_on).find(|theirs| theirs.lock == own.lock);
-            check!("I20", twice.is_none(), "client {number} counts on {own:?}, another on {twice:?}")?;
-        }
-        for own in client.shares() {
-            let all = self.clients.iter().filter(promised).flat_map(Client::shares);
-            let all: Vec<Share> = all.filter(|share| share.path == own.path).collect();
-            let sum: u64 = all.iter().map(|share| u64::from(share.part)).sum();
-            check!("I20", sum <= u64::from(own.whole), "clients count on all of these: {all:?}")?;
-        }
-        Ok(())
+/// No two clients hold the same lock, and their shares do not exceed the resource.
+pub(crate) fn check_exclusive(clients: &[Client], number: usize, now: Time, model: &Model) -> Check {
+    let promised = |client: &&Client| client.is_promised(now, model);
+    let Some(client) = clients.get(number).filter(promised) else { return Ok(()) };
+    for own in client.counts_on() {
+        let others = clients.iter().filter(|other| other.number != number).filter(promised);
+        let twice = others.flat_map(Client::counts_on).find(|theirs| theirs.lock == own.lock);
+        check!(
+            Invariant::LockExclusion,
+            twice.is_none(),
+            "counts on {own:?}, and another client on {twice:?}"
+        )?;
     }
+    for own in client.shares() {
+        let all = clients.iter().filter(promised).flat_map(Client::shares);
+        let all: Vec<Share> = all.filter(|share| share.path == own.path).collect();
+        let sum: u64 = all.iter().map(|share| u64::from(share.part)).sum();
+        check!(
+            Invariant::LockExclusion,
+            sum <= u64::from(own.whole),
+            "clients count on all of these: {all:?}"
+        )?;
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Checks that no deadline fires early by true time.
+//! [`Invariant::NoEarlyDeadline`]: no deadline fires early by true time.
 //!
 //! Every deadline of every resource is a cluster time, counted from the entry that set it. So no deadline is
 //! early if cluster time is never faster than the fastest clock, between any two committed entries.
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use atomix_protocol::{ClusterTime, Entry, EntryId};
 use atomix_raft::Raft;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::settings::{DRIFT, MILLISECOND, Time};
 
 /// Resolution of cluster time, and one microsecond for the rounding of simulated clocks.
@@ -16,7 +16,7 @@ const RESOLUTION: Time = MILLISECOND + 1;
 
 /// Compares cluster time with true time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct NoEarlyDeadline {
     /// True time at which a leader stamped each entry.
     stamped: BTreeMap<EntryId, Time>,
     /// The committed entry whose cluster time is furthest behind the fastest clock. A deadline from this
@@ -40,7 +40,7 @@ impl Stamp {
     }
 }
 
-impl Pace {
+impl NoEarlyDeadline {
     /// Records the entries that a server has stamped in its last step. No other server can have them yet.
     pub(crate) fn record(&mut self, raft: &Raft, now: Time) {
         let mut index = raft.last().index;
@@ -53,7 +53,11 @@ impl Pace {
     /// Checks the next committed entry against all earlier ones.
     pub(crate) fn committed(&mut self, entry: &Entry) -> Check {
         let Some(&true_time) = self.stamped.get(&entry.id) else {
-            return fail!("T2", "{} is committed, but the simulator saw no leader stamp it", entry.id);
+            return fail!(
+                Invariant::NoEarlyDeadline,
+                "{} is committed, but the simulator saw no leader stamp it",
+                entry.id
+            );
         };
         let stamp = Stamp { entry: entry.id, cluster_time: entry.time, true_time };
         let earlier = *self.slowest.get_or_insert(stamp);
@@ -62,7 +66,7 @@ impl Pace {
             self.slowest = Some(stamp);
         }
         check!(
-            "T2",
+            Invariant::NoEarlyDeadline,
             gain <= RESOLUTION as f64,
             "a deadline that {} sets for {} ms fires at {}, after {} ms of true time",
             earlier.entry,
@@ -81,12 +85,14 @@ mod tests {
 
     /// Returns whether entries with these cluster times and true times, in milliseconds, pass.
     fn passes(times: &[(u64, u64)]) -> bool {
-        let mut pace = Pace::default();
+        let mut checker = NoEarlyDeadline::default();
         times.iter().zip(1..).all(|((cluster_time, true_time), index)| {
             let id = EntryId::new(Term(1), Index(index));
             let time = ClusterTime(*cluster_time);
-            pace.stamped.insert(id, true_time * MILLISECOND);
-            pace.committed(&Entry { id, time, kind: EntryKind::NoOp, payload: bytes::Bytes::new() }).is_ok()
+            checker.stamped.insert(id, true_time * MILLISECOND);
+            checker
+                .committed(&Entry { id, time, kind: EntryKind::NoOp, payload: bytes::Bytes::new() })
+                .is_ok()
         })
     }
 

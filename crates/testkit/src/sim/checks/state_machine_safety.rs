@@ -1,57 +1,73 @@
-//! Compares the states and sessions of servers.
+//! [`Invariant::StateMachineSafety`]: servers that have applied the same index are in the same state.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use atomix_protocol::Index;
-
-use crate::sim::checks::Check;
-use crate::sim::devices::network::Node;
-use crate::sim::history::reference_copy::digest;
-use crate::sim::nodes::server::Machine;
-use crate::sim::run::profile::Profile;
-use crate::sim::run::world::World;
+use crate::sim::checks::Failure;
+use crate::sim::history::History;
+use crate::sim::history::session_model::Model;
 
 /// States are compared at multiples of this index, and where the state of another server is known.
 const SAMPLE: u64 = 8;
 
-impl World {
-    /// Compares the state of a server if that is cheap.
-    pub(crate) fn compare_state(&mut self, server: Node, applied: Index) -> Check {
-        let sampled = applied.0.is_multiple_of(SAMPLE) || self.checker.digests.contains_key(&applied);
-        if sampled || self.profile == Profile::Core { self.force_compare(server, applied) } else { Ok(()) }
+/// The states that were compared so far.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StateMachineSafety {
+    /// Hash of the state at an index, and the first server that had it.
+    digests: BTreeMap<Index, (u64, Node)>,
+}
+
+impl StateMachineSafety {
+    /// Whether a whole server's state is compared at this index. A hash at each index would be too slow.
+    pub(crate) fn is_sampled(&self, applied: Index) -> bool {
+        applied.0.is_multiple_of(SAMPLE) || self.digests.contains_key(&applied)
     }
 
-    /// The state of a server is equal to that of the reference copy and of the other servers. The server has
-    /// exactly the open sessions and the levels of the committed log.
-    pub(crate) fn force_compare(&mut self, server: Node, applied: Index) -> Check {
-        let Some(process) = &self.servers[server].process else { return Ok(()) };
-        let table = self.compare_table(&process.machine, applied);
-        // With slips, the servers must find wrong copies themselves.
-        if !self.slips() {
-            // The reference copy is hashed only for the first server.
-            let known = self.checker.digests.get(&applied).map(|(digest, _)| *digest);
-            let reference = || known.or_else(|| self.model.reference.digest_at(applied));
-            let (own, expected) = match &process.machine {
-                Machine::Core(bare) => (bare.state, self.checker.ledger.chain_at(applied)),
-                Machine::Full(engine) => (digest(engine.table(), engine.machine()), reference()),
+    /// The state of a server is that of the committed log. Returns whether another server had it before.
+    pub(crate) fn check(
+        &mut self,
+        history: &History,
+        model: &Model,
+        server: Node,
+        machine: &Machine,
+        applied: Index,
+    ) -> Result<bool, Failure> {
+        // The reference copy is hashed only for the first server.
+        let known = self.digests.get(&applied).map(|(digest, _)| *digest);
+        let reference = || known.or_else(|| model.reference.digest_at(applied));
+        let (own, expected) = match machine {
+            Machine::Core(host) => (host.state, history.ledger.chain_at(applied)),
+            Machine::Full(engine) => (digest(engine.table(), engine.machine()), reference()),
+        };
+        let table = check_table(model, machine, applied);
+        if Some(own) != expected {
+            let cause = match table {
+                Err(failure) => failure.detail,
+                Ok(()) => "it may have differed since an earlier index".into(),
             };
-            let cause = table.as_ref().err().map(|broken| format!("; {}", broken.detail)).unwrap_or_default();
-            let is_equal = Some(own) == expected;
-            check!("I5", is_equal, "the state at {applied} is not that of the committed log{cause}")?;
-            let (_, first) = self.checker.digests.entry(applied).or_insert((own, server));
-            self.coverage.digests += u64::from(*first != server);
+            return fail!(
+                Invariant::StateMachineSafety,
+                "its state at index {applied} is not that of the committed log; {cause}"
+            );
         }
-        table
+        table?;
+        let (_, first) = self.digests.entry(applied).or_insert((own, server));
+        Ok(*first != server)
     }
+}
 
-    fn compare_table(&self, machine: &Machine, applied: Index) -> Check {
-        let Machine::Full(engine) = machine else { return Ok(()) };
-        let found: BTreeSet<_> = engine.table().sessions().map(|(session, _)| session).collect();
-        let expected: BTreeSet<_> = self.model.open_at(applied).collect();
-        let invariant = if found.is_superset(&expected) { "I7" } else { "I21" };
-        check!(invariant, found == expected, "sessions at {applied} are {found:?}, must be {expected:?}")?;
-        let levels = engine.table().levels();
-        let expected = self.model.reference.levels_at(applied);
-        check!("M3", *levels == expected, "the levels at {applied} are {levels:?}, must be {expected:?}")
-    }
+/// A whole server has exactly the open sessions and the levels of the committed log.
+pub(crate) fn check_table(model: &Model, machine: &Machine, applied: Index) -> Check {
+    let Machine::Full(engine) = machine else { return Ok(()) };
+    let found: BTreeSet<_> = engine.table().sessions().map(|(session, _)| session).collect();
+    let expected: BTreeSet<_> = model.open_at(applied).collect();
+    let invariant =
+        if found.is_superset(&expected) { Invariant::AtMostOnce } else { Invariant::SessionLifecycle };
+    check!(invariant, found == expected, "sessions at {applied} are {found:?}, must be {expected:?}")?;
+    let levels = engine.table().levels();
+    let expected = model.reference.levels_at(applied);
+    check!(
+        Invariant::VersionSafety,
+        *levels == expected,
+        "the levels at {applied} are {levels:?}, must be {expected:?}"
+    )
 }

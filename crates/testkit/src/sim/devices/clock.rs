@@ -2,7 +2,7 @@
 
 use atomix_protocol::LocalTime;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::settings::Time;
 
 /// A boot clock.
@@ -56,7 +56,11 @@ impl Timer {
     /// Returns the time for which a tick must be scheduled, unless an earlier one is scheduled already.
     pub(crate) fn set(&mut self, now: Time, clock: &Clock, deadline: Option<LocalTime>) -> Option<Time> {
         let due = clock.when(deadline?).max(now + 1);
-        self.due.is_none_or(|scheduled| scheduled > due).then(|| *self.due.insert(due))
+        if self.due.is_some_and(|scheduled| scheduled <= due) {
+            return None;
+        }
+        self.due = Some(due);
+        Some(due)
     }
 
     /// Takes the tick of this time. Returns `false` if another tick has replaced it.
@@ -67,6 +71,6 @@ impl Timer {
     /// A deadline that stays due would keep the processor busy.
     pub(crate) fn check_spin(&mut self, local: LocalTime, deadline: Option<LocalTime>) -> Check {
         self.spins = if deadline.is_some_and(|deadline| deadline <= local) { self.spins + 1 } else { 0 };
-        check!("spin", self.spins < SPINS, "at {local:?} the deadline {deadline:?} stays due")
+        check!(Invariant::NoBusyLoop, self.spins < SPINS, "at {local:?} the deadline {deadline:?} stays due")
     }
 }

@@ -4,15 +4,17 @@
 //! Each damage also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could
 //! not distinguish the damage from a torn write.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
-use crate::sim::devices::disk::{Image, Inode, Operation, Recorded};
-use crate::sim::devices::file::{File, Harm, SECTOR};
+use crate::sim::devices::disk::{Image, Inode, Operation, PendingOperation};
+use crate::sim::devices::file::{ByteDamage, File, SECTOR};
 use crate::sim::run::random::Random;
 
 /// Purpose of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Part {
+pub(crate) enum FileKind {
     Log,
     Snapshot,
     /// One of two copies of identity, vote and term.
@@ -23,7 +25,7 @@ pub(crate) enum Part {
 
 /// When the damage happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum When {
+pub(crate) enum DamageTime {
     /// While the process is down.
     Down,
     /// While the process runs. The next start detects the damage at the latest.
@@ -34,7 +36,7 @@ pub(crate) enum When {
 
 /// Selects one of several files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Which {
+pub(crate) enum FilePosition {
     First,
     Middle,
     Last,
@@ -42,7 +44,7 @@ pub(crate) enum Which {
 
 /// How a write goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Way {
+pub(crate) enum WriteError {
     /// Stored at another place.
     Elsewhere,
     /// Not stored.
@@ -51,18 +53,28 @@ pub(crate) enum Way {
     InPart,
 }
 
+impl fmt::Display for WriteError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            WriteError::Elsewhere => "stored at another place",
+            WriteError::Nowhere => "not stored",
+            WriteError::InPart => "stored without one sector",
+        })
+    }
+}
+
 /// The next write to a file of this kind goes wrong.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stray {
-    pub(crate) part: Part,
-    pub(crate) way: Way,
+pub(crate) struct StrayWrite {
+    pub(crate) part: FileKind,
+    pub(crate) way: WriteError,
     pub(crate) seed: u64,
 }
 
 /// State of a damaged disk.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Decay {
-    pub(crate) stray: Option<Stray>,
+pub(crate) struct Corruption {
+    pub(crate) stray: Option<StrayWrite>,
     /// Describes the last write that went wrong.
     pub(crate) strayed: Option<String>,
     /// Whether anything was damaged since the last start.
@@ -80,10 +92,10 @@ pub(crate) struct Decay {
     refused: bool,
 }
 
-impl Part {
+impl FileKind {
     /// Returns the purpose of a file by its name.
-    pub(crate) fn of(name: &str) -> Option<Part> {
-        use Part::{Log, Manifest, Mark, Snapshot};
+    pub(crate) fn of(name: &str) -> Option<FileKind> {
+        use FileKind::{Log, Manifest, Mark, Snapshot};
         let prefixes = [("log-", Log), ("snapshot", Snapshot), ("manifest", Manifest), ("mark", Mark)];
         prefixes.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, part)| part)
     }
@@ -91,23 +103,23 @@ impl Part {
 
 impl Image {
     /// Damages a random file of this kind. Returns a description, or `None` if there is no such file.
-    pub(crate) fn rot(&mut self, part: Part, harm: Harm, random: &mut Random) -> Option<String> {
+    pub(crate) fn rot(&mut self, part: FileKind, harm: ByteDamage, random: &mut Random) -> Option<String> {
         if !self.may_harm(part) {
             return None;
         }
         let name = self.victim(part, random)?;
         self.harm(&name, part);
-        Some(format!("{harm:?} in {name} at {:?}", self.file(&name)?.rot(harm, random)?))
+        Some(format!("{harm} in {name} at byte {}", self.file(&name)?.rot(harm, random)?))
     }
 
     /// Damages all copies of the manifest.
-    pub(crate) fn rot_manifest(&mut self, harm: Harm, random: &mut Random) -> Option<String> {
-        if self.names_of(Part::Manifest).len() < 2 {
+    pub(crate) fn rot_manifest(&mut self, harm: ByteDamage, random: &mut Random) -> Option<String> {
+        if self.names_of(FileKind::Manifest).len() < 2 {
             // With only one copy, a storage can't distinguish the damage from an incomplete first write.
             return None;
         }
         let mut done = String::new();
-        for name in self.names_of(Part::Manifest) {
+        for name in self.names_of(FileKind::Manifest) {
             let file = self.file(&name)?;
             // Bytes after the end of the copy don't count, nor do zeros that replace zeros.
             let whole = file.manifest();
@@ -116,22 +128,27 @@ impl Image {
             while file.manifest() == whole && whole.iter().any(|byte| *byte != 0) {
                 at = file.rot(harm, random)?;
             }
-            done.push_str(&format!("{harm:?} in {name} at {at:?}; "));
+            done.push_str(&format!("{harm} in {name} at byte {at}; "));
         }
-        self.decay.harmed = true;
+        self.corruption.harmed = true;
         Some(done)
     }
 
     /// Removes a file of this kind.
-    pub(crate) fn lose(&mut self, part: Part, which: Which, random: &mut Random) -> Option<String> {
+    pub(crate) fn lose(
+        &mut self,
+        part: FileKind,
+        which: FilePosition,
+        random: &mut Random,
+    ) -> Option<String> {
         let all = self.names_of(part);
         let name = match (part, which) {
             // Storages detect a missing segment without the mark.
-            (Part::Mark, _) if !self.may_harm(part) => return None,
-            (Part::Manifest, _) => self.victim(part, random)?,
-            (_, Which::First) => all.first()?.clone(),
-            (_, Which::Middle) => all.get(all.len() / 2)?.clone(),
-            (_, Which::Last) => all.last()?.clone(),
+            (FileKind::Mark, _) if !self.may_harm(part) => return None,
+            (FileKind::Manifest, _) => self.victim(part, random)?,
+            (_, FilePosition::First) => all.first()?.clone(),
+            (_, FilePosition::Middle) => all.get(all.len() / 2)?.clone(),
+            (_, FilePosition::Last) => all.last()?.clone(),
         };
         self.harm(&name, part);
         self.names.remove(&name);
@@ -144,30 +161,32 @@ impl Image {
     /// A start has checked all files and repaired what it could.
     pub(crate) fn looked_over(&mut self) {
         // If there is no room, a copy of the manifest may still be missing.
-        self.decay.harmed = false;
+        self.corruption.harmed = false;
         if self.has_whole_manifest() {
             // The manifest now contains what the start has found.
-            (self.decay.mark, self.decay.log, self.decay.manifest) = (false, false, None);
+            self.corruption.mark = false;
+            self.corruption.log = false;
+            self.corruption.manifest = None;
         }
     }
 
     /// Limits the room to this number of further bytes, or removes the limit.
     pub(crate) fn limit(&mut self, more: Option<u64>) {
-        self.decay.quota = more.map(|more| self.used() + more);
+        self.corruption.quota = more.map(|more| self.used() + more);
     }
 
     /// Whether there is a limit.
     pub(crate) fn is_limited(&self) -> bool {
-        self.decay.quota.is_some()
+        self.corruption.quota.is_some()
     }
 
     /// Whether the disk has refused a write since the last call.
     pub(crate) fn take_refused(&mut self) -> bool {
-        std::mem::take(&mut self.decay.refused)
+        std::mem::take(&mut self.corruption.refused)
     }
 
-    pub(crate) fn names_of(&self, part: Part) -> Vec<String> {
-        self.names.keys().filter(|name| Part::of(name) == Some(part)).cloned().collect()
+    pub(crate) fn names_of(&self, part: FileKind) -> Vec<String> {
+        self.names.keys().filter(|name| FileKind::of(name) == Some(part)).cloned().collect()
     }
 
     fn file(&mut self, name: &str) -> Option<&mut File> {
@@ -177,57 +196,57 @@ impl Image {
     /// Whether both copies of the manifest are there, with the same in them.
     pub(crate) fn has_whole_manifest(&self) -> bool {
         let content = |name: &String| self.files.get(&self.names[name]).map(File::manifest);
-        matches!(&self.names_of(Part::Manifest)[..], [first, second, ..] if content(first) == content(second))
+        matches!(&self.names_of(FileKind::Manifest)[..], [first, second, ..] if content(first) == content(second))
     }
 
     /// Selects a file to damage. For the manifest, it is the same copy until the next start.
-    fn victim(&self, part: Part, random: &mut Random) -> Option<String> {
-        if part == Part::Manifest && self.decay.manifest.is_none() && !self.has_whole_manifest() {
+    fn victim(&self, part: FileKind, random: &mut Random) -> Option<String> {
+        if part == FileKind::Manifest && self.corruption.manifest.is_none() && !self.has_whole_manifest() {
             // The crash may have torn one copy just now, so the other must stay whole.
             return None;
         }
         let all = self.names_of(part);
         let drawn = all.get(random.below(all.len() as u64) as usize)?;
-        let spoilt = self.decay.manifest.as_ref().filter(|_| part == Part::Manifest);
+        let spoilt = self.corruption.manifest.as_ref().filter(|_| part == FileKind::Manifest);
         let named = spoilt.unwrap_or(drawn);
         all.contains(named).then(|| named.clone())
     }
 
     /// Whether a storage could distinguish further damage of this kind from the effects of a power cut.
-    pub(crate) fn may_harm(&self, part: Part) -> bool {
+    pub(crate) fn may_harm(&self, part: FileKind) -> bool {
         match part {
-            Part::Mark => !self.decay.log,
-            Part::Log => !self.decay.mark,
-            Part::Snapshot | Part::Manifest => true,
+            FileKind::Mark => !self.corruption.log,
+            FileKind::Log => !self.corruption.mark,
+            FileKind::Snapshot | FileKind::Manifest => true,
         }
     }
 
-    pub(crate) fn harm(&mut self, name: &str, part: Part) {
-        self.decay.mark |= part == Part::Mark;
-        self.decay.log |= part == Part::Log;
-        if part == Part::Manifest {
-            self.decay.manifest = Some(name.to_owned());
+    pub(crate) fn harm(&mut self, name: &str, part: FileKind) {
+        self.corruption.mark |= part == FileKind::Mark;
+        self.corruption.log |= part == FileKind::Log;
+        if part == FileKind::Manifest {
+            self.corruption.manifest = Some(name.to_owned());
         }
         self.let_marks_settle();
     }
 
     /// Files whose changes a power cut must not undo, because that would be a second loss beside the damage.
     pub(crate) fn steady_files(&self) -> Vec<Inode> {
-        let mark = self.names.get("mark").copied().filter(|_| self.decay.harmed);
+        let mark = self.names.get("mark").copied().filter(|_| self.corruption.harmed);
         mark.into_iter().chain(self.other_copy()).collect()
     }
 
     /// The copy of the manifest that must stay whole.
     pub(crate) fn other_copy(&self) -> Option<Inode> {
-        let bad = self.decay.manifest.as_ref()?;
-        self.names_of(Part::Manifest).iter().find(|name| *name != bad).map(|name| self.names[name])
+        let bad = self.corruption.manifest.as_ref()?;
+        self.names_of(FileKind::Manifest).iter().find(|name| *name != bad).map(|name| self.names[name])
     }
 
     /// Makes the mark durable, also at later power cuts until the next start.
     pub(crate) fn let_marks_settle(&mut self) {
-        self.decay.harmed = true;
+        self.corruption.harmed = true;
         let Some(mark) = self.names.get("mark").copied() else { return };
-        let settles = |one: &mut Recorded| one.changes(mark) && one.job.is_none() && !one.clean;
+        let settles = |one: &mut PendingOperation| one.changes(mark) && one.job.is_none() && !one.clean;
         for recorded in self.pending.extract_if(.., settles) {
             recorded.operation.apply_name(&mut self.durable_names);
         }
@@ -239,58 +258,63 @@ impl Image {
     }
 
     pub(crate) fn room(&self) -> u64 {
-        self.decay.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.used()))
+        self.corruption.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.used()))
     }
 
     /// Returns how many of these bytes have room. If some do not, the write is refused.
     pub(crate) fn room_for(&mut self, more: u64) -> u64 {
-        self.decay.refused |= self.room() < more;
+        self.corruption.refused |= self.room() < more;
         self.room().min(more)
     }
 
     /// Plans that the next write of a kind goes wrong, or cancels the plan.
-    pub(crate) fn stray_next(&mut self, stray: Option<Stray>) {
+    pub(crate) fn stray_next(&mut self, stray: Option<StrayWrite>) {
         // Only one copy of the manifest may be damaged. A misplaced write may damage the log.
-        let is_second = |stray: &Stray| stray.part == Part::Manifest && self.decay.manifest.is_some();
-        self.decay.stray = stray.filter(|stray| self.may_harm(Part::Log) && !is_second(stray));
+        let is_second =
+            |stray: &StrayWrite| stray.part == FileKind::Manifest && self.corruption.manifest.is_some();
+        self.corruption.stray = stray.filter(|stray| self.may_harm(FileKind::Log) && !is_second(stray));
     }
 
     /// Takes the description of a write that has gone wrong.
     pub(crate) fn take_strayed(&mut self) -> Option<String> {
-        self.decay.strayed.take()
+        self.corruption.strayed.take()
     }
 
     /// Lets this write go wrong, if that is planned. `data` then contains what stays at the intended place.
     /// Returns `None` unless the write has landed elsewhere.
     pub(crate) fn astray(&mut self, name: &str, inode: Inode, offset: u64, data: &mut Vec<u8>) -> Option<()> {
-        let part = Part::of(name);
-        let stray = self.decay.stray.take_if(|stray| part == Some(stray.part) && !data.is_empty())?;
+        let part = FileKind::of(name);
+        let stray = self.corruption.stray.take_if(|stray| part == Some(stray.part) && !data.is_empty())?;
         let random = &mut Random::of(stray.seed);
         let mut old = self.files.get(&inode)?.bytes(offset, data.len());
         old.resize(data.len(), 0);
         self.harm(name, stray.part);
-        self.decay.strayed = Some(format!("{:?} instead of {name} at {offset}", stray.way));
-        if stray.way == Way::InPart {
+        self.corruption.strayed = Some(format!("a write to {name} at byte {offset} is {}", stray.way));
+        if stray.way == WriteError::InPart {
             let sectors = data.len().div_ceil(SECTOR) as u64;
             let from = random.below(sectors) as usize * SECTOR;
             let to = (from + SECTOR).min(data.len());
             data[from..to].copy_from_slice(&old[from..to]);
             return None;
         }
-        self.harm("", Part::Log);
+        self.harm("", FileKind::Log);
         let mut meant = std::mem::replace(data, old);
-        if stray.way == Way::Nowhere {
+        if stray.way == WriteError::Nowhere {
             return None;
         }
         // Misplaced writes hit neither the manifest nor the mark, because that would be a second fault.
-        let names = [self.names_of(Part::Log), self.names_of(Part::Snapshot)].concat();
+        let names = [self.names_of(FileKind::Log), self.names_of(FileKind::Snapshot)].concat();
         let places: Vec<Inode> = names.iter().map(|name| self.names[name]).collect();
         let place =
             if random.chance(0.5) && places.contains(&inode) { inode } else { random.pick(&places)? };
         let length = self.files.get(&place)?.data.len();
         let at = random.below(length.div_ceil(SECTOR) as u64) * SECTOR as u64;
         meant.truncate(length.saturating_sub(at as usize));
-        ((place, at) != (inode, offset)).then(|| self.put(place, at, meant))
+        if (place, at) == (inode, offset) {
+            return None;
+        }
+        self.put(place, at, meant);
+        Some(())
     }
 }
 
@@ -304,7 +328,7 @@ mod tests {
     use super::*;
     use crate::sim::devices::disk::SimDisk;
     use crate::sim::devices::file::SECTOR;
-    use crate::sim::devices::power_loss::{Loss, Wear};
+    use crate::sim::devices::power_loss::{CrashKind, PowerLossModel};
 
     /// A disk with two synced files of the log. Each is filled with its own byte.
     fn disk() -> SimDisk {
@@ -335,27 +359,31 @@ mod tests {
     }
 
     #[test]
-    fn what_rots_stays_so_over_a_power_cut() {
-        for (harm, most) in [(Harm::Bit, 1), (Harm::Zeros, SECTOR), (Harm::Noise, SECTOR)] {
+    fn damage_survives_a_power_cut() {
+        for (harm, most) in [(ByteDamage::Bit, 1), (ByteDamage::Zeros, SECTOR), (ByteDamage::Noise, SECTOR)] {
             for seed in 0..20 {
                 let disk = disk();
                 let random = &mut Random::of(seed);
-                assert!(disk.lock().rot(Part::Log, harm, random).is_some());
+                assert!(disk.lock().rot(FileKind::Log, harm, random).is_some());
                 let harmed = log(&disk);
                 assert!((1..=most).contains(&changed(&disk)), "{harm:?}");
-                disk.lock().crash(Loss::Power, Wear::default(), random);
+                disk.lock().crash(CrashKind::Power, PowerLossModel::default(), random);
                 assert_eq!(log(&disk), harmed);
             }
         }
-        assert_eq!(disk().lock().rot(Part::Snapshot, Harm::Bit, &mut Random::of(1)), None, "there is none");
+        assert_eq!(
+            disk().lock().rot(FileKind::Snapshot, ByteDamage::Bit, &mut Random::of(1)),
+            None,
+            "there is none"
+        );
     }
 
     #[test]
     fn a_lost_file_is_lost_for_good() {
-        for (which, left) in [(Which::First, "log-2.seg"), (Which::Last, "log-1.seg")] {
+        for (which, left) in [(FilePosition::First, "log-2.seg"), (FilePosition::Last, "log-1.seg")] {
             let disk = disk();
-            assert!(disk.lock().lose(Part::Log, which, &mut Random::of(1)).is_some());
-            disk.lock().crash(Loss::Power, Wear::default(), &mut Random::of(1));
+            assert!(disk.lock().lose(FileKind::Log, which, &mut Random::of(1)).is_some());
+            disk.lock().crash(CrashKind::Power, PowerLossModel::default(), &mut Random::of(1));
             let names: Vec<String> = disk.clone().list().unwrap().into_iter().map(|(name, _)| name).collect();
             assert_eq!(names, [left]);
         }
@@ -372,30 +400,34 @@ mod tests {
             }
             assert!(disk.lock().has_whole_manifest());
             for _ in 0..5 {
-                disk.lock().rot(Part::Manifest, Harm::Bit, &mut Random::of(seed));
+                disk.lock().rot(FileKind::Manifest, ByteDamage::Bit, &mut Random::of(seed));
             }
-            disk.lock().stray_next(Some(Stray { part: Part::Manifest, way: Way::Nowhere, seed }));
+            disk.lock().stray_next(Some(StrayWrite {
+                part: FileKind::Manifest,
+                way: WriteError::Nowhere,
+                seed,
+            }));
             let whole = || names.iter().filter(|name| read(&disk, name) == Some(vec![1; 64])).count();
             assert_eq!(whole(), 1);
             disk.clone().write_at(names[0], 0, &[&[1; 64]]).unwrap();
             disk.clone().write_at(names[1], 0, &[&[1; 64]]).unwrap();
             assert_eq!(whole(), 2, "no write went astray");
             disk.lock().looked_over();
-            disk.lock().rot_manifest(Harm::Bit, &mut Random::of(seed));
+            disk.lock().rot_manifest(ByteDamage::Bit, &mut Random::of(seed));
             assert_eq!(whole(), 0);
         }
     }
 
     #[test]
-    fn of_a_manifest_that_goes_bad_no_copy_stays_whole() {
+    fn damage_of_the_whole_manifest_spares_no_copy() {
         let names = ["manifest-0", "manifest-1"];
         // The header names a length of 40 bytes, and their end is zeros. After them are the remains of a
         // longer copy.
         let mut copy = vec![1; 2_048];
         copy[24..28].copy_from_slice(&40u32.to_le_bytes());
         copy[80..104].fill(0);
-        for (seed, harm) in
-            (0..100).flat_map(|seed| [(seed, Harm::Bit), (seed, Harm::Zeros), (seed, Harm::Noise)])
+        for (seed, harm) in (0..100)
+            .flat_map(|seed| [(seed, ByteDamage::Bit), (seed, ByteDamage::Zeros), (seed, ByteDamage::Noise)])
         {
             let mut disk = SimDisk::default();
             for name in names {
@@ -410,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_refused_and_leaves_what_it_could() {
+    fn a_full_disk_refuses_a_write_and_keeps_the_part_that_fits() {
         let mut disk = disk();
         disk.lock().limit(Some(1_000));
         assert!(disk.lock().is_limited() && !disk.lock().take_refused());
@@ -438,10 +470,14 @@ mod tests {
                 let random = &mut Random::of(seed);
                 disk.allocate("mark", 8).unwrap();
                 if harmed {
-                    disk.lock().rot(Part::Log, Harm::Bit, random);
+                    disk.lock().rot(FileKind::Log, ByteDamage::Bit, random);
                 }
                 disk.write_at("mark", 0, &[b"far"]).unwrap();
-                disk.lock().crash(Loss::Power, Wear { tearing: true, recycling: true }, random);
+                disk.lock().crash(
+                    CrashKind::Power,
+                    PowerLossModel { tearing: true, recycling: true },
+                    random,
+                );
                 read(&disk, "mark").is_some_and(|mark| mark.starts_with(b"far"))
             };
             (0..50).map(one).collect::<BTreeSet<bool>>()
@@ -457,10 +493,10 @@ mod tests {
     }
 
     /// Results of a synced write that goes wrong, over many seeds.
-    fn written(way: Way) -> BTreeSet<(usize, usize, usize)> {
+    fn written(way: WriteError) -> BTreeSet<(usize, usize, usize)> {
         let one = |seed| {
             let mut disk = disk();
-            disk.lock().stray_next(Some(Stray { part: Part::Log, way, seed }));
+            disk.lock().stray_next(Some(StrayWrite { part: FileKind::Log, way, seed }));
             disk.write_at("log-1.seg", 0, &[&[8; 1_024]]).unwrap();
             disk.sync("log-1.seg").unwrap();
             assert!(disk.lock().take_strayed().is_some());
@@ -476,9 +512,9 @@ mod tests {
 
     #[test]
     fn a_write_lands_nowhere_elsewhere_or_in_part() {
-        assert_eq!(written(Way::Nowhere), BTreeSet::from([(0, 0, 0)]));
-        assert_eq!(written(Way::InPart), BTreeSet::from([(512, 0, 0)]));
-        let elsewhere = written(Way::Elsewhere);
+        assert_eq!(written(WriteError::Nowhere), BTreeSet::from([(0, 0, 0)]));
+        assert_eq!(written(WriteError::InPart), BTreeSet::from([(512, 0, 0)]));
+        let elsewhere = written(WriteError::Elsewhere);
         assert!(elsewhere.contains(&(0, 0, 1_024)) && elsewhere.contains(&(0, 1_024, 0)), "{elsewhere:?}");
         assert!(elsewhere.contains(&(0, 0, 512)), "at the end there is less room");
     }

@@ -16,7 +16,7 @@ use atomix_storage_file::Disk;
 use parking_lot::{Mutex, MutexGuard};
 
 use self::Operation::{Allocate, Link, Prepare, Sync, SyncDir, Unlink, Write};
-use crate::sim::devices::corruption::Decay;
+use crate::sim::devices::corruption::Corruption;
 use crate::sim::devices::file::File;
 
 /// Limit of pending writes of one file. When it is exceeded, the oldest write becomes durable, as an
@@ -39,7 +39,7 @@ pub(crate) struct Image {
     pub(crate) files: BTreeMap<Inode, File>,
     pub(crate) next_inode: Inode,
     /// Operations that no completed sync covers, in order.
-    pub(crate) pending: Vec<Recorded>,
+    pub(crate) pending: Vec<PendingOperation>,
     pub(crate) current: Option<Job>,
     /// Jobs in progress. Their operations up to this number have certainly happened, because a sync of
     /// another job covered them.
@@ -47,22 +47,22 @@ pub(crate) struct Image {
     pub(crate) recorded: u64,
     jobs: Job,
     /// The next call of this kind fails.
-    pub(crate) failing: Option<Call>,
+    pub(crate) failing: Option<DiskCall>,
     /// Whether such a call has failed.
     pub(crate) failed: bool,
-    pub(crate) decay: Decay,
+    pub(crate) corruption: Corruption,
 }
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Call {
+pub(crate) enum DiskCall {
     Read,
     Write,
     Sync,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Recorded {
+pub(crate) struct PendingOperation {
     pub(crate) number: u64,
     pub(crate) job: Option<Job>,
     pub(crate) operation: Operation,
@@ -119,8 +119,9 @@ impl Image {
     }
 
     /// Lets the next call of this kind fail, or none.
-    pub(crate) fn fail_next(&mut self, call: Option<Call>) {
-        (self.failing, self.failed) = (call, false);
+    pub(crate) fn fail_next(&mut self, call: Option<DiskCall>) {
+        self.failing = call;
+        self.failed = false;
     }
 
     /// A job has ended with an error. Its operations so far take effect.
@@ -143,14 +144,19 @@ impl Image {
     }
 
     /// Pending operations of a job.
-    pub(crate) fn of_job(&self, job: Job) -> impl Iterator<Item = &Recorded> {
+    pub(crate) fn of_job(&self, job: Job) -> impl Iterator<Item = &PendingOperation> {
         self.pending.iter().filter(move |recorded| recorded.job == Some(job))
     }
 
     fn record(&mut self, operation: Operation) {
         operation.apply_name(&mut self.names);
         self.recorded += 1;
-        self.pending.push(Recorded { number: self.recorded, job: self.current, operation, clean: false });
+        self.pending.push(PendingOperation {
+            number: self.recorded,
+            job: self.current,
+            operation,
+            clean: false,
+        });
         if self.current.is_none() {
             self.settle(None);
         }
@@ -158,7 +164,8 @@ impl Image {
 
     /// Lets the syncs of a job take effect, or those without a job.
     pub(crate) fn settle(&mut self, job: Option<Job>) {
-        let is_sync = |one: &Recorded| one.job == job && matches!(one.operation, Sync { .. } | SyncDir);
+        let is_sync =
+            |one: &PendingOperation| one.job == job && matches!(one.operation, Sync { .. } | SyncDir);
         while let Some(at) = self.pending.iter().position(is_sync) {
             match self.pending.remove(at).operation {
                 Sync { inode } => self.settle_file(at, inode),
@@ -169,7 +176,8 @@ impl Image {
 
     /// Makes a file durable, up to this pending operation.
     fn settle_file(&mut self, before: usize, synced: Inode) {
-        let settles = |one: &mut Recorded| (one.allocates(synced) || one.writes(synced)) && !one.clean;
+        let settles =
+            |one: &mut PendingOperation| (one.allocates(synced) || one.writes(synced)) && !one.clean;
         for over in self.pending.extract_if(..before, settles).collect::<Vec<_>>() {
             // A durable write also covers what a failed sync has left at the same place.
             let left = self.pending.iter_mut().filter(|left| left.clean && left.number < over.number);
@@ -179,7 +187,7 @@ impl Image {
     }
 
     /// Fails if the test wants this call to fail.
-    fn may_fail(&mut self, call: Call) -> io::Result<()> {
+    fn may_fail(&mut self, call: DiskCall) -> io::Result<()> {
         if self.failing.take_if(|failing| *failing == call).is_none() {
             return Ok(());
         }
@@ -189,7 +197,7 @@ impl Image {
 
     /// Makes the names durable, up to this pending operation.
     fn settle_names(&mut self, before: usize) {
-        let is_name = |one: &mut Recorded| matches!(one.operation, Link { .. } | Unlink { .. });
+        let is_name = |one: &mut PendingOperation| matches!(one.operation, Link { .. } | Unlink { .. });
         for recorded in self.pending.extract_if(..before, is_name) {
             recorded.operation.apply_name(&mut self.durable_names);
             if let Some(floor) = recorded.job.and_then(|job| self.open.get_mut(&job)) {
@@ -233,7 +241,7 @@ impl Image {
         file.put(offset, &data);
         self.record(Write { inode, offset, data, before, length_before });
         // If the file is never synced, its oldest write becomes durable.
-        let is_complete = |one: &Recorded| one.writes(inode) && one.job.is_none() && !one.clean;
+        let is_complete = |one: &PendingOperation| one.writes(inode) && one.job.is_none() && !one.clean;
         if self.pending.iter().filter(|recorded| recorded.writes(inode)).count() > WRITE_BACK
             && let Some(oldest) = self.pending.iter().position(is_complete)
         {
@@ -247,7 +255,7 @@ impl Image {
     }
 }
 
-impl Recorded {
+impl PendingOperation {
     pub(crate) fn allocates(&self, file: Inode) -> bool {
         matches!(self.operation, Allocate { inode, .. } if inode == file)
     }
@@ -276,7 +284,8 @@ impl Operation {
         for at in *from.max(offset)..end.min(*offset + data.len() as u64) {
             let here = (at - *offset) as usize;
             let byte = new[(at - from) as usize];
-            (before[here], data[here]) = (byte, byte);
+            before[here] = byte;
+            data[here] = byte;
         }
     }
 
@@ -315,7 +324,7 @@ impl Disk for SimDisk {
 
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut image = self.lock();
-        image.may_fail(Call::Read)?;
+        image.may_fail(DiskCall::Read)?;
         let Some(file) = image.files.get(&image.inode(name)?) else { return Ok(0) };
         let length = buffer.len().min(file.length.saturating_sub(offset) as usize);
         file.copy_to(offset, &mut buffer[..length]);
@@ -324,7 +333,7 @@ impl Disk for SimDisk {
 
     fn write_at(&mut self, name: &str, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let mut image = self.lock();
-        image.may_fail(Call::Write)?;
+        image.may_fail(DiskCall::Write)?;
         let inode = image.inode(name)?;
         let mut data = parts.concat();
         let wanted = data.len();
@@ -340,7 +349,7 @@ impl Disk for SimDisk {
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let mut image = self.lock();
         let inode = image.inode(name)?;
-        image.may_fail(Call::Sync).inspect_err(|_| {
+        image.may_fail(DiskCall::Sync).inspect_err(|_| {
             // After a failed sync, the system considers the writes complete.
             image.pending.iter_mut().for_each(|recorded| recorded.clean |= recorded.writes(inode));
         })?;
@@ -350,7 +359,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&mut self) -> io::Result<()> {
         let mut image = self.lock();
-        image.may_fail(Call::Sync)?;
+        image.may_fail(DiskCall::Sync)?;
         image.record(SyncDir);
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! Content of a simulated file.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::sim::run::random::Random;
@@ -12,7 +14,7 @@ pub(crate) const SECTOR: usize = 512;
 
 /// Damage of stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Harm {
+pub(crate) enum ByteDamage {
     /// One bit flips.
     Bit,
     /// A sector is filled with zeros.
@@ -64,7 +66,7 @@ impl File {
     }
 
     /// Damages the content. Returns the position, or `None` if the file is empty.
-    pub(crate) fn rot(&mut self, harm: Harm, random: &mut Random) -> Option<u64> {
+    pub(crate) fn rot(&mut self, harm: ByteDamage, random: &mut Random) -> Option<u64> {
         let length = self.data.len() as u64;
         if length == 0 {
             return None;
@@ -74,15 +76,25 @@ impl File {
         if random.chance(0.7) {
             at = self.data[at..].iter().position(|byte| *byte != 0).map_or(at, |more| at + more);
         }
-        if harm == Harm::Bit {
+        if harm == ByteDamage::Bit {
             self.data[at] ^= 1 << random.below(8);
             return Some(at as u64);
         }
         let from = at / SECTOR * SECTOR;
         let to = (from + SECTOR).min(self.data.len());
         for byte in &mut self.data[from..to] {
-            *byte = if harm == Harm::Zeros { 0 } else { random.next() as u8 };
+            *byte = if harm == ByteDamage::Zeros { 0 } else { random.next() as u8 };
         }
         Some(from as u64)
+    }
+}
+
+impl fmt::Display for ByteDamage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ByteDamage::Bit => "a flipped bit",
+            ByteDamage::Zeros => "a sector of zeros",
+            ByteDamage::Noise => "a sector of noise",
+        })
     }
 }

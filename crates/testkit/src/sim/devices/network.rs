@@ -37,7 +37,7 @@ pub(crate) enum Signal {
 
 /// An event for a node.
 #[derive(Clone, Debug)]
-pub(crate) enum Told {
+pub(crate) enum Delivery {
     Dialed(LinkId),
     Accepted(ConnectionId),
     Closed(LinkId),
@@ -319,7 +319,7 @@ impl Network {
         id: ConnectionId,
         signal: Signal,
         reach: impl Fn(Node) -> Reach,
-    ) -> Option<(Node, Told)> {
+    ) -> Option<(Node, Delivery)> {
         match signal {
             Signal::Syn => self.syn(now, id, reach),
             Signal::Ack => self.ack(now, id),
@@ -349,7 +349,12 @@ impl Network {
         }
     }
 
-    fn syn(&mut self, now: Time, id: ConnectionId, reach: impl Fn(Node) -> Reach) -> Option<(Node, Told)> {
+    fn syn(
+        &mut self,
+        now: Time,
+        id: ConnectionId,
+        reach: impl Fn(Node) -> Reach,
+    ) -> Option<(Node, Delivery)> {
         let (from, to) = self.nodes_of(id)?;
         if !self.connections[&id].ends[0].open {
             self.connections.remove(&id);
@@ -362,10 +367,10 @@ impl Network {
         }
         let delay = self.delay();
         self.later.push((now + delay, id, Signal::Ack));
-        Some((to, Told::Accepted(id)))
+        Some((to, Delivery::Accepted(id)))
     }
 
-    fn ack(&mut self, now: Time, id: ConnectionId) -> Option<(Node, Told)> {
+    fn ack(&mut self, now: Time, id: ConnectionId) -> Option<(Node, Delivery)> {
         let connection = self.connections.get(&id)?;
         let end = &connection.ends[0];
         let link = end.link.filter(|_| end.open && !end.breaking)?;
@@ -373,10 +378,10 @@ impl Network {
             self.dial_fails(now, id, false);
             return None;
         }
-        Some((end.node, Told::Dialed(link)))
+        Some((end.node, Delivery::Dialed(link)))
     }
 
-    fn arrive(&mut self, now: Time, id: ConnectionId, end: usize) -> Option<(Node, Told)> {
+    fn arrive(&mut self, now: Time, id: ConnectionId, end: usize) -> Option<(Node, Delivery)> {
         let (a, b) = self.nodes_of(id)?;
         let (from, to) = if end == 1 { (a, b) } else { (b, a) };
         let blocked = self.is_blocked(from, to);
@@ -392,7 +397,7 @@ impl Network {
             return None;
         }
         let told = match (at.queue.pop_front()?, at.link) {
-            (Some(frame), Some(link)) if at.open => Some((to, Told::Frame(link, frame))),
+            (Some(frame), Some(link)) if at.open => Some((to, Delivery::Frame(link, frame))),
             (None, Some(_)) if at.open => self.broken(id, end),
             _ => None,
         };
@@ -400,7 +405,7 @@ impl Network {
         told
     }
 
-    fn broken(&mut self, id: ConnectionId, end: usize) -> Option<(Node, Told)> {
+    fn broken(&mut self, id: ConnectionId, end: usize) -> Option<(Node, Delivery)> {
         let connection = self.connections.get_mut(&id)?;
         connection.dead = true;
         let at = &mut connection.ends[end];
@@ -409,7 +414,7 @@ impl Network {
         let link = at.link.filter(|_| was_open)?;
         self.links[node].remove(&link);
         self.forget(id);
-        Some((node, Told::Closed(link)))
+        Some((node, Delivery::Closed(link)))
     }
 }
 

@@ -1,14 +1,16 @@
 //! What a crash leaves on a disk.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
-use crate::sim::devices::disk::{Image, Inode, Job, Operation, Recorded};
+use crate::sim::devices::disk::{Image, Inode, Job, Operation, PendingOperation};
 use crate::sim::devices::file::SECTOR;
 use crate::sim::run::random::Random;
 
 /// Kind of a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Loss {
+pub(crate) enum CrashKind {
     /// The process was killed. The operating system keeps all its writes.
     Process,
     /// The power failed. Unsynced writes may be lost.
@@ -17,7 +19,7 @@ pub(crate) enum Loss {
 
 /// Additional effects of a power cut on unsynced data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wear {
+pub(crate) struct PowerLossModel {
     /// Writes can be torn.
     pub(crate) tearing: bool,
     /// New files can contain old data.
@@ -26,7 +28,7 @@ pub(crate) struct Wear {
 
 /// Effects of a crash on the files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Damage {
+pub(crate) struct CrashEffects {
     /// Number of lost operations.
     pub(crate) dropped: u64,
     /// Number of torn writes.
@@ -37,23 +39,41 @@ pub(crate) struct Damage {
     pub(crate) cut: u64,
 }
 
+impl fmt::Display for CrashEffects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == CrashEffects::default() {
+            return f.write_str("no loss");
+        }
+        let CrashEffects { dropped, torn, recycled, cut } = self;
+        write!(f, "{cut} tasks interrupted, {dropped} unsynced operations lost, {torn} of them torn, ")?;
+        write!(f, "{recycled} new files with old data")
+    }
+}
+
 impl Image {
     /// Simulates a crash. The next start finds the result.
-    pub(crate) fn crash(&mut self, loss: Loss, wear: Wear, random: &mut Random) -> Damage {
-        let mut damage = Damage::default();
+    pub(crate) fn crash(
+        &mut self,
+        loss: CrashKind,
+        wear: PowerLossModel,
+        random: &mut Random,
+    ) -> CrashEffects {
+        let mut damage = CrashEffects::default();
         for (job, floor) in std::mem::take(&mut self.open) {
             damage.cut += u64::from(self.cut(job, floor, random));
         }
         self.pending.iter_mut().for_each(|recorded| recorded.job = None);
         self.settle(None);
         let prepared = self.take_prepared();
-        if loss == Loss::Power {
+        if loss == CrashKind::Power {
             self.lose_power(wear, random, &mut damage);
         }
         if let Some((name, length)) = prepared {
             self.leave_prepared(name, length, random);
         }
-        (self.current, self.failing, self.decay.stray) = (None, None, None);
+        self.current = None;
+        self.failing = None;
+        self.corruption.stray = None;
         // Writes of a failed sync exist only in the memory of the operating system.
         self.pending.retain(|recorded| recorded.clean);
         self.durable_names = self.names.clone();
@@ -92,7 +112,7 @@ impl Image {
     }
 
     /// The power fails. Each pending operation survives with a random probability.
-    fn lose_power(&mut self, wear: Wear, random: &mut Random, damage: &mut Damage) {
+    fn lose_power(&mut self, wear: PowerLossModel, random: &mut Random, damage: &mut CrashEffects) {
         // Some power cuts come before all write-backs, and some after them.
         let keep = random.pick(&[0.0, 0.5, 0.5, 0.9, 1.0]).unwrap_or(0.5);
         let steady = self.steady_files();
@@ -116,7 +136,7 @@ impl Image {
 
     /// Unsynced new files get the data of other files.
     fn recycle(&mut self, random: &mut Random) -> u64 {
-        let new = |recorded: &Recorded| match &recorded.operation {
+        let new = |recorded: &PendingOperation| match &recorded.operation {
             Operation::Allocate { inode, length } => Some((*inode, *length)),
             _ => None,
         };
@@ -153,7 +173,7 @@ impl Image {
     }
 
     /// Carries out a part of an operation.
-    fn tear(&mut self, operation: &Operation, random: &mut Random, damage: &mut Damage) {
+    fn tear(&mut self, operation: &Operation, random: &mut Random, damage: &mut CrashEffects) {
         if let Operation::Allocate { inode, length } = *operation {
             self.redo(&Operation::Allocate { inode, length: random.below(length + 1) });
         }
@@ -198,7 +218,7 @@ mod tests {
     use atomix_storage_file::Disk;
 
     use super::*;
-    use crate::sim::devices::disk::Call;
+    use crate::sim::devices::disk::DiskCall;
     use crate::sim::devices::disk::SimDisk;
 
     fn read(disk: &mut SimDisk, name: &str) -> Option<Vec<u8>> {
@@ -213,8 +233,8 @@ mod tests {
         let one = |seed| {
             let mut disk = SimDisk::default();
             prepare(&mut disk);
-            let wear = Wear { tearing, recycling: false };
-            disk.lock().crash(Loss::Power, wear, &mut Random::of(seed));
+            let wear = PowerLossModel { tearing, recycling: false };
+            disk.lock().crash(CrashKind::Power, wear, &mut Random::of(seed));
             read(&mut disk, "a")
         };
         (0..200).map(one).collect()
@@ -228,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_survives() {
+    fn synced_data_survives() {
         assert_eq!(outcomes(true, make), BTreeSet::from([Some(b"old!".to_vec())]));
     }
 
@@ -290,27 +310,27 @@ mod tests {
         make(&mut disk);
         disk.rename("a", "b").unwrap();
         disk.write_at("b", 0, &[b"new?"]).unwrap();
-        disk.lock().crash(Loss::Process, Wear::default(), &mut Random::of(1));
+        disk.lock().crash(CrashKind::Process, PowerLossModel::default(), &mut Random::of(1));
         assert_eq!((read(&mut disk, "a"), read(&mut disk, "b")), (None, Some(b"new?".to_vec())));
     }
 
     #[test]
-    fn what_a_failed_sync_left_behind_is_read_but_never_synced() {
+    fn the_data_of_a_failed_sync_is_read_but_never_synced() {
         let found: BTreeSet<Option<Vec<u8>>> = (0..200)
             .map(|seed| {
                 let mut disk = SimDisk::default();
                 make(&mut disk);
                 disk.write_at("a", 0, &[b"new?"]).unwrap();
-                disk.lock().fail_next(Some(Call::Sync));
+                disk.lock().fail_next(Some(DiskCall::Sync));
                 disk.sync("a").unwrap_err();
                 assert!(disk.lock().failed);
                 let random = &mut Random::of(seed);
-                disk.lock().crash(Loss::Process, Wear::default(), random);
+                disk.lock().crash(CrashKind::Process, PowerLossModel::default(), random);
                 assert_eq!(read(&mut disk, "a"), Some(b"new?".to_vec()), "from the system's memory");
                 // A later sync stores only what was written after the failed one.
                 disk.write_at("a", 2, &[b"X"]).unwrap();
                 disk.sync("a").unwrap();
-                disk.lock().crash(Loss::Power, Wear::default(), random);
+                disk.lock().crash(CrashKind::Power, PowerLossModel::default(), random);
                 read(&mut disk, "a")
             })
             .collect();
@@ -328,8 +348,8 @@ mod tests {
                 disk.sync_dir().unwrap();
                 disk.allocate("a", 1_024).unwrap();
                 disk.write_at("a", 600, &[b"X"]).unwrap();
-                let wear = Wear { tearing: false, recycling: true };
-                disk.lock().crash(Loss::Power, wear, &mut Random::of(seed));
+                let wear = PowerLossModel { tearing: false, recycling: true };
+                disk.lock().crash(CrashKind::Power, wear, &mut Random::of(seed));
                 let mut bytes = [0; 4];
                 disk.read_at("a", 600, &mut bytes).ok().map(|length| bytes[..length].to_vec())
             })

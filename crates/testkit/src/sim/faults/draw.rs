@@ -1,10 +1,10 @@
 //! Draws the single faults of each class.
 
 use super::{Class, ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target};
-use crate::sim::devices::corruption::{Part, Way, When, Which};
-use crate::sim::devices::file::Harm;
-use crate::sim::devices::power_loss::Loss;
-use crate::sim::nodes::storage_threads::Moment;
+use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, WriteError};
+use crate::sim::devices::file::ByteDamage;
+use crate::sim::devices::power_loss::CrashKind;
+use crate::sim::nodes::storage_threads::WriteKind;
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::random::Random;
 use crate::sim::run::settings::{DRIFT, MILLISECOND, SECOND, Settings, Time};
@@ -15,17 +15,17 @@ pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
     let session = settings.session_timeout.1;
     let server = r.below(settings.servers as u64) as usize;
     let victim = match (class, r.chance(0.5)) {
-        // A leader with slow links soon loses leadership, so N11 needs a follower that falls behind.
-        (Class::C2 | Class::D11 | Class::N11, _) => Target::Server(server),
-        (Class::D10, _) | (_, true) => Target::Leader(server),
+        // A leader with slow links soon loses leadership, so slow links need a follower as their victim.
+        (Class::ClockDrift | Class::VoteWriteFailure | Class::SlowFollower, _) => Target::Server(server),
+        (Class::LeaderWriteFailure, _) | (_, true) => Target::Leader(server),
         (_, false) => Target::Server(server),
     };
     let client = r.below(settings.clients.max(1) as u64) as usize;
     // From a few milliseconds up to several elections.
     let lasts = r.scale(10 * MILLISECOND, 8 * election);
     let down = r.scale(5 * MILLISECOND, 4 * election);
-    let loss = if r.chance(0.5) { Loss::Power } else { Loss::Process };
-    let with_clients = r.chance(0.5) && matches!(class, Class::N3 | Class::N4);
+    let loss = if r.chance(0.5) { CrashKind::Power } else { CrashKind::Process };
+    let with_clients = r.chance(0.5) && matches!(class, Class::SymmetricPartition | Class::OneWayPartition);
     let silent = r.chance(0.4);
     let restart = |how| Fault::Restart { victim, how, down };
     let disk = |how| Fault::Disk { victim, how, lasts };
@@ -39,43 +39,60 @@ pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
         shape => Fault::Cut { shape, victim, with_clients, lasts },
     };
     match class {
-        Class::N3 => cut(&[Shape::Isolate, Shape::Split, Shape::Moving, Shape::Moving]),
-        Class::N4 => cut(&[Shape::Mute, Shape::Deaf, Shape::Directed]),
-        Class::N5 => cut(&[Shape::Pairs]),
-        Class::N6 => cut(&[Shape::Bridge, Shape::Ring]),
-        Class::N7 => restart(Restart::Inflate { terms: r.scale(2, 1 << 20) }),
-        Class::N9 => Fault::Reset { victim, half_open: silent },
-        Class::N10 => Fault::Clog { victim, lasts },
-        Class::N11 => Fault::Slow { victim, extra: r.scale(5 * MILLISECOND, election / 2), lasts: 4 * lasts },
-        Class::P1 => Fault::Crash { victim, loss: Loss::Process, silent: false, armed: false, down },
-        Class::P3 | Class::C3 => Fault::Pause { victim, machine: class == Class::C3, lasts },
-        Class::P4 => restart(Restart::Panic),
-        Class::P6 => {
+        Class::SymmetricPartition => cut(&[Shape::Isolate, Shape::Split, Shape::Moving, Shape::Moving]),
+        Class::OneWayPartition => cut(&[Shape::Mute, Shape::Deaf, Shape::Directed]),
+        Class::PartialPartition => cut(&[Shape::Pairs]),
+        Class::BridgeOrRing => cut(&[Shape::Bridge, Shape::Ring]),
+        Class::TermInflation => restart(Restart::Inflate { terms: r.scale(2, 1 << 20) }),
+        Class::ConnectionReset => Fault::Reset { victim, half_open: silent },
+        Class::StalledLink => Fault::Clog { victim, lasts },
+        Class::SlowFollower => {
+            Fault::Slow { victim, extra: r.scale(5 * MILLISECOND, election / 2), lasts: 4 * lasts }
+        }
+        Class::ProcessKill => {
+            Fault::Crash { victim, loss: CrashKind::Process, silent: false, armed: false, down }
+        }
+        Class::ProcessPause | Class::MachineSuspension => {
+            Fault::Pause { victim, machine: class == Class::MachineSuspension, lasts }
+        }
+        Class::StateMachinePanic => restart(Restart::Panic),
+        Class::FrequentSnapshots => {
             let how = Restart::Snapshots { bytes: r.scale(1, 2_000) };
             Fault::Restart { victim, how, down: down.min(election) }
         }
-        Class::P7 => disk(DiskFault::Lane { lane: r.below(3) as usize, slower: r.scale(3, 300) }),
-        Class::P9 => Fault::CrashAll { loss, down, stagger: r.below(2 * election) },
-        Class::D1 => Fault::Crash { victim, loss: Loss::Power, silent, armed: r.chance(0.6), down },
-        Class::D9 | Class::D10 | Class::D11 | Class::D14 | Class::D17 => restart(Restart::Fail { loss }),
-        Class::D13 if r.chance(0.6) => disk(DiskFault::Slow { slower: r.scale(10, 1_000) }),
-        Class::D13 => disk(DiskFault::Hang),
-        Class::D15 => {
-            let moment = one_of(r, &[Moment::Roll, Moment::Compact, Moment::Publish, Moment::Snapshot]);
+        Class::SlowStorageThread => {
+            disk(DiskFault::Lane { lane: r.below(3) as usize, slower: r.scale(3, 300) })
+        }
+        Class::ClusterOutage => Fault::CrashAll { loss, down, stagger: r.below(2 * election) },
+        Class::PowerCut => {
+            Fault::Crash { victim, loss: CrashKind::Power, silent, armed: r.chance(0.6), down }
+        }
+        Class::SyncFailure
+        | Class::LeaderWriteFailure
+        | Class::VoteWriteFailure
+        | Class::ReadFailure
+        | Class::DirectoryLoss => restart(Restart::Fail { loss }),
+        Class::SlowDisk if r.chance(0.6) => disk(DiskFault::Slow { slower: r.scale(10, 1_000) }),
+        Class::SlowDisk => disk(DiskFault::Hang),
+        Class::CrashDuringFileChange => {
+            let moment =
+                one_of(r, &[WriteKind::Roll, WriteKind::Compact, WriteKind::Publish, WriteKind::Snapshot]);
             restart(Restart::CrashAt { moment, loss, silent })
         }
-        Class::C2 => Fault::Drift { victim, rate: 1.0 - DRIFT / 2.0 + DRIFT * r.unit() },
-        Class::C4 => restart(Restart::Reboot { shown: r.below(SECOND) }),
-        Class::C5 => client(ClientFault::NearExpiry {
+        Class::ClockDrift => Fault::Drift { victim, rate: 1.0 - DRIFT / 2.0 + DRIFT * r.unit() },
+        Class::ClockRestart => restart(Restart::Reboot { shown: r.below(SECOND) }),
+        Class::LeaderLostBeforeExpiry => client(ClientFault::NearExpiry {
             after: session / 10 * r.range(5, 13),
             lasts: session + r.below(2 * session),
         }),
-        Class::M13 => Fault::Wipe { victim, down },
-        Class::S1 => client(ClientFault::Cut),
-        Class::S7 => client(ClientFault::Kill { down: down + r.below(session) }),
-        Class::S8 => client(ClientFault::Pause { lasts: r.scale(session / 8, 2 * session + SECOND / 10) }),
-        Class::U1 => restart(Restart::Upgrade),
-        Class::U3 => {
+        Class::DirectoryWipe => Fault::Wipe { victim, down },
+        Class::ClientDisconnection => client(ClientFault::Cut),
+        Class::ClientKill => client(ClientFault::Kill { down: down + r.below(session) }),
+        Class::ClientPause => {
+            client(ClientFault::Pause { lasts: r.scale(session / 8, 2 * session + SECOND / 10) })
+        }
+        Class::Upgrade => restart(Restart::Upgrade),
+        Class::Downgrade => {
             let Version { map, lock } = Version::earlier(r);
             restart(Restart::Downgrade { map, lock })
         }
@@ -87,36 +104,47 @@ pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
 fn of_files(
     class: Class,
     victim: Target,
-    loss: Loss,
+    loss: CrashKind,
     lasts: Time,
     down: Time,
     r: &mut Random,
     settings: &Settings,
 ) -> Fault {
-    use Part::{Log, Manifest, Mark, Snapshot};
-    let harm = one_of(r, &[Harm::Bit, Harm::Bit, Harm::Bit, Harm::Zeros, Harm::Noise]);
-    let when = one_of(r, &[When::Down, When::Down, When::Running, When::Read]);
+    use FileKind::{Log, Manifest, Mark, Snapshot};
+    let harm =
+        one_of(r, &[ByteDamage::Bit, ByteDamage::Bit, ByteDamage::Bit, ByteDamage::Zeros, ByteDamage::Noise]);
+    let when = one_of(r, &[DamageTime::Down, DamageTime::Down, DamageTime::Running, DamageTime::Read]);
     let damage = |how| Fault::Damage { victim, how, down };
     let rot = |part, when| damage(Damage::Rot { part, harm, when, loss });
     match class {
-        Class::D4 => rot(if r.chance(0.1) { Mark } else { Log }, when),
-        Class::D5 => rot(Snapshot, when),
-        Class::D6 => damage(Damage::Astray {
+        Class::LogCorruption => rot(if r.chance(0.1) { Mark } else { Log }, when),
+        Class::SnapshotCorruption => rot(Snapshot, when),
+        Class::MisdirectedWrite => damage(Damage::Astray {
             part: one_of(r, &[Log, Log, Log, Snapshot, Manifest]),
-            way: one_of(r, &[Way::Elsewhere, Way::Elsewhere, Way::Nowhere, Way::InPart]),
+            way: one_of(
+                r,
+                &[WriteError::Elsewhere, WriteError::Elsewhere, WriteError::Nowhere, WriteError::InPart],
+            ),
         }),
-        Class::D7 if r.chance(0.2) => damage(Damage::Amnesia { harm }),
-        Class::D7 => rot(Manifest, if when == When::Read { When::Running } else { when }),
-        Class::D8 => {
-            let which = one_of(r, &[Which::First, Which::Middle, Which::Last, Which::Last]);
+        Class::ManifestCorruption if r.chance(0.2) => damage(Damage::Amnesia { harm }),
+        Class::ManifestCorruption => {
+            rot(Manifest, if when == DamageTime::Read { DamageTime::Running } else { when })
+        }
+        Class::FileLoss => {
+            let which = one_of(
+                r,
+                &[FilePosition::First, FilePosition::Middle, FilePosition::Last, FilePosition::Last],
+            );
             damage(Damage::Lose { part: one_of(r, &[Log, Log, Log, Snapshot, Manifest, Mark]), which, loss })
         }
-        Class::D12 => {
+        Class::FullDisk => {
             let how = DiskFault::Fill { more: r.below(2 * settings.segment_bytes) };
             Fault::Disk { victim, how, lasts: lasts + r.below(4 * settings.longest_election()) }
         }
-        Class::D16 => Fault::Exchange { victim: Target::Server(settings.servers - 1), lasts, down },
-        Class::D18 => Fault::Disk { victim, how: DiskFault::Shortage, lasts: 2 * lasts },
+        Class::ForeignDirectory => {
+            Fault::Exchange { victim: Target::Server(settings.servers - 1), lasts, down }
+        }
+        Class::DescriptorShortage => Fault::Disk { victim, how: DiskFault::Shortage, lasts: 2 * lasts },
         _ => unreachable!("{class:?} is constant and has no single faults"),
     }
 }

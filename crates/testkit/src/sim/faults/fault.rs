@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::Class;
-use crate::sim::devices::corruption::{Part, Way, When, Which};
-use crate::sim::devices::file::Harm;
-use crate::sim::devices::power_loss::Loss;
-use crate::sim::nodes::storage_threads::Moment;
+use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, WriteError};
+use crate::sim::devices::file::ByteDamage;
+use crate::sim::devices::power_loss::CrashKind;
+use crate::sim::nodes::storage_threads::WriteKind;
 use crate::sim::run::settings::Time;
 
 /// The victim of a fault.
@@ -53,9 +53,9 @@ pub(crate) enum Fault {
     /// All links of a server are slower.
     Slow { victim: Target, extra: Time, lasts: Time },
     /// A process crashes. If `armed`, it does so during its next write.
-    Crash { victim: Target, loss: Loss, silent: bool, armed: bool, down: Time },
+    Crash { victim: Target, loss: CrashKind, silent: bool, armed: bool, down: Time },
     /// All processes die.
-    CrashAll { loss: Loss, down: Time, stagger: Time },
+    CrashAll { loss: CrashKind, down: Time, stagger: Time },
     /// A process is paused. If `machine`, its disk is too.
     Pause { victim: Target, machine: bool, lasts: Time },
     /// The speed of a clock changes.
@@ -78,9 +78,9 @@ pub(crate) enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Restart {
     /// The process crashes during its next write of this kind.
-    CrashAt { moment: Moment, loss: Loss, silent: bool },
+    CrashAt { moment: WriteKind, loss: CrashKind, silent: bool },
     /// The next disk call that the class names fails, and the process stops.
-    Fail { loss: Loss },
+    Fail { loss: CrashKind },
     /// The state machine panics at the next entry.
     Panic,
     /// The next process takes a snapshot after each such number of logged bytes.
@@ -114,13 +114,13 @@ pub(crate) enum DiskFault {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Damage {
     /// A file is damaged.
-    Rot { part: Part, harm: Harm, when: When, loss: Loss },
+    Rot { part: FileKind, harm: ByteDamage, when: DamageTime, loss: CrashKind },
     /// Both copies of the manifest are damaged during a downtime.
-    Amnesia { harm: Harm },
+    Amnesia { harm: ByteDamage },
     /// A file is lost during a downtime.
-    Lose { part: Part, which: Which, loss: Loss },
+    Lose { part: FileKind, which: FilePosition, loss: CrashKind },
     /// The next write to such a file goes wrong.
-    Astray { part: Part, way: Way },
+    Astray { part: FileKind, way: WriteError },
 }
 
 /// How a client fails.
@@ -138,7 +138,7 @@ pub(crate) enum ClientFault {
 
 /// A fault with its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedFault {
     pub(crate) at: Time,
     pub(crate) class: Class,
     /// Seed of all random decisions during the fault. So a fault does not influence others.
@@ -148,7 +148,7 @@ pub(crate) struct Planned {
 
 impl Fault {
     /// A process crashes.
-    pub(crate) fn kill(server: usize, loss: Loss, down: Time) -> Fault {
+    pub(crate) fn kill(server: usize, loss: CrashKind, down: Time) -> Fault {
         Fault::Crash { victim: Target::Server(server), loss, silent: false, armed: false, down }
     }
 

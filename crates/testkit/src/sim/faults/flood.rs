@@ -50,7 +50,7 @@ impl World {
         let Some((last, compactable)) = self.log_of(flood.sender) else { return Ok(()) };
         flood.grew |= self.is_installing(flood.receiver) && last > flood.last;
         if flood.grew && compactable > flood.compactable {
-            self.coverage.fault(Class::M11);
+            self.coverage.fault(Class::LogOutgrowsSnapshot);
         } else if receives {
             flood.times -= 1;
             self.operate_after(BETWEEN, move |world| world.flood(flood));
@@ -73,7 +73,7 @@ impl World {
         }
         for number in 0..self.settings.clients {
             if self.clients[number].paused == 0 {
-                self.with_client(number, |client, shared| client.flood(AT_ONCE, shared))?;
+                self.with_client(number, |client, shared| client.flood(AT_ONCE, context))?;
             }
         }
         Ok(())

@@ -9,15 +9,14 @@ use atomix_protocol::{ClusterId, Configuration, HardState, Identity, Incarnation
 use atomix_storage::Storage;
 use bytes::Bytes;
 
-use crate::sim::checks::Check;
-use crate::sim::checks::checkers::id_of;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
+use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::restarts::storage_failed;
-use crate::sim::faults::server_state::Foreign;
+use crate::sim::faults::server_state::ForeignDirectory;
 use crate::sim::faults::stale_mark::no_op;
 use crate::sim::faults::{Class, Target};
-use crate::sim::nodes::server::configuration;
+use crate::sim::nodes::server::{configuration, id_of};
 use crate::sim::nodes::storage_threads::{Threads, recover};
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::{Random, mix};
@@ -42,7 +41,7 @@ impl World {
     pub(crate) fn exchange(&mut self, victim: Target, lasts: Time, down: Time, random: &mut Random) -> Check {
         let server = self.victim(victim);
         // It is always the same address. A server stops if most of its peers belong to another cluster.
-        let members = self.checker.membership.latest().map_or(0, |latest| latest.members.len());
+        let members = self.history.membership.latest().map_or(0, |latest| latest.members.len());
         let place = self.settings.servers > 2 && members > 2 && server + 1 == self.settings.servers;
         let runs = self.servers[server].process.is_some() && !self.is_foreign(server);
         // A joining server joins the first cluster that it finds.
@@ -50,22 +49,23 @@ impl World {
         if looks || !place || !runs || !self.belongs(server) {
             return Ok(());
         }
-        self.coverage.fault(Class::D16);
-        self.crash_for(down, server, Loss::Process, false, random);
+        self.coverage.fault(Class::ForeignDirectory);
+        self.crash_for(down, server, CrashKind::Process, false, random);
         let at = &mut self.servers[server];
-        at.foreign = Some(Foreign { own: std::mem::take(&mut *at.disk.lock()), stopped: false });
+        at.foreign = Some(ForeignDirectory { own: std::mem::take(&mut *at.disk.lock()), stopped: false });
         let batch = foreign_data(server, self.settings.servers, random);
         let written = recover(&at.disk, self.settings.segment_bytes).and_then(|(mut to, _)| to.write(&batch));
         written.map_err(|why| storage_failed(server, why))?;
         let lasts = lasts + self.settings.longest_election();
-        self.end_after(lasts, Class::D16, server, move |world| {
+        self.end_after(lasts, Class::ForeignDirectory, server, move |world| {
             // The server gets its own directory back, unless an operator has emptied the directory since.
             let Some(foreign) = &mut world.servers[server].foreign else { return Ok(()) };
             let own = std::mem::take(&mut foreign.own);
-            let mut random = Random::of(mix(world.seed, world.next_ending));
-            world.crash_for(down, server, Loss::Process, false, &mut random);
+            let mut random = Random::of(mix(world.seed, world.faults.last_number));
+            world.crash_for(down, server, CrashKind::Process, false, &mut random);
             let at = &mut world.servers[server];
-            (at.foreign, *at.disk.lock()) = (None, own);
+            at.foreign = None;
+            *at.disk.lock() = own;
             // The disk may have room again.
             at.disk.lock().limit(None);
             Ok(())
@@ -91,17 +91,29 @@ impl World {
     pub(crate) fn check_told_foreign(&self, server: Node, frame: &Bytes) -> Check {
         let consensus = frame.first().is_some_and(|kind| CONSENSUS.contains(kind));
         let is_told = consensus && self.is_foreign(server);
-        check!("I14", !is_told, "server {} of another cluster is spoken to of consensus", id_of(server))
+        check!(
+            Invariant::ServerIdentity,
+            !is_told,
+            "server {} of another cluster is spoken to of consensus",
+            id_of(server)
+        )
     }
 
     /// The server has noticed the error.
     pub(crate) fn foreign_stops(&mut self, server: Node, why: &str) {
-        self.trace.change(self.now, || format!("foreign {} stops: {why}", id_of(server)));
+        self.trace.change(self.now, || {
+            format!("server {} notices its foreign directory and stops: {why}", id_of(server))
+        });
         self.coverage.count(Situation::StrangerStopped, 1);
         if let Some(foreign) = &mut self.servers[server].foreign {
             foreign.stopped = true;
         }
-        self.crash(server, Loss::Process, false, &mut Random::of(mix(self.seed, self.next_ending)));
+        self.crash(
+            server,
+            CrashKind::Process,
+            false,
+            &mut Random::of(mix(self.seed, self.faults.last_number)),
+        );
     }
 }
 

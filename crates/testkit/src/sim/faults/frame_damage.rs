@@ -4,15 +4,17 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
-use crate::sim::checks::Check;
-use crate::sim::devices::network::{Node, Parcel, Told};
+use crate::sim::checks::{Check, Invariant};
+use crate::sim::devices::network::{Delivery, Node, Parcel};
 use crate::sim::faults::Class;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::Random;
+use crate::sim::run::scheduler::Event;
 use crate::sim::run::settings::MILLISECOND;
-use crate::sim::run::world::{Event, World};
+use crate::sim::run::world::World;
+use crate::sim::trace::wording;
 
 /// Probability that a frame is damaged.
 const PROBABILITY: f64 = 0.001;
@@ -23,7 +25,7 @@ impl World {
         if self.may_damage(&parcel.bytes).is_none() {
             return false;
         }
-        self.coverage.fault(Class::X2);
+        self.coverage.fault(Class::DamagedFrame);
         self.coverage.count(Situation::DamageRefused, 1);
         let Parcel { from, to, .. } = *parcel;
         self.after(0, Event::Link { at: to, other: from, up: false });
@@ -36,31 +38,34 @@ impl World {
 
     /// Now and then, returns a damaged copy of the frame.
     fn may_damage(&mut self, frame: &Bytes) -> Option<Bytes> {
-        let strikes = self.faults_on && self.swarm.has(Class::X2) && self.randoms.frames.chance(PROBABILITY);
+        let strikes = self.faults.allows(Class::DamagedFrame) && self.randoms.frames.chance(PROBABILITY);
         if strikes { damaged(&mut self.randoms.frames, frame) } else { None }
     }
 
     /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the
     /// connection.
-    pub(crate) fn deliver(&mut self, node: Node, mut told: Told) -> Check {
+    pub(crate) fn deliver(&mut self, node: Node, mut delivery: Delivery) -> Check {
         let mut broken = None;
-        if let Told::Frame(link, frame) = &mut told
+        if let Delivery::Frame(link, frame) = &mut told
             && let Some(damaged) = self.may_damage(frame)
         {
-            self.trace.change(self.now, || format!("damaged on its way to node {node}, link {link}"));
-            (broken, *frame) = (Some(*link), damaged);
+            self.trace_change(self.actor(node), |_| format!("gets a damaged frame on link {link}"));
+            broken = Some(*link);
+            *frame = damaged;
         }
+        self.trace_detail(self.actor(node), |world| wording::delivery(world, node, &delivery));
         let is_handled = match node.checked_sub(self.servers.len()) {
-            _ if node == self.console_node() => return self.tell_console(told),
-            _ if node == self.impostor_node() => return self.tell_impostor(told),
-            Some(client) => self.tell_client(client, told).map(|()| self.clients[client].paused == 0)?,
-            None => self.tell_server(node, told).map(|()| self.servers[node].inbox.is_empty())?,
+            _ if node == self.console_node() => return self.tell_console(delivery),
+            _ if node == self.impostor_node() => return self.tell_impostor(delivery),
+            Some(client) => self.tell_client(client, delivery).map(|()| self.clients[client].paused == 0)?,
+            None => self.tell_server(node, delivery).map(|()| self.servers[node].inbox.is_empty())?,
         };
         let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
-        self.coverage.fault(Class::X2);
+        self.coverage.fault(Class::DamagedFrame);
         self.coverage.count(Situation::DamageRefused, 1);
         let closed = self.network.other_end(node, link).is_none();
-        check!("X2", closed, "node {node} got a damaged frame on link {link}, and goes on with it")
+        check!(Invariant::FrameIntegrity, closed, "got a damaged frame on link {link}, and goes on with it")
+            .at(self.actor(node))
     }
 }
 
@@ -92,7 +97,7 @@ mod tests {
     use crate::sim::run::random::Component;
 
     #[test]
-    fn damage_is_always_such_as_can_be_told() {
+    fn a_damaged_frame_never_decodes() {
         let mut random = Random::stream(1, Component::Frames, 0);
         let frame = Frame::Ping(77).encode(GroupId::DEFAULT);
         let all: Vec<Bytes> = (0..200).filter_map(|_| damaged(&mut random, &frame)).collect();

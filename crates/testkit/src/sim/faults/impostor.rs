@@ -16,19 +16,19 @@ use atomix_protocol::{
 };
 use bytes::Bytes;
 
-use crate::sim::checks::Check;
-use crate::sim::devices::network::{Node, Told};
+use crate::sim::checks::{Check, Invariant};
+use crate::sim::devices::network::{Delivery, Node};
 use crate::sim::faults::Class;
 use crate::sim::faults::foreign_directory::CONSENSUS;
-use crate::sim::faults::invalid_messages::absurd;
-use crate::sim::faults::outsiders::{Guise, Rival, Visit};
+use crate::sim::faults::impostor_state::{FalseIdentity, Rival, Visit};
+use crate::sim::faults::invalid_messages::invalid_message;
 use crate::sim::nodes::server::Server;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::Random;
 use crate::sim::run::world::World;
 
 /// Limit of frames for each connection.
-const WORDS: u64 = 8;
+const FRAMES_PER_VISIT: u64 = 8;
 
 impl World {
     pub(crate) fn impostor_node(&self) -> Node {
@@ -36,14 +36,14 @@ impl World {
     }
 
     fn leave(&mut self) {
-        if let Some(visit) = self.impostor.at.take() {
+        if let Some(visit) = self.faults.impostor.at.take() {
             self.network.close(self.now, self.impostor_node(), visit.link);
         }
     }
 
     /// Ends all connections of this node.
     pub(crate) fn end_impostor(&mut self) {
-        self.impostor.at = None;
+        self.faults.impostor.at = None;
         self.network.gone(self.now, self.impostor_node(), false);
         self.settle_network();
     }
@@ -53,17 +53,20 @@ impl World {
         self.leave();
         let server = self.randoms.hostile.pick(&self.servers_that(Server::is_running))?;
         let others = self.servers_that(|other| other.is_running() && other.number != server);
-        let mut guises = vec![Guise::Absent, Guise::Client, Guise::Double, Guise::Foreign];
-        guises.retain(|guise| self.swarm.has(guise.class()));
+        let mut guises =
+            vec![FalseIdentity::Absent, FalseIdentity::Client, FalseIdentity::Double, FalseIdentity::Foreign];
+        guises.retain(|guise| self.faults.has(guise.class()));
         let guise = self.randoms.hostile.pick(&guises)?;
         let id = match guise {
-            Guise::Client => None,
-            Guise::Absent => Some(self.draw_absent()?),
-            Guise::Double | Guise::Foreign => Some(self.servers[self.randoms.hostile.pick(&others)?].id?),
+            FalseIdentity::Client => None,
+            FalseIdentity::Absent => Some(self.draw_absent()?),
+            FalseIdentity::Double | FalseIdentity::Foreign => {
+                Some(self.servers[self.randoms.hostile.pick(&others)?].id?)
+            }
         };
-        self.impostor.links += 1;
-        let link = LinkId(self.impostor.links);
-        self.impostor.at = Some(Visit { link, guise, id, server, called: false, rival: None });
+        self.faults.impostor.links += 1;
+        let link = LinkId(self.faults.impostor.links);
+        self.faults.impostor.at = Some(Visit { link, guise, id, server, called: false, rival: None });
         self.network.dial(self.now, self.impostor_node(), link, server);
         self.settle_network();
         Some(())
@@ -73,25 +76,25 @@ impl World {
     pub(crate) fn is_deceived(&mut self, to: Node) -> bool {
         // It is always the same address. A server stops if most of its peers belong to another cluster.
         let is_place = self.settings.servers > 2 && to == self.settings.servers - 1;
-        let is_free = is_place && self.servers[to].process.is_none() && self.impostor.at.is_none();
-        self.faults_on && self.swarm.has(Class::N12) && is_free && self.randoms.hostile.chance(0.3)
+        let is_free = is_place && self.servers[to].process.is_none() && self.faults.impostor.at.is_none();
+        self.faults.allows(Class::ForeignClusterPeer) && is_free && self.randoms.hostile.chance(0.3)
     }
 
-    pub(crate) fn tell_impostor(&mut self, told: Told) -> Check {
-        match (told, self.impostor.at) {
-            (Told::Accepted(connection), _) => {
+    pub(crate) fn tell_impostor(&mut self, delivery: Delivery) -> Check {
+        match (delivery, self.faults.impostor.at) {
+            (Delivery::Accepted(connection), _) => {
                 self.leave();
-                self.impostor.links += 1;
-                let link = LinkId(self.impostor.links);
+                self.faults.impostor.links += 1;
+                let link = LinkId(self.faults.impostor.links);
                 self.network.accepted(connection, link);
                 let server = self.network.other_end(self.impostor_node(), link).unwrap_or(0);
-                let guise = Guise::Foreign;
+                let guise = FalseIdentity::Foreign;
                 let id = self.servers[self.settings.servers - 1].id;
-                self.impostor.at = Some(Visit { link, guise, id, server, called: true, rival: None });
+                self.faults.impostor.at = Some(Visit { link, guise, id, server, called: true, rival: None });
             }
-            (Told::Dialed(link), Some(visit)) if link == visit.link => self.greet(visit),
-            (Told::Closed(link), Some(visit)) if link == visit.link => self.impostor.at = None,
-            (Told::Frame(link, frame), Some(visit)) if link == visit.link => self.hear(visit, &frame)?,
+            (Delivery::Dialed(link), Some(visit)) if link == visit.link => self.greet(visit),
+            (Delivery::Closed(link), Some(visit)) if link == visit.link => self.faults.impostor.at = None,
+            (Delivery::Frame(link, frame), Some(visit)) if link == visit.link => self.hear(visit, &frame)?,
             _ => {}
         }
         Ok(())
@@ -99,39 +102,48 @@ impl World {
 
     fn greet(&mut self, visit: Visit) {
         let mut hello = Hello::of_client(None, BootNonce(self.randoms.hostile.next()));
-        if visit.guise != Guise::Client {
-            let Some(latest) = self.checker.membership.latest() else { return self.leave() };
+        if visit.guise != FalseIdentity::Client {
+            let Some(latest) = self.history.membership.latest() else { return self.leave() };
             let Some(member) = visit.id.and_then(|id| latest.member(id)) else { return self.leave() };
-            let cluster = Some(ClusterId(latest.cluster.0 ^ u128::from(visit.guise == Guise::Foreign)));
+            let cluster =
+                Some(ClusterId(latest.cluster.0 ^ u128::from(visit.guise == FalseIdentity::Foreign)));
             let incarnation = member.incarnation;
             hello = Hello { role: Role::Peer, cluster, server: visit.id, incarnation, ..hello };
         }
         self.coverage.fault(visit.guise.class());
-        let double = visit.id.filter(|_| visit.guise == Guise::Double);
-        self.impostor.at =
+        let double = visit.id.filter(|_| visit.guise == FalseIdentity::Double);
+        self.faults.impostor.at =
             Some(Visit { rival: double.and_then(|id| self.rival_of(visit.server, id)), ..visit });
         self.send_frame(self.impostor_node(), visit.link, Frame::Hello(hello).encode(GroupId::DEFAULT));
         self.settle_network();
     }
 
     fn hear(&mut self, visit: Visit, frame: &Bytes) -> Check {
-        let same_cluster = visit.guise != Guise::Foreign;
+        let same_cluster = visit.guise != FalseIdentity::Foreign;
         let server = visit.server + 1;
         // Damaged frames don't count.
         let allowed = same_cluster || Frame::decode(frame).is_err() || !CONSENSUS.contains(&frame[0]);
-        check!("I14", allowed, "server {server} speaks of consensus to a server of another cluster")?;
+        check!(
+            Invariant::ServerIdentity,
+            allowed,
+            "server {server} speaks of consensus to a server of another cluster"
+        )?;
         match Frame::decode(frame) {
             Ok(Frame::Hello(_)) if visit.called => {
                 // The server has dialled and speaks first.
                 self.greet(visit);
-                self.say_absurd(visit);
+                self.send_invalid(visit);
             }
             Ok(Frame::Hello(answer)) => {
                 // A server without a cluster accepts any peer, but only to form a cluster. By now it may
                 // belong to one.
                 let allowed = same_cluster || answer.cluster.is_none();
-                check!("I14", allowed, "server {server} lets in a server of another cluster")?;
-                self.say_absurd(visit);
+                check!(
+                    Invariant::ServerIdentity,
+                    allowed,
+                    "server {server} lets in a server of another cluster"
+                )?;
+                self.send_invalid(visit);
             }
             Ok(Frame::Refusal(refusal)) => {
                 match refusal.reason {
@@ -147,15 +159,15 @@ impl World {
         Ok(())
     }
 
-    fn say_absurd(&mut self, visit: Visit) {
+    fn send_invalid(&mut self, visit: Visit) {
         // A running member would be responsible for these messages.
-        if visit.guise == Guise::Double {
+        if visit.guise == FalseIdentity::Double {
             return self.leave();
         }
-        for _ in 0..self.randoms.hostile.range(1, WORDS) {
+        for _ in 0..self.randoms.hostile.range(1, FRAMES_PER_VISIT) {
             let frame = match (visit.guise, self.servers[visit.server].raft()) {
-                (Guise::Client, _) => Frame::Request(nonsense(&mut self.randoms.hostile)),
-                (_, Some(raft)) => Frame::Peer(absurd(&mut self.randoms.hostile, raft)),
+                (FalseIdentity::Client, _) => Frame::Request(invalid_request(&mut self.randoms.hostile)),
+                (_, Some(raft)) => Frame::Peer(invalid_message(&mut self.randoms.hostile, raft)),
                 _ => break,
             };
             self.send_frame(self.impostor_node(), visit.link, frame.encode(GroupId::DEFAULT));
@@ -166,14 +178,14 @@ impl World {
     pub(crate) fn rival_of(&self, server: Node, id: ServerId) -> Option<Rival> {
         let rival = self.rival_now(server, self.node_of(id).filter(|real| *real != server)?, id);
         // Damaged frames close connections. A machine may pause after a read by lease.
-        let is_quiet = !self.swarm.has(Class::X2) && self.settings.promise.is_zero();
+        let is_quiet = !self.faults.has(Class::DamagedFrame) && self.settings.promise.is_zero();
         (is_quiet && self.can_answer(server, &rival)).then_some(rival)
     }
 
     fn rival_now(&self, server: Node, real: Node, id: ServerId) -> Rival {
         let epochs = (self.servers[server].epoch, self.servers[real].epoch);
         let configuration = self.servers[server].configuration().map(|configuration| configuration.index);
-        Rival { real, id, epochs, faults: (self.next_ending, self.network.resets), configuration }
+        Rival { real, id, epochs, faults: (self.faults.last_number, self.network.resets), configuration }
     }
 
     /// Whether both servers run, reach each other, and have a working connection. Then the real member can
@@ -197,25 +209,30 @@ impl World {
 
     /// Before a server steps: checks that the real member was reachable so far.
     pub(crate) fn watch_rival(&mut self, server: Node) {
-        let Some(visit) = self.impostor.at.filter(|visit| visit.server == server) else { return };
+        let Some(visit) = self.faults.impostor.at.filter(|visit| visit.server == server) else { return };
         let undisturbed = visit.rival.filter(|rival| *rival == self.rival_now(server, rival.real, rival.id));
         let rival = undisturbed.filter(|rival| self.can_answer(server, rival));
-        self.impostor.at = Some(Visit { rival, ..visit });
+        self.faults.impostor.at = Some(Visit { rival, ..visit });
     }
 
     /// A server accepts no other process instead of a reachable member.
     pub(crate) fn check_rival(&mut self, server: Node) -> Check {
-        let visit = self.impostor.at.filter(|visit| visit.server == server);
+        let visit = self.faults.impostor.at.filter(|visit| visit.server == server);
         let Some(Visit { link, rival: Some(rival), .. }) = visit else { return Ok(()) };
         let Some((_, link)) = self.network.stands(self.impostor_node(), link) else { return Ok(()) };
         let disturbed = rival != self.rival_now(server, rival.real, rival.id);
         let is_linked = self.links_with(server, rival.id).contains(&link);
-        check!("I14", disturbed || !is_linked, "lets in another process as {}, which is reachable", rival.id)
+        check!(
+            Invariant::ServerIdentity,
+            disturbed || !is_linked,
+            "lets in another process as {}, which is reachable",
+            rival.id
+        )
     }
 }
 
 /// Draws an invalid client request.
-fn nonsense(r: &mut Random) -> ClientRequest {
+fn invalid_request(r: &mut Random) -> ClientRequest {
     let number = r.pick(&[0, 1, 1 << 32, u64::MAX - 1, u64::MAX]).unwrap_or(0);
     let session = SessionId(number);
     let key = SessionKey(r.token());

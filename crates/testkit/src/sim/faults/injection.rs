@@ -1,33 +1,37 @@
 //! Begins and ends faults.
 
 use crate::sim::checks::Check;
+use crate::sim::checks::term_stability::TermStability;
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
-use crate::sim::faults::server_state::Armed;
-use crate::sim::faults::{Class, ClientFault, DiskFault, Fault, Planned, Shape, Target};
+use crate::sim::devices::power_loss::CrashKind;
+use crate::sim::faults::server_state::PlannedCrash;
+use crate::sim::faults::state::ActiveFault;
+use crate::sim::faults::{Class, ClientFault, DiskFault, Fault, PlannedFault, Shape, Target};
 use crate::sim::nodes::client::Client;
-use crate::sim::nodes::storage_threads::{LANES, Moment};
+use crate::sim::nodes::storage_threads::{LANES, WriteKind};
 use crate::sim::run::random::{Component, Random};
+use crate::sim::run::scheduler::{Event, Later};
 use crate::sim::run::settings::Time;
-use crate::sim::run::world::{Ending, Event, Later, World};
+use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, fault_wording};
 
 impl World {
     /// Schedules the next fault of a source.
     pub(crate) fn schedule_fault(&mut self, source: usize) {
-        if let Some(planned) = self.sources[source](&self.settings) {
+        if let Some(planned) = self.faults.sources[source](&self.settings) {
             self.schedule(planned.at, Event::Fault(source, planned));
         }
     }
 
-    pub(crate) fn on_fault(&mut self, source: usize, planned: Planned) -> Check {
-        if !self.faults_on {
+    pub(crate) fn on_fault(&mut self, source: usize, planned: PlannedFault) -> Check {
+        if !self.faults.enabled {
             return Ok(());
         }
         self.schedule_fault(source);
-        let Planned { class, fault, seed, .. } = planned.clone();
-        self.trace.change(self.now, || format!("{class:?}: {fault:?}"));
-        self.struck.push(planned);
-        self.strike(class, fault, &mut Random::of(seed))
+        let PlannedFault { class, fault, seed, .. } = planned.clone();
+
+        self.faults.injected.push(planned);
+        self.inject(class, fault, &mut Random::of(seed))
     }
 
     pub(crate) fn victim(&self, target: Target) -> Node {
@@ -38,7 +42,25 @@ impl World {
         }
     }
 
-    pub(crate) fn strike(&mut self, class: Class, fault: Fault, random: &mut Random) -> Check {
+    fn trace_fault(&mut self, class: Class, fault: &Fault) {
+        self.trace_change(Actor::Cluster, |world| {
+            let name = |target| {
+                let server = world.victim(target);
+                let role = if world.leader() == Some(server) { " (the leader)" } else { "" };
+                format!("{}{role}", Actor::Server(server))
+            };
+            let mut fault = fault.clone();
+            if let Fault::Client { client, .. } = &mut fault {
+                // The plan may be for more clients.
+                *client %= world.settings.clients.max(1);
+            }
+            format!("fault {class}: {}", fault_wording::fault(&fault, name))
+        });
+    }
+
+    /// Begins a fault. It has no effect if its victim is down, or if the cluster could not recover.
+    pub(crate) fn inject(&mut self, class: Class, fault: Fault, random: &mut Random) -> Check {
+        self.trace_fault(class, &fault);
         match fault {
             Fault::Cut { shape, victim, with_clients, lasts } => {
                 let victim = self.victim(victim);
@@ -63,9 +85,9 @@ impl World {
             Fault::Crash { victim, .. } if self.servers[self.victim(victim)].process.is_none() => {}
             Fault::Crash { victim, loss, silent, armed: true, down } => {
                 let server = self.victim(victim);
-                let moment = Moment::Write;
+                let moment = WriteKind::Write;
                 let seed = random.next();
-                self.servers[server].armed = Some(Armed { class, moment, loss, silent, down, seed });
+                self.servers[server].armed = Some(PlannedCrash { class, moment, loss, silent, down, seed });
             }
             Fault::Crash { victim, loss, silent, armed: false, down } => {
                 self.coverage.fault(class);
@@ -75,7 +97,7 @@ impl World {
                 let up = self.servers.iter().any(|server| server.process.is_some());
                 self.coverage.faults_of(class, u64::from(up));
                 for server in 0..self.servers.len() {
-                    self.crash(server, loss, loss == Loss::Power, random);
+                    self.crash(server, loss, loss == CrashKind::Power, random);
                     self.after(down + random.below(stagger + 1), Event::Boot(server));
                 }
             }
@@ -92,12 +114,12 @@ impl World {
             Fault::Disk { victim, how, lasts } => {
                 let server = self.victim(victim);
                 // A full disk counts when it refuses a write.
-                let counts = self.servers[server].process.is_some() && class != Class::D12;
+                let counts = self.servers[server].process.is_some() && class != Class::FullDisk;
                 self.coverage.faults_of(class, u64::from(counts));
                 self.hinder_disk(class, server, how, lasts);
             }
             Fault::Damage { victim, how, down } => self.damage(class, self.victim(victim), how, down, random),
-            Fault::Client { client, how } => self.strike_client(class, client, how, random),
+            Fault::Client { client, how } => self.inject_into_client(class, client, how, random),
         }
         Ok(())
     }
@@ -145,7 +167,7 @@ impl World {
         });
     }
 
-    fn strike_client(&mut self, class: Class, client: usize, how: ClientFault, random: &mut Random) {
+    fn inject_into_client(&mut self, class: Class, client: usize, how: ClientFault, random: &mut Random) {
         let client = client % self.settings.clients.max(1);
         match how {
             ClientFault::Cut => self.reset_node(class, self.servers.len() + client, false, || true),
@@ -163,7 +185,7 @@ impl World {
                 self.pause_client(client, lasts);
                 let seed = random.next();
                 self.end_after(after, class, self.servers.len() + client, move |world| {
-                    let Some(leader) = world.leader().filter(|_| world.faults_on) else { return Ok(()) };
+                    let Some(leader) = world.leader().filter(|_| world.faults.enabled) else { return Ok(()) };
                     world.coverage.fault(class);
                     world.remove_leader(leader, seed)
                 });
@@ -172,37 +194,41 @@ impl World {
     }
 
     fn pause_client(&mut self, client: usize, lasts: Time) {
+        self.trace_change(Actor::Client(client), |_| "is paused".into());
         self.clients[client].paused += 1;
-        self.end_after(lasts, Class::S8, self.servers.len() + client, move |world| {
+        self.end_after(lasts, Class::ClientPause, self.servers.len() + client, move |world| {
             world.clients[client].paused -= 1;
             if world.clients[client].paused == 0 { world.wake_client(client) } else { Ok(()) }
         });
     }
 
     /// Calls `end` when all faults end.
-    pub(crate) fn end_with_all(&mut self, class: Class, node: Node, end: impl Later) {
-        self.next_ending += 1;
-        self.active.insert(self.next_ending, Ending(class, node, Box::new(end)));
+    pub(crate) fn end_with_all(&mut self, class: Class, node: Option<Node>, end: impl Later) {
+        self.faults.activate(ActiveFault { class, node, since: self.now, end: Box::new(end) });
     }
 
     /// Calls `end` after a time, or earlier if all faults end.
     pub(crate) fn end_after(&mut self, lasts: Time, class: Class, node: Node, end: impl Later) {
-        self.end_with_all(class, node, end);
-        self.end_in(lasts, self.next_ending);
+        self.end_with_all(class, Some(node), end);
+        self.end_in(lasts, self.faults.last_number);
     }
 
     /// Ends a fault after a time, unless it has ended by then.
     pub(crate) fn end_in(&mut self, wait: Time, fault: u64) {
-        self.call_after(wait, move |world| world.active.remove(&fault).map_or(Ok(()), |end| world.end(end)));
+        self.call_after(wait, move |world| {
+            world.faults.active.remove(&fault).map_or(Ok(()), |end| world.end(end))
+        });
     }
 
-    fn end(&mut self, Ending(class, node, end): Ending) -> Check {
-        self.trace.change(self.now, || format!("ends {class:?} at node {node}"));
-        end(self)
+    fn end(&mut self, fault: ActiveFault) -> Check {
+        self.trace_change(Actor::Cluster, |world| {
+            format!("fault ends: {}", fault_wording::active(world, &fault))
+        });
+        (fault.end)(self)
     }
 
     pub(crate) fn wake_server(&mut self, server: Node) -> Check {
-        self.deaf.remove(&server);
+        self.checkers.term_stability.forget(server);
         if self.servers[server].is_running() { self.step(server) } else { Ok(()) }
     }
 
@@ -220,14 +246,14 @@ impl World {
 
     /// Ends all faults for good.
     pub(crate) fn heal(&mut self) -> Check {
-        self.check_deaf()?;
-        self.faults_on = false;
+        self.checkers.term_stability.check(&self.servers, self.now, &self.settings)?;
+        self.faults.enabled = false;
         self.upgrade_all();
         for server in 0..self.servers.len() {
             self.servers[server].armed = None;
             if self.servers[server].faults.broken {
                 let mut random = Random::stream(self.seed, Component::End, server as u64 + 1);
-                self.crash(server, Loss::Process, false, &mut random);
+                self.crash(server, CrashKind::Process, false, &mut random);
             }
         }
         self.end_all()
@@ -235,16 +261,16 @@ impl World {
 
     /// Ends the active faults and starts all stopped servers.
     pub(crate) fn end_all(&mut self) -> Check {
-        self.trace.change(self.now, || "all is healed".into());
-        for (_, ending) in std::mem::take(&mut self.active) {
+        self.trace.change(self.now, || "end phase: all faults end, and all servers start".into());
+        for (_, ending) in std::mem::take(&mut self.faults.active) {
             self.end(ending)?;
         }
-        self.left_out.clear();
+        self.faults.left_out.clear();
         self.end_console();
         self.end_impostor();
         self.network.heal(self.now);
         self.settle_network();
-        self.deaf.clear();
+        self.checkers.term_stability = TermStability::default();
         for server in 0..self.servers.len() {
             if self.servers[server].has_begun() {
                 self.boot(server)?;

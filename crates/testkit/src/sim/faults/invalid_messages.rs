@@ -21,6 +21,7 @@ use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
 use crate::sim::run::settings::MILLISECOND;
 use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, wording};
 
 /// Mean time between two attempts.
 const MEAN: u64 = 400 * MILLISECOND;
@@ -28,24 +29,27 @@ const MEAN: u64 = 400 * MILLISECOND;
 const NOBODY: ServerId = ServerId(1 << 40);
 
 /// Numbers that may overflow, or that a reader must not trust.
-const ABSURD: [u64; 6] = [0, 1, 1 << 32, (1 << 63) - 1, u64::MAX - 1, u64::MAX];
+const EXTREMES: [u64; 6] = [0, 1, 1 << 32, (1 << 63) - 1, u64::MAX - 1, u64::MAX];
 
 impl World {
     pub(crate) fn start_hostile(&mut self) {
-        if [Class::X3, Class::O2, Class::N12].into_iter().any(|class| self.swarm.has(class)) {
+        if [Class::InvalidMessages, Class::DuplicateIdentity, Class::ForeignClusterPeer]
+            .into_iter()
+            .any(|class| self.faults.has(class))
+        {
             self.call_after(MEAN, World::on_hostile);
         }
     }
 
     pub(crate) fn on_hostile(&mut self) -> Check {
-        if !self.faults_on {
+        if !self.faults.enabled {
             self.end_impostor();
             return Ok(());
         }
         let wait = self.randoms.hostile.exponential(MEAN) + MILLISECOND;
         self.call_after(wait, World::on_hostile);
         if self.profile == Profile::Core {
-            return self.speak_to_bare();
+            return self.send_invalid_to_raft();
         }
         self.send_impostor();
         Ok(())
@@ -63,7 +67,7 @@ impl World {
         self.servers[self.randoms.hostile.pick(&down)?].id
     }
 
-    fn speak_to_bare(&mut self) -> Check {
+    fn send_invalid_to_raft(&mut self) -> Check {
         let Some(absent) = self.draw_absent() else { return Ok(()) };
         let running = self.servers_that(Server::is_running);
         let Some(to) = self.randoms.hostile.pick(&running) else {
@@ -76,9 +80,11 @@ impl World {
                 1 => NOBODY,
                 _ => absent,
             };
-            let message = absurd(&mut self.randoms.hostile, raft);
-            self.coverage.fault(Class::X3);
-            self.trace.change(self.now, || format!("impostor as {from} to {}: {message:?}", raft.server()));
+            let message = invalid_message(&mut self.randoms.hostile, raft);
+            self.coverage.fault(Class::InvalidMessages);
+            self.trace_change(Actor::Impostor, |_| {
+                format!("sends as member {from} to {}: {}", Actor::Server(to), wording::message(&message))
+            });
             self.give(to, Input::Raft(RaftInput::Received { from, message }))?;
         }
         Ok(())
@@ -86,11 +92,11 @@ impl World {
 }
 
 /// Draws an invalid message.
-pub(crate) fn absurd(r: &mut Random, receiver: &Raft) -> PeerMessage {
+pub(crate) fn invalid_message(r: &mut Random, receiver: &Raft) -> PeerMessage {
     let current = receiver.term();
     let last = receiver.last();
-    let number = r.pick(&ABSURD).unwrap_or(0);
-    let other = r.pick(&ABSURD).unwrap_or(0);
+    let number = r.pick(&EXTREMES).unwrap_or(0);
+    let other = r.pick(&EXTREMES).unwrap_or(0);
     // The term is either past, or too high to be accepted.
     let past = Term(current.0.saturating_sub(1 + r.below(3)));
     let future = Term(r.pick(&[u64::MAX, u64::MAX - 1, 1 << 63, current.0 + (1 << 33)]).unwrap_or(u64::MAX));

@@ -1,13 +1,14 @@
 //! Links that are cut, stalled, slow or broken, and servers that receive no messages.
 
 use crate::sim::checks::Check;
-use crate::sim::checks::checkers::id_of;
 use crate::sim::devices::network::Node;
 use crate::sim::faults::{Class, Fault, Shape};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
+use crate::sim::run::scheduler::Event;
 use crate::sim::run::settings::{MILLISECOND, Time};
-use crate::sim::run::world::{Event, World};
+use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, fault_wording};
 
 /// Number of proposals in a burst.
 const BURST: u64 = 6;
@@ -22,8 +23,12 @@ impl World {
         let mut pairs = cut_links(shape, servers, victim, r);
         if with_clients && matches!(shape, Shape::Isolate | Shape::Mute | Shape::Deaf) {
             for node in servers..servers + self.clients.len() {
-                pairs.extend((shape != Shape::Deaf).then_some((victim, node)));
-                pairs.extend((shape != Shape::Mute).then_some((node, victim)));
+                if shape != Shape::Deaf {
+                    pairs.push((victim, node));
+                }
+                if shape != Shape::Mute {
+                    pairs.push((node, victim));
+                }
             }
         } else if !with_clients && !pairs.is_empty() {
             // Some clients are on the victim's side. They lose all servers that the victim loses.
@@ -39,23 +44,32 @@ impl World {
     pub(crate) fn move_cut_later(&mut self, victim: Node, pairs: &Links, lasts: Time, random: &mut Random) {
         if let Some(next) = self.other_servers(victim).find(|other| !pairs.contains(&(victim, *other))) {
             let random = Random::of(random.next());
-            self.end_after(lasts, Class::N3, victim, move |world| world.move_cut(next, lasts, random));
+            self.end_after(lasts, Class::SymmetricPartition, victim, move |world| {
+                world.move_cut(next, lasts, random)
+            });
         }
         // The old leader gets more entries than the new one will have at first.
         if self.profile == Profile::Core {
             let burst = move |world: &mut World| world.propose(victim, BURST);
-            (0..6).for_each(|n| self.call_after((1 + 8 * n) * MILLISECOND, burst));
+            for n in 0..6 {
+                self.call_after((1 + 8 * n) * MILLISECOND, burst);
+            }
         }
     }
 
     /// The partition moves: now another server is isolated, and soon the leader of the others is paused.
     fn move_cut(&mut self, victim: Node, lasts: Time, mut random: Random) -> Check {
-        if self.faults_on {
-            self.strike(Class::N3, Fault::isolate(victim, 2 * lasts), &mut random)?;
-            self.end_after(random.below(self.settings.longest_election()), Class::N3, victim, move |world| {
-                let Some(leader) = world.leader().filter(|_| world.faults_on) else { return Ok(()) };
-                world.strike(Class::P3, Fault::pause(leader, false, lasts), &mut random)
-            });
+        if self.faults.enabled {
+            self.inject(Class::SymmetricPartition, Fault::isolate(victim, 2 * lasts), &mut random)?;
+            self.end_after(
+                random.below(self.settings.longest_election()),
+                Class::SymmetricPartition,
+                victim,
+                move |world| {
+                    let Some(leader) = world.leader().filter(|_| world.faults.enabled) else { return Ok(()) };
+                    world.inject(Class::ProcessPause, Fault::pause(leader, false, lasts), &mut random)
+                },
+            );
         }
         Ok(())
     }
@@ -68,13 +82,16 @@ impl World {
     pub(crate) fn clog(&mut self, from: Node, lasts: Time, random: &mut Random) {
         let to = random.below(self.servers.len() as u64) as usize;
         if from != to {
-            self.block(Class::N10, vec![(from, to)], lasts, random);
+            self.block(Class::StalledLink, vec![(from, to)], lasts, random);
         }
     }
 
     /// Cuts at least one link for a time.
     pub(crate) fn block(&mut self, class: Class, pairs: Links, lasts: Time, random: &mut Random) {
         self.coverage.fault(class);
+        self.trace_change(Actor::Cluster, |world| {
+            format!("links are cut: {}", fault_wording::links(world, &pairs))
+        });
         for (from, to) in &pairs {
             self.network.block(*from, *to);
             // Some servers notice the broken link before the cut ends.
@@ -82,13 +99,16 @@ impl World {
                 self.after(random.below(lasts), Event::Link { at: *to, other: *from, up: false });
             }
         }
-        self.look_for_deaf();
-        self.end_after(lasts, class, pairs[0].0, move |world| world.unblock(&pairs));
+        self.checkers.term_stability.watch(&self.servers, &self.network, self.now);
+        self.end_with_all(class, None, move |world| world.unblock(&pairs));
+        self.end_in(lasts, self.faults.last_number);
     }
 
     pub(crate) fn unblock(&mut self, pairs: &Links) -> Check {
-        self.trace.change(self.now, || format!("ends Cut({pairs:?})"));
-        self.check_deaf()?;
+        self.trace_change(Actor::Cluster, |world| {
+            format!("cut links are restored: {}", fault_wording::links(world, pairs))
+        });
+        self.checkers.term_stability.check(&self.servers, self.now, &self.settings)?;
         for &(from, to) in pairs {
             self.network.unblock(self.now, from, to);
             if !self.network.is_blocked(from, to) {
@@ -96,7 +116,7 @@ impl World {
             }
         }
         self.settle_network();
-        self.look_for_deaf();
+        self.checkers.term_stability.watch(&self.servers, &self.network, self.now);
         Ok(())
     }
 
@@ -111,12 +131,12 @@ impl World {
 
     pub(crate) fn reset(&mut self, server: Node, half_open: bool, random: &mut Random) {
         if self.profile == Profile::Full {
-            return self.reset_node(Class::N9, server, half_open, || random.chance(0.5));
+            return self.reset_node(Class::ConnectionReset, server, half_open, || random.chance(0.5));
         }
         let other = random.below(self.servers.len() as u64) as usize;
         if other != server {
             let both = [server, other].into_iter().all(|node| self.servers[node].process.is_some());
-            self.coverage.faults_of(Class::N9, u64::from(both));
+            self.coverage.faults_of(Class::ConnectionReset, u64::from(both));
             self.after(0, Event::Link { at: other, other: server, up: false });
             if !half_open {
                 self.after(0, Event::Link { at: server, other, up: false });
@@ -131,37 +151,10 @@ impl World {
     pub(crate) fn reset_node(&mut self, class: Class, node: Node, half: bool, mut hit: impl FnMut() -> bool) {
         let broken: Vec<_> = self.network.connections_of(node).into_iter().filter(|_| hit()).collect();
         self.coverage.faults_of(class, u64::from(!broken.is_empty()));
-        broken.into_iter().for_each(|connection| self.network.reset(self.now, connection, half));
+        for connection in broken {
+            self.network.reset(self.now, connection, half);
+        }
         self.settle_network();
-    }
-
-    /// Records which running servers receive no messages from now on.
-    pub(crate) fn look_for_deaf(&mut self) {
-        for (server, at) in self.servers.iter().enumerate() {
-            let hears = self.other_servers(server).any(|other| !self.network.is_blocked(other, server));
-            let is_deaf = !hears && !self.decides_alone(server) && at.is_running();
-            if let Some(raft) = at.raft().filter(|_| is_deaf) {
-                self.deaf.entry(server).or_insert((self.now, raft.term().0, at.epoch));
-            } else {
-                self.deaf.remove(&server);
-            }
-        }
-    }
-
-    /// A server that receives no messages does not raise its term and does not lead on.
-    pub(crate) fn check_deaf(&mut self) -> Check {
-        let patience = 3 * self.settings.longest_election();
-        for (server, (since, term, epoch)) in std::mem::take(&mut self.deaf) {
-            let at = &self.servers[server];
-            let Some(raft) = at.raft().filter(|_| at.epoch == epoch && at.is_running()) else { continue };
-            let now = raft.term().0;
-            let deaf = || format!("server {} has received nothing since {since} us", id_of(server));
-            // Messages that arrived before the cut may raise the term once.
-            check!("L7", now <= term + 2, "{}, and went from term {term} to {now}", deaf())?;
-            let leads = raft.role() == atomix_raft::Role::Leader && !self.decides_alone(server);
-            check!("L7", !leads || self.now - since < patience, "{}, and leads term {now}", deaf())?;
-        }
-        Ok(())
     }
 }
 

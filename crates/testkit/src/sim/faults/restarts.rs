@@ -8,35 +8,41 @@ use atomix_engine::{Input as EngineInput, Output};
 use atomix_protocol::{HardState, Term, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
-use crate::sim::checks::checkers::{id_of, name_of};
-use crate::sim::checks::{Broken, Check, Subject};
-use crate::sim::devices::disk::Call;
+use crate::sim::checks::checkers::complete_write;
+use crate::sim::checks::{Check, Failure, Invariant, Subject};
+use crate::sim::devices::disk::DiskCall;
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
-use crate::sim::faults::server_state::Armed;
+use crate::sim::devices::power_loss::CrashKind;
+use crate::sim::faults::server_state::PlannedCrash;
+use crate::sim::faults::state::ActiveFault;
 use crate::sim::faults::{Class, Restart, Target};
-use crate::sim::nodes::server::Input;
-use crate::sim::nodes::storage_threads::{LOG, Moment, SNAPSHOTS, Task, recover};
+use crate::sim::nodes::server::{Input, id_of};
+use crate::sim::nodes::storage_threads::{LOG, SNAPSHOTS, Task, WriteKind, recover};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::{Random, mix};
 use crate::sim::run::settings::{SECOND, Time};
-use crate::sim::run::world::{Ending, World};
+use crate::sim::run::world::World;
+use crate::sim::trace::Actor;
 
-impl Armed {
+impl PlannedCrash {
     /// Returns the call that fails in this task, if the fault is for this kind of task.
-    fn failing_call(&self, task: &Task, leads: bool) -> Option<Call> {
+    fn failing_call(&self, task: &Task, leads: bool) -> Option<DiskCall> {
         let vote = |batch: &WriteBatch| batch.hard_state.is_some_and(|state| state.voted_for.is_some());
         match (self.class, task) {
-            (Class::D9 | Class::D17, task) if task.moment().is_some() => Some(Call::Sync),
+            (Class::SyncFailure | Class::DirectoryLoss, task) if task.moment().is_some() => {
+                Some(DiskCall::Sync)
+            }
             // The leader has already sent these entries.
-            (Class::D10, Task::Do(Output::Write(_, batch))) if leads && !batch.entries.is_empty() => {
-                Some(Call::Write)
+            (Class::LeaderWriteFailure, Task::Do(Output::Write(_, batch)))
+                if leads && !batch.entries.is_empty() =>
+            {
+                Some(DiskCall::Write)
             }
-            (Class::D11, Task::Do(Output::Write(_, batch))) if vote(batch) => {
-                Some(if self.seed.is_multiple_of(2) { Call::Write } else { Call::Sync })
+            (Class::VoteWriteFailure, Task::Do(Output::Write(_, batch))) if vote(batch) => {
+                Some(if self.seed.is_multiple_of(2) { DiskCall::Write } else { DiskCall::Sync })
             }
-            (Class::D14, task) if task.moment().is_none() => Some(Call::Read),
+            (Class::ReadFailure, task) if task.moment().is_none() => Some(DiskCall::Read),
             _ => None,
         }
     }
@@ -59,26 +65,33 @@ impl World {
     ) -> Check {
         let server = self.victim(victim);
         let seed = random.next();
-        let crash = Armed { class, moment: Moment::Write, loss: Loss::Process, silent: false, down, seed };
+        let crash = PlannedCrash {
+            class,
+            moment: WriteKind::Write,
+            loss: CrashKind::Process,
+            silent: false,
+            down,
+            seed,
+        };
         let at = &mut self.servers[server];
         match how {
             Restart::CrashAt { moment, loss, silent } => {
-                at.armed = Some(Armed { moment, loss, silent, ..crash })
+                at.armed = Some(PlannedCrash { moment, loss, silent, ..crash })
             }
-            Restart::Fail { loss } => at.faults.failing = Some(Armed { loss, ..crash }),
+            Restart::Fail { loss } => at.faults.failing = Some(PlannedCrash { loss, ..crash }),
             Restart::Panic => at.faults.panics = at.raft().map(|raft| (raft.applied_index(), crash)),
             Restart::Snapshots { bytes } => {
                 at.faults.snapshots = Some(bytes);
-                self.crash_for(down, server, Loss::Process, false, random);
+                self.crash_for(down, server, CrashKind::Process, false, random);
             }
             Restart::Reboot { shown } if at.process.is_some() => {
                 at.clock.restart(self.now, shown);
                 at.faults.rebooted = true;
-                self.crash_for(down, server, Loss::Power, true, random);
+                self.crash_for(down, server, CrashKind::Power, true, random);
             }
-            Restart::Inflate { terms } if at.raft().is_some() && self.checker.is_sound(server) => {
+            Restart::Inflate { terms } if at.raft().is_some() && self.history.is_sound(server) => {
                 self.coverage.fault(class);
-                self.crash_for(down, server, Loss::Process, false, random);
+                self.crash_for(down, server, CrashKind::Process, false, random);
                 self.raise_term(server, terms)?;
             }
             Restart::Reboot { .. } | Restart::Inflate { .. } => {}
@@ -97,12 +110,12 @@ impl World {
             Err(StorageError::Full(_)) => return Ok(()),
             opened => opened.map_err(|error| storage_failed(server, error))?,
         };
-        self.checker.recovered(server, &found.recovered, &found.entries).context(|| name_of(server))?;
+        check_recovery(&mut self.history, server, &found.recovered, &found.entries).at_server(server)?;
         let raised = HardState { term: Term(found.recovered.hard_state.term.0 + terms), voted_for: None };
         let batch = WriteBatch { hard_state: Some(raised), ..WriteBatch::default() };
-        self.checker.issued(server, u64::MAX, &batch)?;
+        self.checkers.on_write(&mut self.history, server, u64::MAX, &batch)?;
         match storage.write(&batch) {
-            Ok(()) => self.checker.written(server, u64::MAX),
+            Ok(()) => complete_write(&mut self.history, server, u64::MAX),
             // The term may be durable anyway.
             Err(StorageError::Full(_)) => Ok(()),
             Err(error) => Err(storage_failed(server, error)),
@@ -114,12 +127,14 @@ impl World {
         let leads = self.leader() == Some(server);
         let at = &mut self.servers[server];
         let Some(task) = at.process.as_ref().and_then(|process| process.threads.next(lane)) else { return };
-        let failing = at.faults.failing.filter(|_| self.faults_on);
+        let failing = at.faults.failing.filter(|_| self.faults.enabled);
         at.disk.lock().fail_next(failing.and_then(|failing| failing.failing_call(task, leads)));
-        let is_slow = |Ending(class, node, _): &Ending| *class == Class::N11 && *node != server;
+        let is_slow = |fault: &ActiveFault| fault.class == Class::SlowFollower && fault.node != Some(server);
         match task.moment() {
-            Some(Moment::Snapshot) if at.faults.snaps => self.coverage.fault(Class::P6),
-            Some(Moment::Compact) if self.active.values().any(is_slow) => self.coverage.fault(Class::N11),
+            Some(WriteKind::Snapshot) if at.faults.snaps => self.coverage.fault(Class::FrequentSnapshots),
+            Some(WriteKind::Compact) if self.faults.active.values().any(is_slow) => {
+                self.coverage.fault(Class::SlowFollower)
+            }
             _ => {}
         }
     }
@@ -133,16 +148,22 @@ impl World {
             // After a failed write or sync, the storage must refuse all further writes.
             let refuses =
                 lane != LOG || at.process.as_mut().is_none_or(|process| process.threads.is_poisoned());
-            check!("storage", refuses, "server {} goes on writing after {error}", id_of(server))?;
+            check!(
+                Invariant::StorageContract,
+                refuses,
+                "server {} goes on writing after {error}",
+                id_of(server)
+            )?;
             let wait = Random::of(armed.seed).exponential(self.settings.disk_latency.1);
             self.crash_after(wait, server, armed);
-        } else if is_damage && self.checker.shadow(server).harmed {
+        } else if is_damage && self.history.disk(server).harmed {
             self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
             self.coverage.count(Situation::ReadRefused, 1);
             self.relapse_after(self.settings.longest_election(), server, mix(epoch.into(), server as u64));
         } else {
             return Err(storage_failed(server, error));
         }
+        self.trace_change(Actor::Server(server), |_| format!("has a failed disk: {error}"));
         // The server hands over leadership and no longer uses the disk.
         let at = &mut self.servers[server];
         at.disk.lock().break_off();
@@ -155,7 +176,8 @@ impl World {
     /// Whether the state machine panics in this step. Then no output of the step leaves the process.
     pub(crate) fn panics(&mut self, server: Node) -> bool {
         let at = &self.servers[server];
-        let is_due = |after| self.faults_on && at.raft().is_some_and(|raft| raft.applied_index() > after);
+        let is_due =
+            |after| self.faults.enabled && at.raft().is_some_and(|raft| raft.applied_index() > after);
         let Some((_, crash)) = at.faults.panics.filter(|(after, _)| is_due(*after)) else { return false };
         self.crash_as_armed(server, crash);
         true
@@ -177,7 +199,7 @@ impl World {
     pub(crate) fn look_for_room(&mut self, server: Node) {
         let at = &mut self.servers[server];
         if at.disk.lock().take_refused() && std::mem::take(&mut at.damage.filled) {
-            self.coverage.fault(Class::D12);
+            self.coverage.fault(Class::FullDisk);
         }
         if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.shortage.holds)) {
             self.server_after(SNAPSHOT_AGAIN, server, move |world| world.on_room(server, SNAPSHOTS));
@@ -188,13 +210,18 @@ impl World {
     pub(crate) fn count_room(&mut self, server: Node, input: &EngineInput) {
         self.coverage.count(Situation::WriteRefused, u64::from(matches!(input, EngineInput::NotWritten(..))));
         if let EngineInput::Room(room) = input {
-            self.trace.change(self.now, || format!("server {}: room: {room}", server + 1));
+            let state = if *room { "has room on its disk again" } else { "has a full disk" };
+            self.trace_change(Actor::Server(server), |_| state.into());
             self.coverage.count(if *room { Situation::RoomAgain } else { Situation::DiskFull }, 1);
         }
     }
 }
 
 /// The violation if a storage fails without a fault.
-pub(crate) fn storage_failed(server: Node, error: impl std::fmt::Display) -> Broken {
-    Broken { name: "storage", detail: format!("server {}: {error}", id_of(server)) }
+pub(crate) fn storage_failed(server: Node, error: impl std::fmt::Display) -> Failure {
+    Failure {
+        invariant: Invariant::StorageContract,
+        detail: format!("server {}: {error}", id_of(server)),
+        subject: Some(Actor::Server(server)),
+    }
 }

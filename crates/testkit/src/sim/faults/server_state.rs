@@ -2,21 +2,21 @@
 
 use atomix_protocol::Index;
 
-use crate::sim::devices::corruption::{Part, Stray};
+use crate::sim::devices::corruption::{FileKind, StrayWrite};
 use crate::sim::devices::disk::Image;
-use crate::sim::devices::file::Harm;
-use crate::sim::devices::power_loss::Loss;
+use crate::sim::devices::file::ByteDamage;
+use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
-use crate::sim::nodes::storage_threads::{LANES, Moment};
+use crate::sim::nodes::storage_threads::{LANES, WriteKind};
 use crate::sim::run::settings::Time;
 
 /// A planned crash.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Armed {
+pub(crate) struct PlannedCrash {
     pub(crate) class: Class,
     /// The process crashes during such a write.
-    pub(crate) moment: Moment,
-    pub(crate) loss: Loss,
+    pub(crate) moment: WriteKind,
+    pub(crate) loss: CrashKind,
     /// Whether the machine no longer answers.
     pub(crate) silent: bool,
     /// Duration of the downtime.
@@ -28,11 +28,11 @@ pub(crate) struct Armed {
 #[derive(Debug, Default)]
 pub(crate) struct ServerFaults {
     /// The next disk call that the class names fails, and this crash follows.
-    pub(crate) failing: Option<Armed>,
+    pub(crate) failing: Option<PlannedCrash>,
     /// Whether the disk has failed. The process does not write any more and will stop.
     pub(crate) broken: bool,
     /// The state machine panics at the first entry after this index.
-    pub(crate) panics: Option<(Index, Armed)>,
+    pub(crate) panics: Option<(Index, PlannedCrash)>,
     /// Slowdown factor of each storage thread, if it is slow.
     pub(crate) lanes: [Option<u64>; LANES],
     /// Number of active faults that prevent new files.
@@ -48,8 +48,10 @@ pub(crate) struct ServerFaults {
 impl ServerFaults {
     /// The process has ended, and with it its planned faults.
     pub(crate) fn gone(&mut self) {
-        (self.failing, self.panics) = (None, None);
-        (self.broken, self.snaps) = (false, false);
+        self.failing = None;
+        self.panics = None;
+        self.broken = false;
+        self.snaps = false;
     }
 
     /// Returns the number of logged bytes after which the new process takes snapshots.
@@ -63,9 +65,9 @@ impl ServerFaults {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskDamage {
     /// The next write to such a file will go wrong. The process ends this much later.
-    pub(crate) astray: Option<(Stray, Time)>,
+    pub(crate) astray: Option<(StrayWrite, Time)>,
     /// Data will be damaged right before a server reads it.
-    pub(crate) brittle: Option<Brittle>,
+    pub(crate) brittle: Option<PlannedReadDamage>,
     /// Seed of the faults that follow the next start.
     pub(crate) relapse: Option<u64>,
     /// Both copies of the manifest are damaged, so the next start may fail.
@@ -79,17 +81,17 @@ pub(crate) struct DiskDamage {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Brittle {
+pub(crate) struct PlannedReadDamage {
     pub(crate) class: Class,
-    pub(crate) part: Part,
-    pub(crate) harm: Harm,
+    pub(crate) part: FileKind,
+    pub(crate) harm: ByteDamage,
     pub(crate) down: Time,
     pub(crate) seed: u64,
 }
 
 /// State of a server with another cluster's directory.
 #[derive(Debug)]
-pub(crate) struct Foreign {
+pub(crate) struct ForeignDirectory {
     pub(crate) own: Image,
     /// Whether the server has noticed the error and stopped.
     pub(crate) stopped: bool,

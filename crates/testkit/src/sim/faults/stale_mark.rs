@@ -6,8 +6,9 @@ use atomix_protocol::{
 use atomix_storage::{Recovered, Storage};
 use bytes::Bytes;
 
+use crate::sim::checks::Invariant;
 use crate::sim::devices::disk::SimDisk;
-use crate::sim::nodes::storage_threads::{Found, recover};
+use crate::sim::nodes::storage_threads::{DiskContent, recover};
 
 const SEGMENT_BYTES: u64 = 16 << 10;
 
@@ -18,18 +19,24 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 /// # Errors
 /// The violated invariant and the problem.
 pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
-    let found = recover_with_old_mark().map_err(|error| format!("I15: {error}"))?;
+    let found = recover_with_old_mark().map_err(|error| format!("{}: {error}", Invariant::DiskRecovery))?;
     let Recovered { abstention, damage, .. } = found.recovered;
     if abstention.is_some() || !damage.is_empty() {
-        return Err(format!("L5: repairs until {abstention:?} for {damage:?}, and nothing was damaged"));
+        let invariant = Invariant::SelfRepair;
+        return Err(format!(
+            "{invariant}: repairs until {abstention:?} for {damage:?}, and nothing was damaged"
+        ));
     }
     let last = found.entries.last().map(|entry| entry.id);
     let expected = Some(no_op(2, 3).id);
-    if last == expected { Ok(()) } else { Err(format!("I15: the log ends with {last:?}, not {expected:?}")) }
+    if last != expected {
+        return Err(format!("{}: the log ends with {last:?}, not {expected:?}", Invariant::DiskRecovery));
+    }
+    Ok(())
 }
 
 /// Shortens a log, puts the mark from before that write back, and recovers.
-fn recover_with_old_mark() -> Result<Found, Box<dyn std::error::Error>> {
+fn recover_with_old_mark() -> Result<DiskContent, Box<dyn std::error::Error>> {
     let disk = SimDisk::default();
     let (mut storage, _) = recover(&disk, SEGMENT_BYTES)?;
     let identity = Some(Identity { incarnation: Incarnation(1) });

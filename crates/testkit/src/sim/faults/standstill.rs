@@ -1,16 +1,16 @@
-//! Checks of reads by lease: the promises of followers, and the time of the answers.
+//! A machine pauses between a read by lease and its answer. The lease may end meanwhile.
 
 use atomix_engine::Output;
 use atomix_protocol::LocalTime;
-use atomix_raft::Raft;
 
-use crate::sim::checks::Check;
-use crate::sim::checks::checkers::id_of;
+use crate::sim::checks::{Check, lease_safety};
 use crate::sim::devices::network::Node;
-use crate::sim::nodes::raft_only::Emitted;
+use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::Machine;
 use crate::sim::run::settings::MILLISECOND;
 use crate::sim::run::world::World;
+use crate::sim::trace::Actor;
+use crate::sim::trace::wording::span;
 
 /// Probability that a machine pauses after a read by lease.
 const STANDSTILL: f64 = 0.02;
@@ -18,27 +18,32 @@ const STANDSTILL: f64 = 0.02;
 impl World {
     /// Whether the machine pauses between the read of the state and the next look at the clock. Only reads by
     /// lease depend on that.
-    pub(crate) fn stands_still(&mut self, emitted: &[Emitted]) -> bool {
-        let by_lease = |one: &Emitted| {
-            matches!(one, Emitted::Common(Output::Answer { .. }) | Emitted::ReadsReady(_, _, Some(_)))
+    pub(crate) fn stands_still(&mut self, emitted: &[ServerOutput]) -> bool {
+        let by_lease = |one: &ServerOutput| {
+            matches!(
+                one,
+                ServerOutput::Common(Output::Answer { .. }) | ServerOutput::ReadsReady(_, _, Some(_))
+            )
         };
-        self.faults_on
+        self.faults.enabled
             && !self.settings.promise.is_zero()
             && emitted.iter().any(by_lease)
             && self.randoms.lease.chance(STANDSTILL)
     }
 
-    pub(crate) fn stand_still(&mut self, server: Node, emitted: Vec<Emitted>) -> Check {
+    pub(crate) fn stand_still(&mut self, server: Node, emitted: Vec<ServerOutput>) -> Check {
         let longest = 4 * self.settings.longest_election();
         let wait = self.randoms.lease.range(MILLISECOND, longest);
         self.servers[server].paused += 1;
-        self.trace.change(self.now, || format!("server {} stands still behind a read", id_of(server)));
+        self.trace_change(Actor::Server(server), |_| {
+            format!("is paused for {:?} between a read by lease and its answer", span(wait))
+        });
         let epoch = self.servers[server].epoch;
         self.call_after(wait, move |world| world.on_resume(server, epoch, emitted));
         Ok(())
     }
 
-    pub(crate) fn on_resume(&mut self, server: Node, epoch: u32, emitted: Vec<Emitted>) -> Check {
+    pub(crate) fn on_resume(&mut self, server: Node, epoch: u32, emitted: Vec<ServerOutput>) -> Check {
         let at = &mut self.servers[server];
         if at.lives(epoch) && at.paused > 1 {
             // Another fault still pauses the process.
@@ -54,17 +59,6 @@ impl World {
         self.step(server)
     }
 
-    /// No server is elected while the last leader may still answer by its lease.
-    pub(crate) fn check_leases(&self, elected: Node) -> Check {
-        let Some(term) = self.servers[elected].raft().map(Raft::term) else { return Ok(()) };
-        self.servers.iter().try_for_each(|other| {
-            let id = id_of(other.number);
-            let local = other.clock.read(self.now);
-            let until = other.raft().filter(|raft| raft.term() < term).and_then(Raft::lease_until);
-            check!("I24", until < Some(local), "elected, and at {local:?} {id} has a lease until {until:?}")
-        })
-    }
-
     /// An answer is sent before the lease ends that confirms it.
     pub(crate) fn answer_by_lease(&mut self, server: Node, answer: Output, end: LocalTime) -> Check {
         let local = self.servers[server].clock.read(self.now);
@@ -74,7 +68,7 @@ impl World {
             self.wake_after(1, server);
             return Ok(());
         };
-        check!("I24", local <= end, "answers at {local:?} by a lease that ended at {end:?}")?;
+        lease_safety::check_answer(local, end)?;
         self.carry_out_common(server, output)
     }
 }

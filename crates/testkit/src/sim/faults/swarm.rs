@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::draw::draw;
-use super::{Class, Planned};
+use super::{Class, PlannedFault};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random, mix};
 use crate::sim::run::settings::{DRIFT, MILLISECOND, Settings, Time};
@@ -22,13 +22,19 @@ pub(crate) struct Swarm {
 }
 
 /// The single faults of one class, ordered by time.
-pub(crate) type Source = Box<dyn FnMut(&Settings) -> Option<Planned>>;
+pub(crate) type Source = Box<dyn FnMut(&Settings) -> Option<PlannedFault>>;
 
 impl Swarm {
     pub(crate) fn draw(seed: u64, profile: Profile, settings: &Settings, without: &[Class]) -> Swarm {
         let mut classes: Vec<Class> = Class::ALL.into_iter().filter(|class| class.is_in(profile)).collect();
         if profile == Profile::Full && settings.demand.calm {
-            let ends_sessions = [Class::S7, Class::S8, Class::S10, Class::S19, Class::S20];
+            let ends_sessions = [
+                Class::ClientKill,
+                Class::ClientPause,
+                Class::SessionTakeover,
+                Class::LargeSessionEnd,
+                Class::WaitingClientLost,
+            ];
             classes.retain(|class| !ends_sessions.contains(class));
         }
         match Random::stream(seed, Component::Swarm, 0).below(20) {
@@ -43,15 +49,15 @@ impl Swarm {
                 let share: f64 = [0.1, 0.25, 0.5][draw as usize % 3];
                 // Servers that begin with an earlier version are there to be upgraded.
                 let chance = |class: Class| match class {
-                    Class::U1 if settings.versions.servers > 0 => WANTED,
-                    Class::S11 if settings.demand.handles && settings.demand.current => WANTED,
+                    Class::Upgrade if settings.versions.servers > 0 => WANTED,
+                    Class::CutAfterEvent if settings.demand.handles && settings.demand.current => WANTED,
                     _ => share,
                 };
-                classes.retain(|class| Traits::draw(seed, *class).lot < chance(*class));
+                classes.retain(|class| ClassDraw::draw(seed, *class).lot < chance(*class));
             }
         }
         classes.retain(|class| !without.contains(class));
-        let rates = classes.iter().map(|class| (*class, Traits::draw(seed, *class).rate));
+        let rates = classes.iter().map(|class| (*class, ClassDraw::draw(seed, *class).rate));
         Swarm { rates: rates.filter(|(_, rate)| *rate > 0.0).collect(), classes }
     }
 
@@ -67,12 +73,17 @@ impl Swarm {
     /// Returns one source for each class of single faults.
     pub(crate) fn sources(&self, seed: u64) -> Vec<Source> {
         let source = |&class: &Class| -> Source {
-            let mean = Traits::draw(seed, class).mean;
+            let mean = ClassDraw::draw(seed, class).mean;
             let mut at = 0;
             let mut random = Random::stream(seed, Component::Fault, class.key());
             Box::new(move |settings| {
                 at += random.exponential(mean) + MILLISECOND;
-                Some(Planned { at, class, fault: draw(class, &mut random, settings), seed: random.next() })
+                Some(PlannedFault {
+                    at,
+                    class,
+                    fault: draw(class, &mut random, settings),
+                    seed: random.next(),
+                })
             })
         };
         self.classes.iter().filter(|class| !class.is_constant()).map(source).collect()
@@ -80,7 +91,7 @@ impl Swarm {
 }
 
 /// What a seed draws for one class.
-struct Traits {
+struct ClassDraw {
     /// The seed has the class if this number is below the probability of the class.
     lot: f64,
     /// The code that uses a rate explains its meaning.
@@ -89,20 +100,24 @@ struct Traits {
     mean: Time,
 }
 
-impl Traits {
-    fn draw(seed: u64, class: Class) -> Traits {
+impl ClassDraw {
+    fn draw(seed: u64, class: Class) -> ClassDraw {
         let rates: &[f64] = match class {
             // Probability that a message is lost or late, and that it is duplicated.
-            Class::N1 => &[0.002, 0.02, 0.1, 0.3],
-            Class::N2 => &[0.02, 0.2, 0.5],
-            Class::P2 => &[0.3],
-            Class::S9 => &[0.5],
-            Class::U4 => &[0.1, 0.5],
-            Class::C2 => &[DRIFT],
+            Class::MessageLoss => &[0.002, 0.02, 0.1, 0.3],
+            Class::MessageDuplication => &[0.02, 0.2, 0.5],
+            Class::KillDuringRecovery => &[0.3],
+            Class::LeaderLostDuringExpiry => &[0.5],
+            Class::AddressChange => &[0.1, 0.5],
+            Class::ClockDrift => &[DRIFT],
             _ if class.is_constant() => &[1.0],
             _ => &[0.0],
         };
         let mut r = Random::stream(seed, Component::Swarm, class.key());
-        Traits { lot: r.unit(), rate: r.pick(rates).unwrap_or(0.0), mean: r.scale(400, 8_000) * MILLISECOND }
+        ClassDraw {
+            lot: r.unit(),
+            rate: r.pick(rates).unwrap_or(0.0),
+            mean: r.scale(400, 8_000) * MILLISECOND,
+        }
     }
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, Term, WriteBatch};
 
-use crate::sim::checks::Broken;
+use crate::sim::checks::{Failure, log_matching};
+use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::mix;
 
 /// Hash of an entry and all entries before it.
@@ -67,7 +68,7 @@ impl LogImage {
 
 /// A write to a disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Write {
+pub(crate) struct RequestedWrite {
     pub(crate) token: u64,
     pub(crate) batch: WriteBatch,
     /// The truncation and the entries of the batch, with their hashes.
@@ -75,7 +76,7 @@ pub(crate) struct Write {
     pub(crate) entries: Vec<(Term, Chain)>,
 }
 
-impl Write {
+impl RequestedWrite {
     /// Applies a part of the write: its truncation, and this number of entries.
     pub(crate) fn apply(&self, log: &mut LogImage, entries: usize) {
         if let Some((id, base_chain)) = self.truncate_after {
@@ -87,17 +88,17 @@ impl Write {
 
 /// Every entry that any server has written.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known(BTreeMap<EntryId, (Chain, Entry)>);
+pub(crate) struct KnownEntries(BTreeMap<EntryId, (Chain, Entry)>);
 
-impl Known {
+impl KnownEntries {
     /// Adds an entry. `before` is the hash of the log before it.
     ///
     /// # Errors
     /// If another entry has the same index and term, or the logs before them differ.
-    pub(crate) fn add(&mut self, before: Chain, entry: &Entry) -> Result<Chain, Broken> {
+    pub(crate) fn add(&mut self, before: Chain, entry: &Entry) -> Result<Chain, Failure> {
         let chain = chain(before, entry);
         let (other, known) = self.0.entry(entry.id).or_insert_with(|| (chain, entry.clone()));
-        check!("I2", *other == chain, "two logs differ at or before {known:?} and {entry:?}")?;
+        log_matching::check_same_log((known, *other), (entry, chain))?;
         Ok(chain)
     }
 
@@ -109,11 +110,11 @@ impl Known {
 
 /// The committed log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ledger(Vec<Committed>);
+pub(crate) struct Ledger(Vec<CommittedEntry>);
 
 /// One committed entry.
 #[derive(Clone, Debug)]
-pub(crate) struct Committed {
+pub(crate) struct CommittedEntry {
     pub(crate) entry: Entry,
     pub(crate) chain: Chain,
     /// Term of the first leader that knew the entry was committed.
@@ -129,7 +130,7 @@ impl Ledger {
         self.0.last().map_or(0, |committed| committed.chain)
     }
 
-    pub(crate) fn at(&self, index: Index) -> Option<&Committed> {
+    pub(crate) fn at(&self, index: Index) -> Option<&CommittedEntry> {
         self.0.get(usize::try_from(index.0.checked_sub(1)?).ok()?)
     }
 
@@ -141,12 +142,12 @@ impl Ledger {
         if index == Index::ZERO { Some(0) } else { self.at(index).map(|committed| committed.chain) }
     }
 
-    pub(crate) fn push(&mut self, committed: Committed) {
+    pub(crate) fn push(&mut self, committed: CommittedEntry) {
         self.0.push(committed);
     }
 
     /// The last entry that was committed in a term before `term`.
-    pub(crate) fn last_before(&self, term: Term) -> Option<&Committed> {
+    pub(crate) fn last_before(&self, term: Term) -> Option<&CommittedEntry> {
         let count = self.0.partition_point(|committed| committed.in_term < term);
         self.0.get(count.checked_sub(1)?)
     }
@@ -154,17 +155,17 @@ impl Ledger {
 
 /// Content of one disk, independent of the server's own records.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Shadow {
+pub(crate) struct DiskRecord {
     /// The log after all requested writes.
     pub(crate) issued: LogImage,
     /// The durable log.
     pub(crate) durable: LogImage,
     pub(crate) durable_hard_state: HardState,
     /// Requested writes that may not be durable.
-    pub(crate) in_flight: Vec<Write>,
+    pub(crate) in_flight: Vec<RequestedWrite>,
     /// Writes that the full disk has refused, without their entries. Parts of them may be stored until the
     /// next write completes.
-    pub(crate) refused: Vec<Write>,
+    pub(crate) refused: Vec<RequestedWrite>,
     /// The newest published snapshot.
     pub(crate) snapshot: EntryId,
     pub(crate) durable_identity: Option<Identity>,
@@ -184,7 +185,7 @@ pub(crate) struct Shadow {
     pub(crate) given_snapshot: bool,
 }
 
-impl Shadow {
+impl DiskRecord {
     /// Adds a requested write. Returns the number of truncated entries.
     ///
     /// # Errors
@@ -193,22 +194,20 @@ impl Shadow {
         &mut self,
         token: u64,
         batch: &WriteBatch,
-        known: &mut Known,
+        known: &mut KnownEntries,
         ledger: &Ledger,
-    ) -> Result<usize, Broken> {
+    ) -> Result<usize, Failure> {
         let truncate_after = batch.truncate_after.map(|id| (id, ledger.chain_at(id.index).unwrap_or(0)));
         let cut = truncate_after.map_or(0, |(id, base_chain)| self.issued.truncate_after(id, base_chain));
         let mut entries = Vec::with_capacity(batch.entries.len());
         for entry in &batch.entries {
-            let last = self.issued.last();
-            let follows = entry.id.index == last.index.next() && entry.id.term >= last.term;
-            check!("I2", follows, "{} does not follow {last}", entry.id)?;
+            log_matching::check_follows(entry.id, self.issued.last())?;
             let chain = known.add(self.issued.last_chain(), entry)?;
             self.ends.insert(chain);
             self.issued.push(entry.id.term, chain);
             entries.push((entry.id.term, chain));
         }
-        self.in_flight.push(Write { token, batch: batch.clone(), truncate_after, entries });
+        self.in_flight.push(RequestedWrite { token, batch: batch.clone(), truncate_after, entries });
         Ok(cut)
     }
 
@@ -234,12 +233,12 @@ impl Shadow {
     pub(crate) fn refused(&mut self, token: u64) {
         let write = self.in_flight.remove(0);
         assert!(write.token == token && self.in_flight.is_empty(), "one write is outstanding");
-        self.refused.push(Write { truncate_after: None, entries: Vec::new(), ..write });
+        self.refused.push(RequestedWrite { truncate_after: None, entries: Vec::new(), ..write });
         self.issued = self.durable.clone();
     }
 
     /// Values that were requested since the last durable write and may be stored.
-    pub(crate) fn asked<T>(&self, what: impl Fn(&Write) -> Option<T>) -> impl Iterator<Item = T> {
+    pub(crate) fn asked<T>(&self, what: impl Fn(&RequestedWrite) -> Option<T>) -> impl Iterator<Item = T> {
         self.refused.iter().chain(self.in_flight.first()).filter_map(what)
     }
 
@@ -252,6 +251,19 @@ impl Shadow {
     /// its votes.
     pub(crate) fn answers_for(&self, index: Index, chain: Chain) -> bool {
         self.holds(index, chain) || self.lost.iter().any(|(snapshot, log)| held(*snapshot, log, index, chain))
+    }
+
+    /// Whether the disk was damaged before the first acknowledgement.
+    pub(crate) fn is_harmed_at_birth(&self) -> bool {
+        self.harmed && !self.acknowledged
+    }
+
+    /// The server has recovered all lost data. Returns the situations.
+    pub(crate) fn repaired(&mut self) -> [Situation; 2] {
+        self.lost.clear();
+        let by_snapshot = std::mem::take(&mut self.given_snapshot);
+        let way = if by_snapshot { Situation::RepairedBySnapshot } else { Situation::RepairedByEntries };
+        [Situation::RepairEnded, way]
     }
 }
 

@@ -7,7 +7,7 @@ use atomix_protocol::{
 };
 use atomix_raft::Raft;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::coverage::Situation;
 use crate::succession::follows;
 
@@ -85,20 +85,33 @@ impl Membership {
 
     /// A server stores only the initial configuration or committed ones.
     pub(crate) fn kept(&self, stored: &Configuration, through: Index) -> Check {
-        check!("I13", stored.index <= through, "stores {stored:?}, and only {through} is committed")?;
-        check!("I13", self.committed.contains(stored), "stores {stored:?}, not {:?}", self.at(stored.index))
+        check!(
+            Invariant::MembershipSafety,
+            stored.index <= through,
+            "stores {stored:?}, and only {through} is committed"
+        )?;
+        check!(
+            Invariant::MembershipSafety,
+            self.committed.contains(stored),
+            "stores {stored:?}, not {:?}",
+            self.at(stored.index)
+        )
     }
 
     /// Adds a committed configuration and counts the situations.
     pub(crate) fn commit(&mut self, entry: &Entry, by: ServerId, situations: &mut Vec<Situation>) -> Check {
         let Some(next) = configuration_in(entry) else {
-            return fail!("I13", "{entry:?} is no configuration");
+            return fail!(Invariant::MembershipSafety, "{entry:?} is no configuration");
         };
         if let Some(before) = self.committed.last() {
             let allowed = follows(before, &next);
-            check!("I13", allowed.is_ok(), "{next:?} follows {before:?}: {allowed:?}")?;
+            check!(Invariant::MembershipSafety, allowed.is_ok(), "{next:?} follows {before:?}: {allowed:?}")?;
             let was_joint = before.outgoing_voters.is_some();
-            let mut note = |situation, is: bool| situations.extend(is.then_some(situation));
+            let mut note = |situation, occurred: bool| {
+                if occurred {
+                    situations.push(situation);
+                }
+            };
             note(Situation::CompletedByAnother, was_joint && self.last_term != entry.id.term.0);
             note(Situation::LeaderRemoved, was_joint && !next.is_voter(by));
             let promoted =

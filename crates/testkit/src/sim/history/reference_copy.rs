@@ -19,7 +19,7 @@ use atomix_session::{Levels, QueryContext, StateMachine, Traced};
 use bytes::Bytes;
 
 use crate::sim::devices::network::Node;
-use crate::sim::history::session_model::{Told, session_entry};
+use crate::sim::history::session_model::{ExpectedEvent, session_entry};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Use;
 use crate::sim::workload::operation::{Call, read_opened, read_reply};
@@ -30,11 +30,11 @@ const RARE: u32 = 2;
 
 /// Effects of an entry.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct EntryEffects {
     /// Reply to the command.
     pub(crate) reply: Option<Bytes>,
     /// Events for each session, in order.
-    pub(crate) events: BTreeMap<SessionId, Vec<Told>>,
+    pub(crate) events: BTreeMap<SessionId, Vec<ExpectedEvent>>,
 }
 
 /// The reference copy.
@@ -69,9 +69,9 @@ impl Reference {
     }
 
     /// Applies the next committed entry.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Done {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> EntryEffects {
         let index = entry.id.index;
-        let mut done = Done::default();
+        let mut done = EntryEffects::default();
         for effect in self.table.apply(entry, &mut self.registry) {
             match effect {
                 Effect::Reply { header, body, kept: false, .. }
@@ -84,7 +84,7 @@ impl Reference {
                 }
                 Effect::Published { session, .. } => {
                     let news = self.table.events(session, Index(index.0 - 1)).map(|(_, event)| event);
-                    let told = |instance, body: &Bytes| Told { index, instance, body: body.clone() };
+                    let told = |instance, body: &Bytes| ExpectedEvent { index, instance, body: body.clone() };
                     let events = news.flat_map(|event| {
                         event.parts.iter().map(|(to, at)| told(*to, &event.bodies[*at as usize]))
                     });
@@ -108,8 +108,9 @@ impl Reference {
                 self.instances.insert(instance, (open.kind, resource));
             }
             Ok(Envelope::Operation(header, _)) if is_done => {
-                let opened = self.instances.get(&header.instance);
-                self.uses.extend(opened.map(|(kind, _)| Use::Operation(kind.clone(), header.number)));
+                if let Some((kind, _)) = self.instances.get(&header.instance) {
+                    self.uses.insert(Use::Operation(kind.clone(), header.number));
+                }
             }
             _ => {}
         }
@@ -140,7 +141,9 @@ impl Reference {
                 let sendings = self.sendings.entry(event.clone()).or_default();
                 *sendings += 1;
                 rare |= *sendings <= RARE && kind.starts_with("std/") && !again;
-                self.uses.extend(again.then_some(event));
+                if again {
+                    self.uses.insert(event);
+                }
             }
         }
         rare

@@ -18,9 +18,9 @@ use atomix_session::Outcome;
 use atomix_session::table::Limits;
 use bytes::Bytes;
 
-use crate::sim::checks::{Broken, Check, Subject};
+use crate::sim::checks::{Check, Failure, Invariant, Subject};
 use crate::sim::history::inspection;
-use crate::sim::history::reference_copy::{Done, Reference};
+use crate::sim::history::reference_copy::{EntryEffects, Reference};
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::Settings;
 use crate::sim::workload::operation::{is_refusal, read_reply};
@@ -35,7 +35,7 @@ pub(crate) fn session_entry(entry: &Entry) -> Option<SessionEntry> {
 
 /// The open session of a client. Its id is the index of the entry that opened it.
 #[derive(Clone)]
-pub(crate) struct Opened {
+pub(crate) struct LiveSession {
     pub(crate) session: SessionId,
     request: Open,
     /// The attempt whose session this one has taken over.
@@ -49,7 +49,7 @@ pub(crate) struct SessionRecord {
     lowest: Sequence,
     effects: Vec<Effect>,
     /// Events that the client must get, in order.
-    pub(crate) events: Vec<Told>,
+    pub(crate) events: Vec<ExpectedEvent>,
     /// Index of the entry after which the session gets no more events.
     pub(crate) given_up: Option<Index>,
 }
@@ -64,7 +64,7 @@ pub(crate) struct Effect {
 
 /// An event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ExpectedEvent {
     pub(crate) index: Index,
     pub(crate) instance: InstanceId,
     pub(crate) body: Bytes,
@@ -98,7 +98,7 @@ pub(crate) struct Model {
     limits: Limits,
     pub(crate) sessions: BTreeMap<SessionId, SessionRecord>,
     /// The open session of each client.
-    pub(crate) open: BTreeMap<ClientId, Opened>,
+    pub(crate) open: BTreeMap<ClientId, LiveSession>,
     /// The commands that clients have submitted.
     pub(crate) submitted: BTreeMap<Request, Bytes>,
     not_done: BTreeSet<Request>,
@@ -140,7 +140,11 @@ impl Model {
     pub(crate) fn not_done(&mut self, session: SessionId, sequence: Sequence) -> Check {
         let effect = self.sessions.get(&session).and_then(|record| record.effect(sequence));
         self.not_done.insert((session, sequence));
-        check!("I7", effect.is_none_or(|effect| effect.reply.is_none()), "the command has {effect:?}")
+        check!(
+            Invariant::AtMostOnce,
+            effect.is_none_or(|effect| effect.reply.is_none()),
+            "the command has {effect:?}"
+        )
     }
 
     /// All servers are restored to a copy. Open sessions keep their submitted commands and the results that
@@ -154,12 +158,12 @@ impl Model {
     }
 
     /// Applies the next committed entry. Returns the session that it ended.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<(SessionId, EndReason)>, Broken> {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<(SessionId, EndReason)>, Failure> {
         self.applied = entry.id.index;
         let term = entry.id.term;
         let decoded = session_entry(entry);
         let mut ended = None;
-        let Done { reply, events } = self.reference.apply(entry);
+        let EntryEffects { reply, events } = self.reference.apply(entry);
         match decoded {
             Some(SessionEntry::Open(open)) => ended = self.open(open),
             Some(SessionEntry::Command(header, body)) if self.take_sequence(&header, reply.clone()) => {
@@ -196,7 +200,9 @@ impl Model {
 
     /// Records a situation if it has occurred.
     fn note(&mut self, situation: Situation, occurred: bool) {
-        self.situations.extend(occurred.then_some(situation));
+        if occurred {
+            self.situations.push(situation);
+        }
     }
 
     /// The record of a session that gets events.
@@ -204,12 +210,16 @@ impl Model {
         self.sessions.get_mut(&session).filter(|record| record.gets_events())
     }
 
-    fn add_events(&mut self, term: Term, session: SessionId, events: &[Told]) -> Check {
+    fn add_events(&mut self, term: Term, session: SessionId, events: &[ExpectedEvent]) -> Check {
         let Some(record) = self.receiver(session) else {
-            return fail!("I11", "the entry at {} has events for session {session}", self.applied);
+            return fail!(
+                Invariant::EventDelivery,
+                "the entry at {} has events for session {session}",
+                self.applied
+            );
         };
         record.events.extend_from_slice(events);
-        for Told { instance, body, .. } in events {
+        for ExpectedEvent { instance, body, .. } in events {
             if let Some(lock) = self.reference.lock_of(*instance)
                 && let Ok(LockEvent::Granted { contender, token }) = codec::from_bytes(body)
             {
@@ -223,7 +233,12 @@ impl Model {
     /// ascend.
     fn grant(&mut self, term: Term, request: Request, lock: ResourceId, token: Index) -> Check {
         self.grants.insert((lock, token), self.waiting.remove(&request).is_some_and(|since| since != term));
-        check!("I12", token == self.applied, "{request:?} got token {token} of {lock} at {}", self.applied)
+        check!(
+            Invariant::ResourceGuarantees,
+            token == self.applied,
+            "{request:?} got token {token} of {lock} at {}",
+            self.applied
+        )
     }
 
     fn open(&mut self, request: Open) -> Option<(SessionId, EndReason)> {
@@ -238,7 +253,7 @@ impl Model {
             None => (None, None),
         };
         let session = SessionId(self.applied.0);
-        self.open.insert(request.client, Opened { session, request, predecessor });
+        self.open.insert(request.client, LiveSession { session, request, predecessor });
         self.sessions.insert(session, SessionRecord { lowest: Sequence(1), ..SessionRecord::default() });
         ended
     }
@@ -264,16 +279,28 @@ impl Model {
         record.acknowledge(header.lowest_unanswered);
         let fits = header.sequence.since(record.lowest) < self.limits.window;
         let is_next = fits && header.sequence == record.last().next();
-        record.effects.extend(is_next.then_some(Effect { index: self.applied, reply }));
+        if is_next {
+            record.effects.push(Effect { index: self.applied, reply });
+        }
         is_next
     }
 
     /// Checks a command that takes effect. `reply` is that of the reference copy.
     fn command(&mut self, term: Term, request: Request, body: &Bytes, reply: Option<Bytes>) -> Check {
-        check!("I8", !self.not_done.contains(&request), "it was called not done, now it is done")?;
+        check!(
+            Invariant::NotDoneIsFinal,
+            !self.not_done.contains(&request),
+            "it was called not done, now it is done"
+        )?;
         let submitted = self.submitted.get(&request);
-        check!("I7", submitted == Some(body), "it is {body:?}, submitted was {submitted:?}")?;
-        let Some(reply) = reply else { return fail!("I7", "the reference copy has not executed it") };
+        check!(
+            Invariant::AtMostOnce,
+            submitted == Some(body),
+            "it is {body:?}, submitted was {submitted:?}"
+        )?;
+        let Some(reply) = reply else {
+            return fail!(Invariant::AtMostOnce, "the reference copy has not executed it");
+        };
         self.note(Situation::LevelRefused, is_refusal(&reply, OperationStatus::UnknownOperation));
         if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
             && operation.number == Acquire::NUMBER
@@ -292,7 +319,7 @@ impl Model {
     /// end.
     pub(crate) fn check_answer(
         &mut self,
-        invariant: &'static str,
+        invariant: Invariant,
         session: SessionId,
         query: &Bytes,
         outcome: &Outcome,

@@ -1,4 +1,5 @@
-//! A client with the real client core. `requests` has what its users do, and `answers` checks the results.
+//! A client with the real client core. `workload::requests` has what its users do, and
+//! `checks::client_results` checks the results.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,23 +14,23 @@ use atomix_session::{SessionEnd, SharedCore};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::clock::{Clock, Timer};
 use crate::sim::history::session_model::{Model, SessionRecord};
 use crate::sim::nodes::server::server_at;
 use crate::sim::run::coverage::{Coverage, Situation};
 use crate::sim::run::random::{Component, Random};
-use crate::sim::run::settings::{DRIFT, Role, Settings, Time};
-use crate::sim::workload::application::{self, Application, Line, Shown};
+use crate::sim::run::settings::{ClientRole, DRIFT, Settings, Time};
+use crate::sim::workload::application::{self, Application, ClientClock, RecordingSession};
 use crate::sim::workload::contender::Contender;
-use crate::sim::workload::operation::{Command, Handle, Place, Purpose};
-use crate::sim::workload::programs::Meetings;
+use crate::sim::workload::operation::{Command, Handle, Purpose, SharedResource};
+use crate::sim::workload::programs::SharedResults;
 use crate::sim::workload::watcher::Watcher;
 
 /// A query in progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
-    pub(crate) place: Place,
+pub(crate) struct PendingQuery {
+    pub(crate) place: SharedResource,
     pub(crate) query: Bytes,
     pub(crate) consistency: Consistency,
     /// The highest index that any client had learned when the query began.
@@ -40,7 +41,7 @@ pub(crate) struct Asked {
 
 /// A command in progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Submitted {
+pub(crate) struct PendingCommand {
     pub(crate) command: Command,
     /// The last committed index when the client submitted the command.
     pub(crate) committed: Index,
@@ -53,12 +54,12 @@ pub(crate) struct ClientSession {
     pub(crate) id: Option<SessionId>,
     pub(crate) inbox: VecDeque<Input>,
     pub(crate) timer: Timer,
-    pub(crate) handles: BTreeMap<Place, Handle>,
+    pub(crate) handles: BTreeMap<SharedResource, Handle>,
     /// The resource of each opened instance.
-    pub(crate) instances: BTreeMap<InstanceId, Place>,
-    pub(crate) commands: BTreeMap<Sequence, Submitted>,
+    pub(crate) instances: BTreeMap<InstanceId, SharedResource>,
+    pub(crate) commands: BTreeMap<Sequence, PendingCommand>,
     pub(crate) last_submitted: Sequence,
-    pub(crate) queries: BTreeMap<u64, Asked>,
+    pub(crate) queries: BTreeMap<u64, PendingQuery>,
     /// Completed queries.
     pub(crate) answered: BTreeSet<u64>,
     /// The highest index of a reply, an answer or an event.
@@ -77,9 +78,11 @@ pub(crate) struct ClientSession {
 impl ClientSession {
     /// Records a command that the client core has accepted.
     pub(crate) fn submitted(&mut self, sequence: Sequence, command: Command, model: &mut Model) {
-        model.submitted.extend(self.id.map(|session| ((session, sequence), command.body.clone())));
+        if let Some(session) = self.id {
+            model.submitted.insert((session, sequence), command.body.clone());
+        }
         self.last_submitted = self.last_submitted.max(sequence);
-        self.commands.insert(sequence, Submitted { command, committed: model.applied });
+        self.commands.insert(sequence, PendingCommand { command, committed: model.applied });
     }
 }
 
@@ -90,7 +93,7 @@ pub(crate) struct Client {
     pub(crate) session: ClientSession,
     pub(crate) clock: Clock,
     /// The time that the client core, the users and the handles read.
-    pub(crate) shown: Arc<Shown>,
+    pub(crate) shown: Arc<ClientClock>,
     /// Workloads with real handles in the same session.
     pub(crate) application: Option<Application>,
     /// The workloads between two sessions, if they continue in the next.
@@ -106,18 +109,18 @@ pub(crate) struct Client {
     name: ClientId,
     /// Whether the client takes a new id at each start.
     pub(crate) renames: bool,
-    pub(crate) role: Role,
+    pub(crate) role: ClientRole,
     /// Tag of the last written value.
     pub(crate) tag: u64,
     pub(crate) random: Random,
 }
 
 /// State that all clients and their checks share.
-pub(crate) struct Shared<'a> {
+pub(crate) struct ClientContext<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) model: &'a mut Model,
     pub(crate) coverage: &'a mut Coverage,
-    pub(crate) meetings: &'a Arc<Mutex<Meetings>>,
+    pub(crate) results: &'a Arc<Mutex<SharedResults>>,
     /// The highest index that any client has learned.
     pub(crate) completed: &'a mut Index,
     /// Whether faults still happen.
@@ -199,7 +202,8 @@ impl Client {
         if let Some(core) = self.core.take() {
             core.abandon();
         }
-        (self.application, self.survivor) = (None, None);
+        self.application = None;
+        self.survivor = None;
         self.session = ClientSession::default();
         self.epoch += 1;
         self.contender.forget();
@@ -235,10 +239,10 @@ impl Client {
     }
 
     /// The resources that the users want to open.
-    pub(crate) fn places(&self, settings: &Settings) -> Vec<Place> {
+    pub(crate) fn places(&self, settings: &Settings) -> Vec<SharedResource> {
         let map = self.role.writes || self.role.watches;
         let locks = if self.role.contends { settings.demand.locks } else { 0 };
-        map.then_some(Place::Map).into_iter().chain((0..locks).map(Place::Lock)).collect()
+        map.then_some(SharedResource::Map).into_iter().chain((0..locks).map(SharedResource::Lock)).collect()
     }
 
     /// Whether all these resources are open.
@@ -262,17 +266,17 @@ impl Client {
     }
 
     /// The session is open. Starts the workloads or continues them.
-    pub(crate) fn begin_application(&mut self, seed: u64, shared: &mut Shared<'_>) -> Check {
+    pub(crate) fn begin_application(&mut self, seed: u64, context: &mut ClientContext<'_>) -> Check {
         let (Some(core), Some(session)) = (&self.core, self.session.id) else { return Ok(()) };
-        let line = || Line::new(session, core.clone());
+        let line = || RecordingSession::new(session, core.clone());
         if let Some(program) = self.survivor.take() {
-            shared.coverage.count(Situation::ClientRecovered, 1);
+            context.coverage.count(Situation::ClientRecovered, 1);
             return self.application.insert(program).recover(line());
         }
         // Visitors get no events, because a session with too many events can be given up.
-        let runs = shared.settings.demand.handles && !shared.settings.demand.is_visitor(self.number);
+        let runs = context.settings.demand.handles && !context.settings.demand.is_visitor(self.number);
         let seed = application::seed_of(seed, self.number, session.0).filter(|_| runs);
-        self.application = seed.map(|seed| Application::new(seed, line(), shared));
+        self.application = seed.map(|seed| Application::new(seed, line(), context));
         Ok(())
     }
 
@@ -280,7 +284,7 @@ impl Client {
     pub(crate) fn run_application(&mut self, model: &mut Model) -> Check {
         let Some(application) = &mut self.application else { return Ok(()) };
         for (query, outcome) in application.line.take_answered() {
-            model.check_answer("I9", application.line.id(), &query, &outcome)?;
+            model.check_answer(Invariant::Linearizability, application.line.id(), &query, &outcome)?;
         }
         application.run(self.active)
     }
@@ -305,7 +309,9 @@ impl Client {
         self.active = false;
         self.retired = true;
         self.contender.forget();
-        self.application.iter_mut().for_each(Application::leave);
+        if let Some(application) = &mut self.application {
+            application.leave();
+        }
         if let Some(core) = &self.core {
             core.close();
         }

@@ -3,13 +3,15 @@
 use atomix_protocol::client::EndReason;
 use atomix_session::core::{Core, Input, Output};
 
-use crate::sim::checks::{Check, Subject};
-use crate::sim::devices::network::Told;
-use crate::sim::nodes::client::{Client, Shared};
+use crate::sim::checks::{Check, Subject, lock_exclusion};
+use crate::sim::devices::network::Delivery;
+use crate::sim::nodes::client::{Client, ClientContext};
 use crate::sim::nodes::server::Server;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::{MILLISECOND, Time};
 use crate::sim::run::world::World;
+use crate::sim::trace::wording::list;
+use crate::sim::trace::{Actor, wording};
 
 impl World {
     /// Starts a client's process, or opens its next session.
@@ -38,15 +40,15 @@ impl World {
         self.settle_network();
     }
 
-    pub(crate) fn tell_client(&mut self, number: usize, told: Told) -> Check {
-        let input = match told {
-            Told::Dialed(link) => Input::Dialed(link),
-            Told::Closed(link) => Input::Closed(link),
-            Told::Frame(link, frame) => {
-                self.note(frame.len() as u64);
+    pub(crate) fn tell_client(&mut self, number: usize, delivery: Delivery) -> Check {
+        let input = match delivery {
+            Delivery::Dialed(link) => Input::Dialed(link),
+            Delivery::Closed(link) => Input::Closed(link),
+            Delivery::Frame(link, frame) => {
+                self.add_to_hash(frame.len() as u64);
                 Input::Frame(link, frame)
             }
-            Told::Accepted(_) => return Ok(()),
+            Delivery::Accepted(_) => return Ok(()),
         };
         let client = &mut self.clients[number];
         client.session.inbox.push_back(input);
@@ -62,24 +64,26 @@ impl World {
     pub(crate) fn with_client(
         &mut self,
         number: usize,
-        act: impl FnOnce(&mut Client, &mut Shared<'_>),
+        act: impl FnOnce(&mut Client, &mut ClientContext<'_>),
     ) -> Check {
-        let (client, mut shared) = self.client_and_shared(number);
-        act(client, &mut shared);
+        let (client, mut context) = self.client_and_context(number);
+        act(client, &mut context);
         self.drain_client(number)
     }
 
     /// The driver of a real client does the same. `receives` decides whether the core gets the waiting
     /// inputs.
     fn turn_client(&mut self, number: usize, receives: bool) -> Check {
-        let Some(core) = self.client_and_shared(number).0.core.clone() else { return Ok(()) };
+        let Some(core) = self.client_and_context(number).0.core.clone() else { return Ok(()) };
         loop {
             let outputs = core.turn(&mut || self.clients[number].session.inbox.pop_front_if(|_| receives));
-            self.note(outputs.len() as u64);
+            self.add_to_hash(outputs.len() as u64);
             outputs.iter().try_for_each(|output| self.check_client(number, output))?;
-            core.complete(outputs).into_iter().for_each(|output| self.carry_out_client(number, output));
+            for output in core.complete(outputs) {
+                self.carry_out_client(number, output);
+            }
             let client = &mut self.clients[number];
-            client.run_application(&mut self.model).context(|| format!("workload of client {number}"))?;
+            client.run_application(&mut self.model).context(|| "in its program".into()).at_client(number)?;
             if !client.note_submitted(&mut self.model) {
                 break;
             }
@@ -89,8 +93,8 @@ impl World {
         let deduplicated = core.with(|core| core.events_deduplicated());
         let before = std::mem::replace(&mut self.clients[number].session.deduplicated, deduplicated);
         self.coverage.count(Situation::EventDeduplicated, deduplicated - before);
-        self.clients[number].check_promises(self.now, &self.model)?;
-        self.check_exclusive(number)
+        self.clients[number].check_promises(self.now, &self.model).at_client(number)?;
+        lock_exclusion::check_exclusive(&self.clients, number, self.now, &self.model).at_client(number)
     }
 
     fn carry_out_client(&mut self, number: usize, output: Output) {
@@ -109,16 +113,16 @@ impl World {
     /// Traces and checks what a client has received.
     fn check_client(&mut self, number: usize, output: &Output) -> Check {
         let seed = self.seed;
-        let now = self.now;
-        self.trace.event(now, || format!("client {number} {}", brief(output)));
-        match output {
-            Output::Opened(id) => self.trace.change(now, || format!("client {number} opened session {id}")),
-            Output::State(state) => self.trace.change(now, || format!("client {number} {state:?}")),
-            _ => {}
+        let actor = Actor::Client(number);
+        if matches!(output, Output::Opened(_) | Output::State(_)) {
+            self.trace_change(actor, |world| wording::client_output(world, number, output));
+        } else {
+            self.trace_detail(actor, |world| wording::client_output(world, number, output));
         }
-        let (client, mut shared) = self.client_and_shared(number);
-        let checked = client.receive(seed, output, &mut shared);
-        checked.context(|| format!("client {number} in session {:?} got {output:?}", client.session.id))
+        let (client, mut context) = self.client_and_context(number);
+        let checked = client.receive(seed, output, &mut context);
+        let session = client.session.id;
+        checked.context(|| format!("got {output:?} in session {}", list(session))).at(actor)
     }
 
     fn set_client_timer(&mut self, number: usize) {
@@ -141,7 +145,7 @@ impl World {
         }
         self.drain_client(number)?;
         let deadline = self.clients[number].ask_core(Core::next_deadline).flatten();
-        self.clients[number].session.timer.check_spin(local, deadline).context(|| format!("client {number}"))
+        self.clients[number].session.timer.check_spin(local, deadline).at_client(number)
     }
 
     /// The user begins an operation and plans the next one.
@@ -167,12 +171,12 @@ impl World {
             return Ok(());
         }
         self.may_fail_client(number)?;
-        let (client, mut shared) = self.client_and_shared(number);
+        let (client, mut context) = self.client_and_context(number);
         if client.epoch != epoch {
             return Ok(());
         }
-        client.watcher.take(shared.coverage)?;
-        client.act(&mut shared);
+        client.watcher.take(context.coverage)?;
+        client.act(&mut context);
         self.client_after(wait, number, move |world| world.on_think(number));
         for guard in std::mem::take(&mut self.clients[number].contender.writes) {
             // Some writes of holders reach the guarded file very late.
@@ -180,7 +184,9 @@ impl World {
             let late = 2 * self.settings.session_timeout.1;
             let wait =
                 if random.chance(0.7) { random.exponential(5 * MILLISECOND) } else { random.below(late) };
-            self.call_after(wait, move |world| world.guarded.write(guard, &world.model, &mut world.coverage));
+            self.call_after(wait, move |world| {
+                world.workload.guarded_file.write(guard, &world.model, &mut world.coverage)
+            });
         }
         self.drain_client(number)
     }
@@ -192,12 +198,5 @@ impl World {
         self.coverage
             .count(Situation::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
         self.turn_client(number, true)
-    }
-}
-
-fn brief(output: &Output) -> String {
-    match output {
-        Output::Send(link, frame) => format!("Send({link}, kind {:?}, {}B)", frame.first(), frame.len()),
-        other => format!("{other:?}"),
     }
 }

@@ -2,21 +2,23 @@
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{Entry, GroupId, Member, MemberKind, ServerId};
+use atomix_protocol::{GroupId, Member, MemberKind, ServerId};
 use atomix_raft::Input as RaftInput;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::checkers::check_sent;
+use crate::sim::checks::{Check, Invariant, size_limits};
 use crate::sim::devices::network::{Node, Parcel};
 use crate::sim::faults::Class;
 use crate::sim::nodes::server::{Input, Machine};
 use crate::sim::run::random::{Random, mix};
 use crate::sim::run::settings::Time;
 use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, wording};
 
 impl World {
     pub(crate) fn send_message(&mut self, from: Node, to: ServerId, message: PeerMessage) -> Check {
-        self.checker.sent(from, Some(to), &message)?;
-        self.check_size(&message)?;
+        check_sent(&self.history, from, Some(to), &message)?;
+        size_limits::check_message(&message, &self.settings)?;
         let (Some(sender), Some(node)) = (self.servers[from].id, self.node_of(to)) else { return Ok(()) };
         let are_linked = self.is_expected(from, node) && self.is_expected(node, from);
         if self.network.is_blocked(from, node) || !are_linked {
@@ -26,30 +28,19 @@ impl World {
         let bytes = Frame::Peer(message.clone()).encode(GroupId::DEFAULT);
         let epoch = self.servers[node].epoch;
         let parcel = Parcel { from, sender, to: node, receiver: to, bytes, epoch, late: false };
-        if self.faults_on {
+        if self.faults.enabled {
             self.repeat(&parcel, &message, delay);
         }
-        let loss = self.swarm.rate(Class::N1);
-        if loss > 0.0 && self.randoms.message.chance(loss) && self.faults_on {
-            self.coverage.fault(Class::N1);
+        let loss = self.faults.swarm.rate(Class::MessageLoss);
+        if loss > 0.0 && self.randoms.message.chance(loss) && self.faults.enabled {
+            self.coverage.fault(Class::MessageLoss);
+            self.trace_detail(Actor::Server(from), |_| {
+                format!("loses that message to {} on the way", Actor::Server(node))
+            });
         } else if !self.is_only_late(&message) {
             self.call_after(delay, |world| world.on_message(parcel));
         }
         Ok(())
-    }
-
-    /// Messages stay within their limits. A single entry may exceed the limit.
-    fn check_size(&self, message: &PeerMessage) -> Check {
-        let (bytes, limit) = match message {
-            PeerMessage::AppendEntries(append) if append.entries.len() > 1 => {
-                (append.entries.iter().map(Entry::weight).sum(), self.settings.append_bytes)
-            }
-            PeerMessage::InstallSnapshot(chunk) => {
-                (chunk.data.len() as u64, self.settings.snapshot_chunk_bytes as u64)
-            }
-            _ => return Ok(()),
-        };
-        check!("I17", bytes <= limit, "sends {bytes} bytes in {message:?}")
     }
 
     /// Whether a server accepts another one under its id. Two leaders may give the same id to different
@@ -69,19 +60,23 @@ impl World {
     /// In some terms, all TimeoutNow messages arrive after the hand-over has failed.
     fn is_only_late(&self, message: &PeerMessage) -> bool {
         let PeerMessage::TimeoutNow(timeout_now) = message else { return false };
-        let of_term = mix(mix(self.seed, Class::M16.key()), timeout_now.term.0);
-        self.faults_on && self.swarm.has(Class::M16) && Random::of(of_term).chance(0.5)
+        let of_term = mix(mix(self.seed, Class::LateTimeoutNow.key()), timeout_now.term.0);
+        self.faults.allows(Class::LateTimeoutNow) && Random::of(of_term).chance(0.5)
     }
 
     /// Repeats a message soon or some terms later. Old acknowledgements and TimeoutNow messages are the most
     /// dangerous ones.
     fn repeat(&mut self, parcel: &Parcel, message: &PeerMessage, delay: Time) {
-        let rate = self.swarm.rate(Class::N2);
+        let rate = self.faults.swarm.rate(Class::MessageDuplication);
         let (class, rate, times, late) = match message {
-            PeerMessage::PreVoteReply(_) if self.swarm.has(Class::N8) => (Class::N8, 0.5, 1, 0.8),
-            PeerMessage::TimeoutNow(_) if self.swarm.has(Class::M16) => (Class::M16, 0.8, 2, 0.8),
-            PeerMessage::AppendEntriesReply(_) => (Class::N2, rate, 3, 0.8),
-            _ => (Class::N2, rate, 1, 0.2),
+            PeerMessage::PreVoteReply(_) if self.faults.has(Class::LatePreVoteReply) => {
+                (Class::LatePreVoteReply, 0.5, 1, 0.8)
+            }
+            PeerMessage::TimeoutNow(_) if self.faults.has(Class::LateTimeoutNow) => {
+                (Class::LateTimeoutNow, 0.8, 2, 0.8)
+            }
+            PeerMessage::AppendEntriesReply(_) => (Class::MessageDuplication, rate, 3, 0.8),
+            _ => (Class::MessageDuplication, rate, 1, 0.2),
         };
         if rate == 0.0 || !self.randoms.message.chance(rate) {
             return;
@@ -107,7 +102,7 @@ impl World {
     fn on_message(&mut self, parcel: Parcel) -> Check {
         let Parcel { from, sender, to, receiver, late, .. } = parcel;
         if late {
-            self.deaf.remove(&to);
+            self.checkers.term_stability.forget(to);
         } else if self.network.is_blocked(from, to) {
             return Ok(());
         }
@@ -115,15 +110,19 @@ impl World {
         let is_refused = self.servers[to].raft().is_none_or(|raft| raft.server() != receiver);
         // A repairing server relies on a leader's knowledge of its log. Messages to an earlier process don't
         // count, because its links have closed.
-        let is_outdated = self.checker.is_repairing(to) && self.servers[to].epoch != parcel.epoch;
+        let is_outdated = self.history.is_repairing(to) && self.servers[to].epoch != parcel.epoch;
         if is_refused || is_outdated || self.is_damaged(&parcel) {
             return Ok(());
         }
         let message = match Frame::decode(&parcel.bytes) {
             Ok(Frame::Peer(message)) => message,
-            other => return fail!("X2", "a sound frame is read as {other:?}"),
+            other => return fail!(Invariant::FrameIntegrity, "a sound frame is read as {other:?}"),
         };
-        self.note(from as u64);
+        self.add_to_hash(from as u64);
+        self.trace_detail(Actor::Server(to), |_| {
+            let copy = if late { " a late copy" } else { "" };
+            format!("receives{copy} from {}: {}", Actor::Server(from), wording::message(&message))
+        });
         self.give(to, Input::Raft(RaftInput::Received { from: sender, message }))
     }
 
@@ -135,7 +134,7 @@ impl World {
     }
 
     pub(crate) fn on_propose(&mut self) -> Check {
-        let random = &mut self.proposals.random;
+        let random = &mut self.workload.proposals.random;
         // Sometimes no command comes for several elections.
         let pause = random.chance(0.03);
         let mean = if pause { 3 * self.settings.longest_election() } else { self.settings.think };
@@ -150,13 +149,13 @@ impl World {
 
     /// Sends commands and reads to a server, even if it does not lead.
     pub(crate) fn propose(&mut self, server: Node, count: u64) -> Check {
-        if self.quiet || !self.servers[server].is_running() {
+        if self.workload.quiet || !self.servers[server].is_running() {
             return Ok(());
         }
         let local = self.servers[server].clock.read(self.now);
-        let Some(Machine::Core(bare)) = self.servers[server].machine_mut() else { return Ok(()) };
+        let Some(Machine::Core(host)) = self.servers[server].machine_mut() else { return Ok(()) };
         for _ in 0..count {
-            self.proposals.begin(local, bare, &self.settings);
+            self.workload.proposals.begin(local, host, &self.settings);
         }
         self.step(server)
     }

@@ -10,7 +10,7 @@ use crate::sim::history::logs::{Chain, chain};
 
 /// Output of the host.
 #[derive(Debug)]
-pub(crate) enum Emitted {
+pub(crate) enum ServerOutput {
     /// An output that whole servers have too.
     Common(Output),
     /// A message to another server.
@@ -24,7 +24,7 @@ pub(crate) enum Emitted {
 
 /// Raft of one server, with its state machine.
 #[derive(Debug)]
-pub(crate) struct Bare {
+pub(crate) struct RaftOnly {
     pub(crate) raft: Raft,
     /// The hash of all applied entries.
     pub(crate) state: Chain,
@@ -35,7 +35,7 @@ pub(crate) struct Bare {
     snapshot_log_bytes: u64,
     padding: usize,
     snapshots: Snapshots,
-    emitted: Vec<Emitted>,
+    emitted: Vec<ServerOutput>,
 }
 
 /// The snapshots that a server takes or receives.
@@ -50,11 +50,11 @@ struct Snapshots {
     installing: Option<SnapshotMeta>,
 }
 
-impl Bare {
+impl RaftOnly {
     pub(crate) fn new(raft: Raft, snapshot: Option<&Bytes>, snapshot_log_bytes: u64, padding: usize) -> Self {
         let (state, last_size) = snapshot.map_or((0, 0), |bytes| (state_of(bytes), bytes.len() as u64));
         let snapshots = Snapshots { last_size, ..Snapshots::default() };
-        Bare {
+        RaftOnly {
             raft,
             state,
             proposed: Vec::new(),
@@ -69,7 +69,9 @@ impl Bare {
     /// Proposes a command with a payload of this size.
     pub(crate) fn propose(&mut self, now: LocalTime, proposal: u64, bytes: usize) {
         let accepted = self.raft.propose(now, EntryKind::Session, padded(proposal, bytes), None);
-        self.proposed.extend(accepted.map(|id| (id, proposal)));
+        if let Ok(id) = accepted {
+            self.proposed.push((id, proposal));
+        }
     }
 
     /// Handles an input that whole servers have too.
@@ -104,7 +106,7 @@ impl Bare {
             self.snapshots.last_size = meta.size;
             self.raft.step(now, RaftInput::SnapshotPublished { meta });
             self.emit(Output::Compact(self.raft.compactable_index()));
-            self.emitted.extend(self.snapshots.held.drain(..).map(Emitted::Common));
+            self.emitted.extend(self.snapshots.held.drain(..).map(ServerOutput::Common));
         }
     }
 
@@ -119,14 +121,16 @@ impl Bare {
     }
 
     fn emit(&mut self, output: Output) {
-        self.emitted.push(Emitted::Common(output));
+        self.emitted.push(ServerOutput::Common(output));
     }
 
-    pub(crate) fn drain(&mut self, now: LocalTime) -> Vec<Emitted> {
+    pub(crate) fn drain(&mut self, now: LocalTime) -> Vec<ServerOutput> {
         while let outputs = self.raft.drain(now)
             && !outputs.is_empty()
         {
-            outputs.into_iter().for_each(|output| self.carry_out(now, output));
+            for output in outputs {
+                self.carry_out(now, output);
+            }
         }
         self.begin_snapshot();
         std::mem::take(&mut self.emitted)
@@ -134,7 +138,7 @@ impl Bare {
 
     fn carry_out(&mut self, now: LocalTime, output: RaftOutput) {
         let output = match output {
-            RaftOutput::Send { to, message } => return self.emitted.push(Emitted::Message(to, message)),
+            RaftOutput::Send { to, message } => return self.emitted.push(ServerOutput::Message(to, message)),
             RaftOutput::Committed { entries } => return self.apply(now, &entries),
             RaftOutput::ReadsReady { reads, index, lease } => {
                 self.reads_waiting.push((reads, index, lease));
@@ -172,7 +176,7 @@ impl Bare {
             self.raft.applied(entry.id.index);
             let through = self.proposed.iter().take_while(|(id, _)| id.index <= entry.id.index).count();
             let own = self.proposed.drain(..through).filter(|(id, _)| *id == entry.id);
-            self.emitted.extend(own.map(|(id, proposal)| Emitted::Acknowledged(proposal, id)));
+            self.emitted.extend(own.map(|(id, proposal)| ServerOutput::Acknowledged(proposal, id)));
         }
         self.serve_reads(now);
     }
@@ -183,11 +187,13 @@ impl Bare {
             if index > applied {
                 self.reads_waiting.push((reads, index, lease));
             } else if !lease {
-                self.emitted.push(Emitted::ReadsReady(reads, index, None));
+                self.emitted.push(ServerOutput::ReadsReady(reads, index, None));
             } else if self.raft.lease_holds(now) {
-                self.emitted.push(Emitted::ReadsReady(reads, index, self.raft.lease_until()));
+                self.emitted.push(ServerOutput::ReadsReady(reads, index, self.raft.lease_until()));
             } else {
-                reads.into_iter().for_each(|read| self.read_again(now, read));
+                for read in reads {
+                    self.read_again(now, read);
+                }
             }
         }
     }

@@ -1,28 +1,27 @@
 //! A simulated server, with its process and all that survives it.
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use atomix_engine::{Engine, Input as EngineInput, Stats as EngineStats};
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::{
-    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, MemberKind,
-    ServerId,
+    Address, BootNonce, ClusterId, Configuration, Incarnation, LocalTime, Member, MemberKind, ServerId,
 };
 use atomix_raft::{Input as RaftInput, Raft, Recovered, Role, Stats as RaftStats};
 
-use crate::sim::checks::checkers::id_of;
 use crate::sim::devices::clock::{Clock, Timer};
 use crate::sim::devices::disk::SimDisk;
 use crate::sim::devices::network::Reach;
-use crate::sim::faults::server_state::{Armed, DiskDamage, Foreign, ServerFaults};
-use crate::sim::nodes::raft_only::{Bare, Emitted};
-use crate::sim::nodes::storage_threads::{Found, Threads};
+use crate::sim::faults::server_state::{DiskDamage, ForeignDirectory, PlannedCrash, ServerFaults};
+use crate::sim::nodes::raft_only::{RaftOnly, ServerOutput};
+use crate::sim::nodes::storage_threads::{DiskContent, Threads};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
 use crate::sim::run::settings::{LEAST_GRANTED, Settings, Time};
+use crate::succession::has_quorum;
 
 /// An input of a server.
 #[derive(Debug)]
@@ -36,7 +35,7 @@ pub(crate) enum Input {
 /// The code under test.
 pub(crate) enum Machine {
     Full(Box<Engine>),
-    Core(Box<Bare>),
+    Core(Box<RaftOnly>),
 }
 
 /// A running process.
@@ -49,22 +48,6 @@ pub(crate) struct Process {
 
     pub(crate) raft_stats: RaftStats,
     pub(crate) engine_stats: EngineStats,
-}
-
-/// The last contact of a server with its leader.
-#[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Heard {
-    pub(crate) at: Option<LocalTime>,
-    /// Commit index of the last heartbeat.
-    pub(crate) commit: Index,
-}
-
-/// Contacts of a server with its leader, and the queries that it must not answer.
-#[derive(Debug, Default)]
-pub(crate) struct Hearing {
-    pub(crate) last: Heard,
-    /// Queries that came when the state was too old, by connection and ticket.
-    pub(crate) stale: BTreeSet<(LinkId, u64)>,
 }
 
 /// A server. Its process is `None` while it is down.
@@ -106,16 +89,16 @@ pub(crate) struct Server {
     /// Whether it was receiving a snapshot at its last step.
     pub(crate) receives: bool,
     /// A planned crash during a write.
-    pub(crate) armed: Option<Armed>,
+    pub(crate) armed: Option<PlannedCrash>,
     /// Decides whether the next start is interrupted.
     pub(crate) rising: Option<Random>,
     pub(crate) faults: ServerFaults,
-    pub(crate) hearing: Hearing,
+
     pub(crate) damage: DiskDamage,
     /// Whether the disk was restored from a backup since the last start.
     pub(crate) restored: bool,
     /// Set while the server has the data directory of another cluster.
-    pub(crate) foreign: Option<Foreign>,
+    pub(crate) foreign: Option<ForeignDirectory>,
     boot: Random,
 }
 
@@ -165,7 +148,7 @@ impl Server {
             armed: None,
             rising: None,
             faults: ServerFaults::default(),
-            hearing: Hearing::default(),
+
             damage: DiskDamage::default(),
             restored: false,
             foreign: None,
@@ -179,13 +162,13 @@ impl Server {
         profile: Profile,
         settings: &Settings,
         threads: Threads,
-        found: Found,
+        found: DiskContent,
     ) -> Result<(), String> {
         let local = self.clock.read(now);
         let machine = match profile {
             Profile::Full => Machine::Full(Box::new(self.new_engine(local, settings, found)?)),
-            Profile::Core => match self.new_bare(local, settings, found) {
-                Some(bare) => Machine::Core(Box::new(bare)),
+            Profile::Core => match self.new_raft_only(local, settings, found) {
+                Some(host) => Machine::Core(Box::new(host)),
                 // The server waits for a configuration that contains it.
                 None => return Ok(()),
             },
@@ -194,7 +177,7 @@ impl Server {
         self.reach = Reach::Up;
         self.inbox.clear();
         self.asleep = None;
-        self.hearing = Hearing::default();
+
         self.process = Some(Process {
             machine,
             threads,
@@ -224,7 +207,12 @@ impl Server {
         }
     }
 
-    fn new_engine(&mut self, now: LocalTime, settings: &Settings, found: Found) -> Result<Engine, String> {
+    fn new_engine(
+        &mut self,
+        now: LocalTime,
+        settings: &Settings,
+        found: DiskContent,
+    ) -> Result<Engine, String> {
         // After a move, the operator lists all servers.
         let has_moved = |address: &Address| place_of(address).is_some_and(|(_, moves)| moves > 0);
         let lists_all = self.id.is_some() && self.list.iter().any(has_moved);
@@ -265,7 +253,7 @@ impl Server {
         Engine::new(options, recovered, registry, now).map_err(|error| error.to_string())
     }
 
-    fn new_bare(&mut self, now: LocalTime, settings: &Settings, found: Found) -> Option<Bare> {
+    fn new_raft_only(&mut self, now: LocalTime, settings: &Settings, found: DiskContent) -> Option<RaftOnly> {
         let atomix_storage::Recovered { configuration, hard_state, snapshot, abstention, .. } =
             found.recovered;
         let configuration = configuration.or_else(|| self.given.clone())?;
@@ -273,7 +261,7 @@ impl Server {
         let recovered = Recovered { hard_state, configuration, snapshot, entries: found.entries, abstention };
         let snapshot_log_bytes = self.faults.snapshot_bytes(settings.snapshot_log_bytes);
         let raft = Raft::new(Self::raft_config(settings), id, recovered, self.boot.next(), now);
-        Some(Bare::new(raft, found.snapshot.as_ref(), snapshot_log_bytes, settings.padding))
+        Some(RaftOnly::new(raft, found.snapshot.as_ref(), snapshot_log_bytes, settings.padding))
     }
 
     /// Current address.
@@ -334,6 +322,11 @@ impl Server {
         self.raft().map(Raft::configuration)
     }
 
+    /// Whether the server is a quorum by itself.
+    pub(crate) fn decides_alone(&self) -> bool {
+        self.configuration().is_some_and(|used| has_quorum(used, |member| Some(member.id) == self.id))
+    }
+
     /// Whether the process of this start still exists.
     pub(crate) fn lives(&self, epoch: u32) -> bool {
         self.epoch == epoch && self.process.is_some()
@@ -369,7 +362,7 @@ impl Machine {
     pub(crate) fn raft(&self) -> Option<&Raft> {
         match self {
             Machine::Full(engine) => engine.raft(),
-            Machine::Core(bare) => Some(&bare.raft),
+            Machine::Core(host) => Some(&host.raft),
         }
     }
 
@@ -380,7 +373,7 @@ impl Machine {
         now: LocalTime,
         asleep: Option<LocalTime>,
         inbox: &mut VecDeque<Input>,
-    ) -> Vec<Emitted> {
+    ) -> Vec<ServerOutput> {
         match self {
             Machine::Full(engine) => {
                 let taken = Cell::new(inbox.is_empty());
@@ -390,16 +383,16 @@ impl Machine {
                         Input::Common(input) => Some(vec![input]),
                         Input::Raft(_) => unreachable!("a whole server has its messages from its links"),
                     });
-                outputs.into_iter().map(Emitted::Common).collect()
+                outputs.into_iter().map(ServerOutput::Common).collect()
             }
-            Machine::Core(bare) => {
+            Machine::Core(host) => {
                 while let Some(input) = inbox.pop_front() {
                     match input {
-                        Input::Common(input) => bare.answer(now, input),
-                        Input::Raft(input) => bare.raft.step(now, input),
+                        Input::Common(input) => host.answer(now, input),
+                        Input::Raft(input) => host.raft.step(now, input),
                     }
                 }
-                bare.drain(now)
+                host.drain(now)
             }
         }
     }
@@ -407,7 +400,12 @@ impl Machine {
     pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
         match self {
             Machine::Full(engine) => engine.next_deadline(),
-            Machine::Core(bare) => bare.raft.next_deadline(),
+            Machine::Core(host) => host.raft.next_deadline(),
         }
     }
+}
+
+/// Id of a founding server.
+pub(crate) fn id_of(server: usize) -> ServerId {
+    ServerId(server as u64 + 1)
 }

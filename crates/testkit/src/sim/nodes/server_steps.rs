@@ -3,37 +3,37 @@
 use atomix_engine::{Input as EngineInput, Notice, Output, StopReason};
 use atomix_protocol::client::{ClientResponse, EndReason};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{Address, EntryKind, LinkId, limits};
+use atomix_protocol::{Address, EntryKind, Index, LinkId};
 use atomix_raft::Role;
 use bytes::Bytes;
 
-use crate::sim::checks::checkers::{id_of, name_of};
-use crate::sim::checks::{Check, Subject};
+use crate::sim::checks::checkers::check_sent;
+use crate::sim::checks::{Check, Invariant, Subject, lease_safety, size_limits, state_machine_safety};
 use crate::sim::devices::disk::Job;
-use crate::sim::devices::network::{Node, Reach, Told};
+use crate::sim::devices::network::{Delivery, Node, Reach};
 use crate::sim::faults::Class;
-use crate::sim::faults::divergence::with_slip;
-use crate::sim::nodes::raft_only::Emitted;
+use crate::sim::faults::divergence::with_error;
+use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::{Input, Machine, Process, server_at};
-use crate::sim::nodes::storage_threads::{Moment, lane_of};
-use crate::sim::operator::upgrades::attempt;
+use crate::sim::nodes::storage_threads::{WriteKind, lane_of};
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
-use crate::sim::run::settings::{MILLISECOND, Time};
+use crate::sim::run::settings::Time;
 use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, wording};
 
 impl World {
-    pub(crate) fn tell_server(&mut self, server: Node, told: Told) -> Check {
-        let input = match told {
-            Told::Dialed(link) => EngineInput::Dialed(link),
-            Told::Closed(link) => EngineInput::Closed(link),
-            Told::Frame(link, frame) => {
-                self.note(frame.len() as u64);
+    pub(crate) fn tell_server(&mut self, server: Node, delivery: Delivery) -> Check {
+        let input = match delivery {
+            Delivery::Dialed(link) => EngineInput::Dialed(link),
+            Delivery::Closed(link) => EngineInput::Closed(link),
+            Delivery::Frame(link, frame) => {
+                self.add_to_hash(frame.len() as u64);
                 self.check_told_foreign(server, &frame)?;
                 EngineInput::Frame(link, frame)
             }
-            Told::Accepted(connection) => {
+            Delivery::Accepted(connection) => {
                 let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
                 let link = engine.accept();
                 self.network.accepted(connection, link);
@@ -65,7 +65,9 @@ impl World {
         *wake = true;
         self.server_after(wait, server, move |world| {
             let at = &mut world.servers[server];
-            at.process.iter_mut().for_each(|process| process.wake = false);
+            if let Some(process) = &mut at.process {
+                process.wake = false;
+            }
             if at.is_running() { world.step(server) } else { Ok(()) }
         });
     }
@@ -73,17 +75,27 @@ impl World {
     /// Handles all inputs in one batch.
     pub(crate) fn step(&mut self, server: Node) -> Check {
         self.watch_rival(server);
-        let asked = if self.profile == Profile::Full { self.listen(server) } else { Vec::new() };
-        let slip = self.draw_slip(server);
+        let asked = if self.profile == Profile::Full {
+            self.checkers.follower_freshness.before_step(&self.history, &self.servers[server], self.now)
+        } else {
+            Vec::new()
+        };
+        let error = self.draw_error(server);
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let turn = || process.machine.turn(at.clock.read(self.now), at.asleep.take(), &mut at.inbox);
-        let emitted = match with_slip(slip, || attempt(at.version, turn)) {
+        let emitted = match with_error(error, || catch_old_version(at.version, turn)) {
             Ok(emitted) => emitted,
             Err(panic) => return self.panicked(server, panic),
         };
-        self.note(server as u64 + emitted.len() as u64 * 8);
-        self.note_stale(server, asked);
+        self.add_to_hash(server as u64 + emitted.len() as u64 * 8);
+        self.checkers.follower_freshness.after_step(
+            &self.history,
+            &self.servers[server],
+            asked,
+            self.now,
+            &self.settings,
+        );
         self.record_stamps(server);
         if self.panics(server) {
             return Ok(());
@@ -97,41 +109,44 @@ impl World {
     /// Records the true time of the entries that a server has just appended as leader.
     pub(crate) fn record_stamps(&mut self, server: Node) {
         if let Some(raft) = self.servers[server].raft().filter(|_| !self.is_foreign(server)) {
-            self.checker.pace.record(raft, self.now);
+            self.checkers.no_early_deadline.record(raft, self.now);
         }
     }
 
     /// Carries out the outputs of a step, and checks the server.
-    pub(crate) fn finish_step(&mut self, server: Node, emitted: Vec<Emitted>) -> Check {
-        emitted.into_iter().try_for_each(|one| self.carry_out(server, one)).context(|| name_of(server))?;
+    pub(crate) fn finish_step(&mut self, server: Node, emitted: Vec<ServerOutput>) -> Check {
+        emitted.into_iter().try_for_each(|one| self.carry_out(server, one)).at_server(server)?;
         self.settle_network();
-        self.observe(server).context(|| name_of(server))?;
-        self.check_rival(server).context(|| name_of(server))?;
+        self.observe(server).at_server(server)?;
+        self.check_rival(server).at_server(server)?;
         self.set_server_timer(server);
         let at = &mut self.servers[server];
         let Some(Process { timer, machine, .. }) = &mut at.process else { return Ok(()) };
-        timer.check_spin(at.clock.read(self.now), machine.next_deadline()).context(|| name_of(server))
+        timer.check_spin(at.clock.read(self.now), machine.next_deadline()).at_server(server)
     }
 
-    fn carry_out(&mut self, server: Node, emitted: Emitted) -> Check {
-        self.trace.event(self.now, || format!("server {} {emitted:?}", id_of(server)));
+    fn carry_out(&mut self, server: Node, emitted: ServerOutput) -> Check {
+        // A notice has a line of its own, as a change.
+        if !matches!(emitted, ServerOutput::Common(Output::Notice(_))) {
+            self.trace_detail(Actor::Server(server), |world| wording::server_output(world, server, &emitted));
+        }
         match emitted {
-            Emitted::Common(output) => self.carry_out_common(server, output),
-            Emitted::Message(to, message) => self.send_message(server, to, message),
-            Emitted::Acknowledged(proposal, id) => {
+            ServerOutput::Common(output) => self.carry_out_common(server, output),
+            ServerOutput::Message(to, message) => self.send_message(server, to, message),
+            ServerOutput::Acknowledged(proposal, id) => {
                 // The checker must know the commit before the acknowledgement.
                 self.observe(server)?;
                 self.coverage.operations += 1;
-                self.proposals.acknowledged(proposal, id, &self.checker.ledger)
+                self.workload.proposals.acknowledged(proposal, id, &self.history.ledger)
             }
-            Emitted::ReadsReady(reads, index, not_after) => {
+            ServerOutput::ReadsReady(reads, index, not_after) => {
                 let at = &mut self.servers[server];
                 let local = at.clock.read(self.now);
                 for read in reads {
                     if not_after.is_none_or(|not_after| local <= not_after) {
-                        self.coverage.reads += u64::from(self.proposals.ready(read, index)?);
-                    } else if let Some(Machine::Core(bare)) = at.machine_mut() {
-                        bare.read_again(local, read);
+                        self.coverage.reads += u64::from(self.workload.proposals.ready(read, index)?);
+                    } else if let Some(Machine::Core(host)) = at.machine_mut() {
+                        host.read_again(local, read);
                     }
                 }
                 Ok(())
@@ -152,7 +167,9 @@ impl World {
             Output::Stop(StopReason::Damaged(_)) if self.decides_alone_in_vain(server) => {
                 self.stops_for_damage(server)
             }
-            Output::Stop(reason) => self.unreadable(server, "stop", format!("stops: {reason}"))?,
+            Output::Stop(reason) => {
+                self.unreadable(server, Invariant::NoUnexpectedStop, format!("stops: {reason}"))?
+            }
             other => self.start_task(server, other)?,
         }
         Ok(())
@@ -170,19 +187,19 @@ impl World {
 
     /// Checks a frame of a server and sends it.
     fn send(&mut self, server: Node, link: LinkId, frame: Bytes) -> Check {
-        check!("I17", frame.len() <= limits::FRAME_BYTES, "sends a frame of {} bytes", frame.len())?;
+        size_limits::check_frame(&frame)?;
         match (Frame::decode(&frame), self.network.other_end(server, link)) {
             (Ok(Frame::Peer(message)), Some(to)) if !self.is_foreign(server) => {
                 // Another server may have got this address since the dial.
                 let to = self.servers.get(to).and_then(|to| to.id);
                 let to = to.filter(|to| self.links_with(server, *to).contains(&link));
-                self.checker.sent(server, to, &message)?;
+                check_sent(&self.history, server, to, &message)?;
             }
             (Ok(Frame::Response(ClientResponse::Event(header, bodies))), client) => {
-                let duplicates = self.swarm.rate(Class::N2);
-                if self.faults_on && duplicates > 0.0 && self.randoms.message.chance(duplicates) {
+                let duplicates = self.faults.swarm.rate(Class::MessageDuplication);
+                if self.faults.enabled && duplicates > 0.0 && self.randoms.message.chance(duplicates) {
                     // A leader repeats events if it does not know whether they arrived.
-                    self.coverage.fault(Class::N2);
+                    self.coverage.fault(Class::MessageDuplication);
                     self.send_frame(server, link, frame.clone());
                 }
                 let rare = client.is_some_and(|to| self.model.reference.sent(server, to, header, &bodies));
@@ -190,7 +207,9 @@ impl World {
                 self.after_event(server, link, rare);
                 return Ok(());
             }
-            (Ok(Frame::Response(response)), _) => self.check_fresh(server, link, &response)?,
+            (Ok(Frame::Response(response)), _) => {
+                self.checkers.follower_freshness.check_response(&self.servers[server], link, &response)?
+            }
             _ => {}
         }
         self.send_frame(server, link, frame);
@@ -204,20 +223,20 @@ impl World {
     }
 
     fn on_notice(&mut self, server: Node, notice: &Notice) -> Check {
-        self.trace.change(self.now, || format!("server {} {notice:?}", id_of(server)));
+        self.trace_change(Actor::Server(server), |world| wording::notice(world, notice));
         match notice {
             Notice::SnapshotInstalled(_) => self.installed(),
             Notice::Failed { told, .. } => {
                 self.coverage.count(Situation::LastWord, u64::from(told.is_some()))
             }
             Notice::Role { role, term, .. } => {
-                self.note(term.0);
+                self.add_to_hash(term.0);
                 if *role == Role::Leader {
                     let rebooted = std::mem::take(&mut self.servers[server].faults.rebooted);
-                    self.coverage.faults_of(Class::C4, u64::from(rebooted));
+                    self.coverage.faults_of(Class::ClockRestart, u64::from(rebooted));
                     self.ask_early(server);
                     self.after_lost_leader();
-                    self.check_leases(server)?;
+                    lease_safety::check_elected(&self.servers, server, self.now)?;
                 }
             }
             _ => {}
@@ -227,11 +246,13 @@ impl World {
 
     fn start_task(&mut self, server: Node, output: Output) -> Check {
         self.check_silent(server, &output)?;
-        let Some(lane) = lane_of(&output) else { return fail!("stop", "asks for the unknown {output:?}") };
+        let Some(lane) = lane_of(&output) else {
+            return fail!(Invariant::NoUnexpectedStop, "asks for the unknown {output:?}");
+        };
         if let Output::Write(token, batch) = &output
             && !self.is_foreign(server)
         {
-            self.checker.issued(server, *token, batch)?;
+            self.checkers.on_write(&mut self.history, server, *token, batch)?;
             self.may_lose_leader(server, batch);
         }
         let Some(process) = self.servers[server].process.as_mut() else { return Ok(()) };
@@ -274,13 +295,16 @@ impl World {
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let is_at = |moment| process.threads.is_at(lane, moment);
-        let lacks_file = at.faults.shortages > 0 && (is_at(Moment::Roll) || is_at(Moment::Snapshot));
+        let lacks_file = at.faults.shortages > 0 && (is_at(WriteKind::Roll) || is_at(WriteKind::Snapshot));
         if at.hung > 0 || lacks_file {
             return Ok(());
         }
         let Some(running) = process.threads.done(lane, job) else { return Ok(()) };
+        if let Some(EngineInput::Written(token)) = running.reports.first() {
+            self.trace_detail(Actor::Server(server), |_| format!("has made write {token} durable"));
+        }
         if !foreign {
-            self.checker.task_done(server, &running).context(|| name_of(server))?;
+            self.checkers.on_task_done(&mut self.history, server, &running).at_server(server)?;
         }
         self.start_lane(server, lane)?;
         for report in running.reports {
@@ -314,33 +338,45 @@ impl World {
     fn observe(&mut self, server: Node) -> Check {
         let at = &self.servers[server];
         let Some(raft) = at.raft() else { return Ok(()) };
-        // Messages that arrived before the cut still count.
-        let grace = 50 * MILLISECOND + self.settings.batch;
-        if let Some(deaf) = self.deaf.get_mut(&server).filter(|deaf| self.now - deaf.0 < grace) {
-            deaf.1 = raft.term().0;
-        }
-        self.checker.check_identity(server, raft)?;
-        let seen = self.checker.observe(server, raft)?;
+        self.checkers.term_stability.on_step(server, raft.term(), self.now, &self.settings);
+        let seen = self.checkers.on_step(&mut self.history, server, raft)?;
         let id = raft.server();
         let receives = raft.is_installing();
         let at = &mut self.servers[server];
         let joined = at.id.replace(id).is_none() && at.joins;
         self.coverage.count(Situation::Joined, u64::from(joined));
-        if !std::mem::replace(&mut at.receives, receives) && receives {
+        let received_before = std::mem::replace(&mut at.receives, receives);
+        if receives && !received_before {
             self.receiving(server);
         }
         self.extend_model()?;
         if let Some(applied) = seen {
-            self.note(applied.0);
-            self.compare_state(server, applied)?;
+            self.add_to_hash(applied.0);
+            if self.profile == Profile::Core || self.checkers.state_machine_safety.is_sampled(applied) {
+                self.compare_state(server, applied)?;
+            }
         }
         self.take_stats(server);
         let sessions = self.servers[server].engine().map_or(0, |engine| engine.table().len());
-        check!("I17", sessions <= self.settings.server_sessions, "{sessions} sessions are open")
+        size_limits::check_sessions(sessions, &self.settings)
     }
 
+    /// Compares the state of a server with the committed log.
+    pub(crate) fn compare_state(&mut self, server: Node, applied: Index) -> Check {
+        let Some(Process { machine, .. }) = &self.servers[server].process else { return Ok(()) };
+        if self.has_divergence() {
+            // The servers must find wrong copies themselves.
+            return state_machine_safety::check_table(&self.model, machine, applied);
+        }
+        let had_peer =
+            self.checkers.state_machine_safety.check(&self.history, &self.model, server, machine, applied)?;
+        self.coverage.digests += u64::from(had_peer);
+        Ok(())
+    }
+
+    /// Applies the newly committed entries to the model.
     fn extend_model(&mut self) -> Check {
-        while let Some(committed) = self.checker.ledger.at(self.model.applied.next()) {
+        while let Some(committed) = self.history.ledger.at(self.model.applied.next()) {
             self.coverage.committed += 1;
             self.coverage.count(Situation::TwoVersions, u64::from(self.is_mixed()));
             let entry = committed.entry.clone();
@@ -353,10 +389,12 @@ impl World {
                 self.trace.change(self.now, || format!("session {session} ended: {reason:?}"));
                 self.coverage.count(Situation::SessionExpired, u64::from(reason == EndReason::Expired));
             }
-            self.clients.iter().try_for_each(|client| client.check_promises(self.now, &self.model))?;
+            self.clients.iter().try_for_each(|client| {
+                client.check_promises(self.now, &self.model).at_client(client.number)
+            })?;
         }
-        for situation in self.model.situations.drain(..) {
-            self.trace.change(self.now, || situation.as_str().into());
+        for situation in std::mem::take(&mut self.model.situations) {
+            self.trace_detail(Actor::Cluster, |_| format!("situation: {}", situation.as_str()));
             self.coverage.count(situation, 1);
         }
         Ok(())

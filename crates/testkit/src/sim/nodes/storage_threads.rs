@@ -43,19 +43,19 @@ pub(crate) fn lane_of(output: &Output) -> Option<usize> {
 
 impl Task {
     /// The kind of write, if the task writes.
-    pub(crate) fn moment(&self) -> Option<Moment> {
+    pub(crate) fn moment(&self) -> Option<WriteKind> {
         match self {
-            Task::Do(Output::Write(..)) => Some(Moment::Write),
-            Task::Do(Output::Publish(_)) => Some(Moment::Publish),
-            Task::Do(Output::Compact(_)) => Some(Moment::Compact),
-            Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(Moment::Snapshot),
+            Task::Do(Output::Write(..)) => Some(WriteKind::Write),
+            Task::Do(Output::Publish(_)) => Some(WriteKind::Publish),
+            Task::Do(Output::Compact(_)) => Some(WriteKind::Compact),
+            Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(WriteKind::Snapshot),
             _ => None,
         }
     }
 }
 
 /// A task of the snapshot thread that found no room.
-enum Held {
+enum DelayedTask {
     Own(Box<Output>),
     /// Chunks whose answers are delayed. Otherwise the sender would begin again at once.
     Chunks(Vec<EntryId>),
@@ -70,7 +70,7 @@ pub(crate) enum Content {
 
 /// A kind of write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Moment {
+pub(crate) enum WriteKind {
     /// A batch.
     Write,
     /// A batch that begins a new segment.
@@ -82,17 +82,17 @@ pub(crate) enum Moment {
 
 /// A task that was carried out and not reported yet.
 #[derive(Debug, Default)]
-pub(crate) struct Running {
+pub(crate) struct UnreportedTask {
     pub(crate) job: Job,
     pub(crate) reports: Vec<Input>,
     pub(crate) content: Option<Content>,
-    moment: Option<Moment>,
+    moment: Option<WriteKind>,
 }
 
 #[derive(Default)]
 struct Lane {
     queue: VecDeque<Task>,
-    running: Option<Running>,
+    running: Option<UnreportedTask>,
 }
 
 /// The storage threads of one process.
@@ -114,13 +114,13 @@ pub(crate) struct Shortage {
     refused: bool,
     /// Snapshots that wait for room to be published.
     waiting: VecDeque<SnapshotMeta>,
-    held: Option<Held>,
+    held: Option<DelayedTask>,
     /// Whether the snapshot thread has delayed a task since the last call.
     pub(crate) holds: bool,
 }
 
 /// Result of a start.
-pub(crate) struct Found {
+pub(crate) struct DiskContent {
     pub(crate) recovered: Recovered,
     pub(crate) entries: Vec<Entry>,
     pub(crate) snapshot: Option<Bytes>,
@@ -129,7 +129,7 @@ pub(crate) struct Found {
 impl Threads {
     /// Opens the disk and recovers. The operations belong to a job until the disk completes the job, or a
     /// crash.
-    pub(crate) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, Found, Job), StorageError> {
+    pub(crate) fn open(disk: &SimDisk, segment_bytes: u64) -> Result<(Self, DiskContent, Job), StorageError> {
         let job = disk.lock().begin();
         let (mut storage, mut found) = recover(disk, segment_bytes)?;
         let writer = storage.snapshot_writer()?;
@@ -162,7 +162,7 @@ impl Threads {
                 running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
             }
             match &mut self.shortage.held {
-                Some(Held::Chunks(answers)) => return answers.push(meta.last),
+                Some(DelayedTask::Chunks(answers)) => return answers.push(meta.last),
                 held => *held = None,
             }
         }
@@ -173,8 +173,11 @@ impl Threads {
     pub(crate) fn start(&mut self, lane: usize) -> Result<Option<Job>, StorageError> {
         let Lane { queue, running: None } = &mut self.lanes[lane] else { return Ok(None) };
         let Some(task) = queue.pop_front() else { return Ok(None) };
-        let mut running =
-            Running { job: self.disk.lock().begin(), moment: task.moment(), ..Running::default() };
+        let mut running = UnreportedTask {
+            job: self.disk.lock().begin(),
+            moment: task.moment(),
+            ..UnreportedTask::default()
+        };
         self.carry_out(task, &mut running)?;
         self.disk.lock().current = None;
         Ok(Some(self.lanes[lane].running.insert(running).job))
@@ -186,11 +189,11 @@ impl Threads {
     }
 
     /// Whether a thread is writing something of this kind.
-    pub(crate) fn is_at(&self, lane: usize, moment: Moment) -> bool {
+    pub(crate) fn is_at(&self, lane: usize, moment: WriteKind) -> bool {
         let Some(running) = &self.lanes[lane].running else { return false };
         match moment {
-            Moment::Write => lane == LOG,
-            Moment::Roll => lane == LOG && self.disk.lock().has_allocated(running.job),
+            WriteKind::Write => lane == LOG,
+            WriteKind::Roll => lane == LOG && self.disk.lock().has_allocated(running.job),
             other => running.moment == Some(other),
         }
     }
@@ -207,14 +210,14 @@ impl Threads {
     }
 
     /// Completes a job, if the thread still works on it.
-    pub(crate) fn done(&mut self, lane: usize, job: Job) -> Option<Running> {
+    pub(crate) fn done(&mut self, lane: usize, job: Job) -> Option<UnreportedTask> {
         let running = self.lanes[lane].running.take_if(|running| running.job == job)?;
         self.disk.lock().complete(running.job);
         Some(running)
     }
 
     /// Carries out a task, and records its results in `run`.
-    fn carry_out(&mut self, task: Task, run: &mut Running) -> Result<(), StorageError> {
+    fn carry_out(&mut self, task: Task, run: &mut UnreportedTask) -> Result<(), StorageError> {
         match task {
             Task::Do(Output::Write(token, batch)) => {
                 if unless_full(self.storage.write(&batch))?.is_some() {
@@ -224,9 +227,10 @@ impl Threads {
                 self.storage.has_room()?;
                 self.shortage.refused = true;
                 run.reports.push(Input::NotWritten(token, batch));
-                run.reports.extend(
-                    (!std::mem::replace(&mut self.shortage.is_full, true)).then_some(Input::Room(false)),
-                );
+                if !self.shortage.is_full {
+                    self.shortage.is_full = true;
+                    run.reports.push(Input::Room(false));
+                }
             }
             Task::Do(Output::Publish(meta)) => {
                 let waiting = &mut self.shortage.waiting;
@@ -243,8 +247,12 @@ impl Threads {
                 // The server repeats a refused write when it gets any such input.
                 let Shortage { is_full, refused, .. } = &mut self.shortage;
                 let room = self.storage.has_room()? && !*refused;
-                run.reports.extend((*refused || room == *is_full).then_some(Input::Room(room)));
-                (*is_full, *refused) = (!room, false);
+                let has_changed = room == *is_full;
+                if *refused || has_changed {
+                    run.reports.push(Input::Room(room));
+                }
+                *is_full = !room;
+                *refused = false;
             }
             Task::Do(output) => run.reports.extend(self.answer(output, &mut run.content)?),
         }
@@ -271,7 +279,8 @@ impl Threads {
             }
             Output::TakeSnapshot(mut meta, mut source) => {
                 let Some(bytes) = unless_full(self.take(&mut meta, &mut *source))? else {
-                    return self.hold(meta.last, Held::Own(Box::new(Output::TakeSnapshot(meta, source))));
+                    return self
+                        .hold(meta.last, DelayedTask::Own(Box::new(Output::TakeSnapshot(meta, source))));
                 };
                 *content = Some(Content::Written(meta.last, bytes));
                 Input::SnapshotTaken(meta)
@@ -282,7 +291,7 @@ impl Threads {
                     Some(Received::Next(next)) => ChunkOutcome::Next(next),
                     Some(Received::Whole) => ChunkOutcome::Whole,
                     Some(Received::Bad) => ChunkOutcome::Bad,
-                    None => return self.hold(meta.last, Held::Chunks(vec![meta.last])),
+                    None => return self.hold(meta.last, DelayedTask::Chunks(vec![meta.last])),
                 };
                 Input::ChunkWritten { last: meta.last, outcome }
             }
@@ -303,15 +312,16 @@ impl Threads {
     }
 
     /// Delays a snapshot that found no room, and removes its incomplete file. The server gets no input yet.
-    fn hold(&mut self, last: EntryId, mut held: Held) -> Result<Option<Input>, StorageError> {
+    fn hold(&mut self, last: EntryId, mut held: DelayedTask) -> Result<Option<Input>, StorageError> {
         unless_full(self.writer.begin(last))?;
-        if let Held::Chunks(answers) = &mut held {
+        if let DelayedTask::Chunks(answers) = &mut held {
             for task in self.lanes[SNAPSHOTS].queue.drain(..) {
                 let Task::Do(Output::WriteChunk { meta, .. }) = task else { continue };
                 answers.push(meta.last);
             }
         }
-        (self.shortage.held, self.shortage.holds) = (Some(held), true);
+        self.shortage.held = Some(held);
+        self.shortage.holds = true;
         Ok(None)
     }
 
@@ -326,13 +336,15 @@ impl Threads {
     pub(crate) fn try_again(&mut self, lane: usize) -> Vec<Input> {
         let queue = &mut self.lanes[lane].queue;
         if lane == LOG {
-            queue.extend(queue.is_empty().then_some(Task::Look));
+            if queue.is_empty() {
+                queue.push_back(Task::Look);
+            }
             self.publish_again();
         } else if let Some(held) = self.shortage.held.take() {
             let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
             match held {
-                Held::Own(output) => queue.push_front(Task::Do(*output)),
-                Held::Chunks(answers) => return answers.into_iter().map(bad).collect(),
+                DelayedTask::Own(output) => queue.push_front(Task::Do(*output)),
+                DelayedTask::Chunks(answers) => return answers.into_iter().map(bad).collect(),
             }
         }
         Vec::new()
@@ -340,11 +352,14 @@ impl Threads {
 }
 
 /// Opens a disk and reads its log. Does not read the content of the snapshot.
-pub(crate) fn recover(disk: &SimDisk, segment_bytes: u64) -> Result<(FileStorage, Found), StorageError> {
+pub(crate) fn recover(
+    disk: &SimDisk,
+    segment_bytes: u64,
+) -> Result<(FileStorage, DiskContent), StorageError> {
     let mut storage = FileStorage::open(Box::new(disk.clone()), FileOptions { segment_bytes })?;
     let mut entries = Vec::new();
     let recovered = storage.recover(&mut |entry| entries.push(entry))?;
-    Ok((storage, Found { recovered, entries, snapshot: None }))
+    Ok((storage, DiskContent { recovered, entries, snapshot: None }))
 }
 
 /// Turns the error of a full disk into `None`.

@@ -61,19 +61,19 @@ impl Version {
 
 /// Versions at the beginning of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Beginning {
+pub(crate) struct InitialVersions {
     pub(crate) earlier: Version,
     /// Bit set of the servers with the earlier version.
     pub(crate) servers: u64,
 }
 
-impl Beginning {
-    pub(crate) fn draw(seed: u64, profile: Profile) -> Beginning {
+impl InitialVersions {
+    pub(crate) fn draw(seed: u64, profile: Profile) -> InitialVersions {
         let mut r = Random::stream(seed, Component::Version, 0);
         let some = r.chance(EARLIER) && profile == Profile::Full;
         let earlier = Version::earlier(&mut r);
         let which = if r.chance(0.5) { u64::from(u16::MAX) } else { r.below(1 << 16) };
-        Beginning { earlier, servers: if some { which } else { 0 } }
+        InitialVersions { earlier, servers: if some { which } else { 0 } }
     }
 
     /// The version with which a server begins.

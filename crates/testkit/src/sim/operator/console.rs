@@ -10,14 +10,15 @@ use atomix_protocol::handshake::Hello;
 use atomix_protocol::{BootNonce, Configuration, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term};
 use atomix_raft::Raft;
 
-use crate::sim::checks::Check;
-use crate::sim::devices::network::{Node, Told};
+use crate::sim::checks::{Check, Invariant};
+use crate::sim::devices::network::{Delivery, Node};
 use crate::sim::faults::Class;
-use crate::sim::faults::outsiders::Asking;
 use crate::sim::history::membership::Membership;
 use crate::sim::nodes::server::server_at;
+use crate::sim::operator::console_state::ConsoleRequest;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, wording};
 
 /// Number of times that a request follows a redirection to the leader.
 const REDIRECTIONS: u32 = 3;
@@ -77,14 +78,22 @@ impl Membership {
     pub(crate) fn check_planned(&self, change: &Change, planned: &Configuration) -> Check {
         let before = self.exactly(change.expected);
         let is_right = before.is_some_and(|before| same(planned, &applied(before, change)));
-        check!("I13", is_right, "{change:?} of {before:?} is said to lead to {planned:?}")
+        check!(
+            Invariant::MembershipSafety,
+            is_right,
+            "{change:?} of {before:?} is said to lead to {planned:?}"
+        )
     }
 
     /// A completed change is committed and has the requested configuration.
     pub(crate) fn check_changed(&self, change: &Change, told: &Configuration) -> Check {
         let committed = self.exactly(told.index);
         let is_complete = committed == Some(told) && told.outgoing_voters.is_none();
-        check!("I13", is_complete, "an operator was told of {told:?}, committed is {committed:?}")?;
+        check!(
+            Invariant::MembershipSafety,
+            is_complete,
+            "an operator was told of {told:?}, committed is {committed:?}"
+        )?;
         self.check_planned(change, told)
     }
 }
@@ -112,7 +121,7 @@ impl World {
     /// Ends the console. A request in progress is lost.
     pub(crate) fn end_console(&mut self) {
         self.console.late = match self.console.asking.take() {
-            Some(Asking { action: ManageAction::Change(change), .. }) => Some(change),
+            Some(ConsoleRequest { action: ManageAction::Change(change), .. }) => Some(change),
             _ => None,
         };
         self.network.gone(self.now, self.console_node(), false);
@@ -120,7 +129,7 @@ impl World {
     }
 
     /// Closes the connection of the request in progress, and returns the request.
-    fn hang_up(&mut self) -> Option<Asking> {
+    fn hang_up(&mut self) -> Option<ConsoleRequest> {
         let node = self.console_node();
         self.console.asking.take().inspect(|asking| self.network.close(self.now, node, asking.link))
     }
@@ -130,20 +139,21 @@ impl World {
         self.console.links += 1;
         let link = LinkId(self.console.links);
         let term = Term::default();
-        self.console.asking = Some(Asking { link, server, action, since: self.now, redirections, term });
+        self.console.asking =
+            Some(ConsoleRequest { link, server, action, since: self.now, redirections, term });
         self.network.dial(self.now, self.console_node(), link, server);
         self.settle_network();
     }
 
-    pub(crate) fn tell_console(&mut self, told: Told) -> Check {
-        let Some(Asking { link, .. }) = self.console.asking else { return Ok(()) };
-        match told {
-            Told::Dialed(dialed) if dialed == link => {
+    pub(crate) fn tell_console(&mut self, delivery: Delivery) -> Check {
+        let Some(ConsoleRequest { link, .. }) = self.console.asking else { return Ok(()) };
+        match delivery {
+            Delivery::Dialed(dialed) if dialed == link => {
                 let hello = Hello::of_client(None, BootNonce(self.randoms.operator.next()));
                 self.send_frame(self.console_node(), link, Frame::Hello(hello).encode(GroupId::DEFAULT));
             }
-            Told::Closed(closed) if closed == link => self.console.asking = None,
-            Told::Frame(from, frame) if from == link => match Frame::decode(&frame) {
+            Delivery::Closed(closed) if closed == link => self.console.asking = None,
+            Delivery::Frame(from, frame) if from == link => match Frame::decode(&frame) {
                 Ok(Frame::Hello(_)) => self.put_request()?,
                 Ok(Frame::Response(ClientResponse::Managed(managed))) if managed.ticket == link.0 => {
                     self.on_managed(managed.outcome)?;
@@ -167,10 +177,10 @@ impl World {
         let frame = Frame::Request(ClientRequest::Manage(Manage { ticket: link.0, action: action.clone() }));
         self.send_frame(self.console_node(), link, frame.encode(GroupId::DEFAULT));
         if let ManageAction::Transfer(Some(target)) = action {
-            self.strike_target(server, target)?;
+            self.fail_target(server, target)?;
         } else if let ManageAction::Change(change) = action {
             self.console.open.push(change);
-            if self.occurs(Class::M3, 0.3) {
+            if self.occurs(Class::LeaderLostDuringChange, 0.3) {
                 self.interrupt_change(server, self.settings.write_time(3));
             }
         }
@@ -179,17 +189,19 @@ impl World {
 
     /// A request has ended. The outcome must be true.
     fn on_managed(&mut self, outcome: ManageOutcome) -> Check {
-        let Some(Asking { server, action, redirections, term, .. }) = self.hang_up() else { return Ok(()) };
-        self.trace.change(self.now, || format!("answer: {outcome:?}"));
+        let Some(ConsoleRequest { server, action, redirections, term, .. }) = self.hang_up() else {
+            return Ok(());
+        };
+        self.trace_change(Actor::Console, |_| wording::outcome(&outcome));
         if let ManageAction::Change(change) | ManageAction::Plan(change) = &action {
             let is_plan = matches!(action, ManageAction::Plan(_));
             match &outcome {
                 ManageOutcome::Changed(configuration) => {
                     self.count_change(server, change);
-                    self.checker.membership.check_changed(change, configuration)?;
+                    self.history.membership.check_changed(change, configuration)?;
                 }
                 ManageOutcome::Planned(plan) if plan.refused.is_none() => {
-                    self.checker.membership.check_planned(change, &plan.configuration)?;
+                    self.history.membership.check_planned(change, &plan.configuration)?;
                 }
                 ManageOutcome::ChangeRefused(_) if !is_plan => self.console.refused(change),
                 _ => {}
@@ -216,18 +228,26 @@ impl World {
     /// The server to which leadership was transferred has led since the request.
     pub(crate) fn check_transferred(&self, since: Term, to: ServerId) -> Check {
         let Some(node) = self.servers.iter().position(|server| server.id == Some(to)) else { return Ok(()) };
-        let has_led = self.checker.leaders.range(since.next()..).any(|(_, leader)| *leader == node);
-        check!("I13", has_led, "an operator was told that server {to} leads, and it has not since {since}")
+        let has_led = self.checkers.election_safety.has_led_after(node, since);
+        check!(
+            Invariant::MembershipSafety,
+            has_led,
+            "an operator was told that member {to} leads, and it has not since term {since}"
+        )
     }
 
     /// No change was made whose every request was refused.
     pub(crate) fn check_refusals(&self) -> Check {
         for change in self.console.refused_for_good() {
-            let made = self.checker.membership.successor(change.expected).filter(|(before, next)| {
+            let made = self.history.membership.successor(change.expected).filter(|(before, next)| {
                 let wanted = before.outgoing_voters.is_none() && !is_better(before, change);
                 wanted && same(next, &first_step(before, applied(before, change)))
             });
-            check!("I13", made.is_none(), "{change:?} was refused, and made: {made:?}")?;
+            check!(
+                Invariant::MembershipSafety,
+                made.is_none(),
+                "{change:?} was refused, and made: {made:?}"
+            )?;
         }
         Ok(())
     }
@@ -236,7 +256,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::faults::outsiders::Console;
+    use crate::sim::operator::console_state::Console;
     use crate::succession::tests::configuration;
 
     fn of(members: &[(u64, MemberKind)]) -> Configuration {
@@ -265,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_again_and_may_have_been_done_was_not_refused_for_good() {
+    fn a_change_is_not_refused_for_good_while_a_repetition_is_open() {
         let change = |id| Change { remove: vec![ServerId(id)], ..Change::default() };
         let mut asked = Console::default();
         for id in [1, 2, 1] {

@@ -4,14 +4,15 @@ use atomix_protocol::{Configuration, Member, MemberKind};
 
 use crate::sim::checks::Check;
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
+use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
-use crate::sim::history::membership::{has_quorum, holds_log};
+use crate::sim::history::membership::holds_log;
 use crate::sim::nodes::server::{Server, server_at};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
 use crate::sim::run::settings::Time;
 use crate::sim::run::world::World;
+use crate::sim::trace::wording;
 
 impl World {
     /// Whether a server's data directory belongs to a member of the committed configuration.
@@ -20,15 +21,9 @@ impl World {
     }
 
     fn member(&self, server: Node) -> Option<&Member> {
-        let directory = self.checker.directory_of(server);
-        let at = |member: &&Member| self.checker.membership.directory(member.incarnation) == directory;
-        self.checker.membership.latest()?.members.iter().find(at)
-    }
-
-    /// Whether a server is a quorum by itself.
-    pub(crate) fn decides_alone(&self, server: Node) -> bool {
-        let own = self.servers[server].id;
-        self.servers[server].configuration().is_some_and(|c| has_quorum(c, |member| Some(member.id) == own))
+        let directory = self.history.directory_of(server);
+        let at = |member: &&Member| self.history.membership.directory(member.incarnation) == directory;
+        self.history.membership.latest()?.members.iter().find(at)
     }
 
     /// Whether a server must finally have the same log as the others.
@@ -43,14 +38,14 @@ impl World {
 
     /// Whether a member still has its data directory.
     pub(crate) fn is_whole(&self, member: &Member) -> bool {
-        let directory = self.checker.membership.directory(member.incarnation);
+        let directory = self.history.membership.directory(member.incarnation);
         let node = server_at(&member.peer_address);
-        directory.is_some() && node.and_then(|node| self.checker.directory_of(node)) == directory
+        directory.is_some() && node.and_then(|node| self.history.directory_of(node)) == directory
     }
 
     /// Whether a member will keep its vote. New members count.
     pub(crate) fn is_lasting(&self, member: &Member) -> bool {
-        self.checker.membership.directory(member.incarnation).is_none()
+        self.history.membership.directory(member.incarnation).is_none()
             || self.is_whole(member) && self.is_sound(member)
     }
 
@@ -62,8 +57,8 @@ impl World {
 
     /// A configuration was committed. New members learn of it.
     pub(crate) fn configured(&mut self) {
-        let Some(configuration) = self.checker.membership.latest().cloned() else { return };
-        self.trace.change(self.now, || format!("committed: {configuration:?}"));
+        let Some(configuration) = self.history.membership.latest().cloned() else { return };
+        self.trace.change(self.now, || format!("{} is committed", wording::members(&configuration)));
         self.count_even(configuration.voters().count());
         if self.profile == Profile::Full {
             self.lose_newcomers(&configuration);
@@ -82,9 +77,12 @@ impl World {
 
     /// Draws whether a new member is absent at first, and for how long.
     fn draw_absence(&mut self) -> Option<Time> {
-        let is_absent = self.faults_on && self.swarm.has(Class::M8) && self.randoms.operator.chance(0.3);
-        self.coverage.faults_of(Class::M8, u64::from(is_absent));
-        is_absent.then(|| self.randoms.operator.range(2, 8) * self.settings.longest_election())
+        let is_absent = self.faults.allows(Class::NewMemberDown) && self.randoms.operator.chance(0.3);
+        if !is_absent {
+            return None;
+        }
+        self.coverage.fault(Class::NewMemberDown);
+        Some(self.randoms.operator.range(2, 8) * self.settings.longest_election())
     }
 
     /// A new member crashes before it catches up.
@@ -96,7 +94,7 @@ impl World {
         let Some(node) = node.filter(|node| self.servers[*node].id.is_none()) else { return };
         if let Some(down) = self.draw_absence() {
             let mut random = Random::of(self.randoms.operator.next());
-            self.crash_for(down, node, Loss::Process, false, &mut random);
+            self.crash_for(down, node, CrashKind::Process, false, &mut random);
         }
     }
 
@@ -105,7 +103,7 @@ impl World {
         let at = &mut self.servers[server];
         let id = |c: &Configuration| c.member_by_incarnation(at.incarnation).map(|member| member.id);
         let place = id(&configuration);
-        if at.given.is_some() || place.is_none() || self.checker.membership.latest().and_then(id) != place {
+        if at.given.is_some() || place.is_none() || self.history.membership.latest().and_then(id) != place {
             return Ok(());
         }
         at.given = Some(configuration);

@@ -9,24 +9,27 @@ use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::client::ManageAction;
 use atomix_protocol::{Configuration, Member, ServerId};
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
+use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::{Class, Fault};
-use crate::sim::history::membership::{has_quorum, holds_log};
+use crate::sim::history::membership::holds_log;
 use crate::sim::nodes::server::{Input, Machine, Server, configuration};
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
+use crate::sim::run::scheduler::Later;
 use crate::sim::run::settings::{MILLISECOND, Time};
-use crate::sim::run::world::{Later, World};
+use crate::sim::run::world::World;
+use crate::sim::trace::{Actor, wording};
+use crate::succession::has_quorum;
 
 /// Limit of voters in a cluster.
 const VOTERS: usize = 7;
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum RequestKind {
     Add,
     Promote,
     Demote,
@@ -42,8 +45,10 @@ impl World {
     pub(crate) fn start_operator(&mut self) {
         // Without whole servers, the members are known from the beginning.
         if self.profile == Profile::Core {
-            self.checker.membership.committed.push(configuration(self.settings.servers));
-            self.servers.iter().for_each(|server| self.checker.inhabits(server.number, server.incarnation));
+            self.history.membership.committed.push(configuration(self.settings.servers));
+            for server in &self.servers {
+                self.history.inhabits(server.number, server.incarnation);
+            }
         }
         if self.settings.operator.mean > 0 {
             self.operate_after(self.settings.operator.mean, World::operate);
@@ -53,35 +58,37 @@ impl World {
     }
 
     pub(crate) fn count_even(&mut self, voters: usize) {
-        self.coverage
-            .faults_of(Class::M17, u64::from(voters.is_multiple_of(2) && self.swarm.has(Class::M17)));
+        self.coverage.faults_of(
+            Class::EvenVoterCount,
+            u64::from(voters.is_multiple_of(2) && self.faults.has(Class::EvenVoterCount)),
+        );
     }
 
     /// Schedules a step. The step is left out if all faults end before.
     pub(crate) fn operate_after(&mut self, wait: Time, step: impl Later) {
-        self.call_after(wait, |world| if world.faults_on { step(world) } else { Ok(()) });
+        self.call_after(wait, |world| if world.faults.enabled { step(world) } else { Ok(()) });
     }
 
     /// Takes the operator's regular step.
     fn operate(&mut self) -> Check {
         let wait = self.randoms.operator.exponential(self.settings.operator.mean) + MILLISECOND;
         self.operate_after(wait, World::operate);
-        if self.occurs(Class::M7, 0.1) {
+        if self.occurs(Class::VotersLostWithLearners, 0.1) {
             self.stop_most_voters()?;
         }
         match self.randoms.operator.below(24) {
-            0 if self.swarm.has(Class::U2) => {
-                let members = self.checker.membership.latest().into_iter().flat_map(|latest| &latest.members);
+            0 if self.faults.has(Class::RollingRestart) => {
+                let members = self.history.membership.latest().into_iter().flat_map(|latest| &latest.members);
                 self.roll(members.filter(|m| holds_log(m)).filter_map(|m| self.node_of(m.id)).collect())
             }
-            1 | 2 if self.swarm.has(Class::M14) => self.restart_removed(),
+            1 | 2 if self.faults.has(Class::RemovedServerRestart) => self.restart_removed(),
             _ => self.ask(),
         }
     }
 
     /// True with this probability, if the run has the class.
     pub(crate) fn occurs(&mut self, class: Class, probability: f64) -> bool {
-        self.swarm.has(class) && self.randoms.operator.chance(probability)
+        self.faults.has(class) && self.randoms.operator.chance(probability)
     }
 
     /// Draws a time between two multiples of the election timeout.
@@ -92,7 +99,10 @@ impl World {
 
     /// A server has become leader. The operator may send a request at once.
     pub(crate) fn ask_early(&mut self, server: Node) {
-        if self.settings.operator.mean > 0 && self.faults_on && self.occurs(Class::M1, 0.3) {
+        if self.settings.operator.mean > 0
+            && self.faults.enabled
+            && self.occurs(Class::ChangeAfterElection, 0.3)
+        {
             let wait = self.randoms.operator.below(2 * MILLISECOND);
             let ask =
                 move |world: &mut World| if world.leader() == Some(server) { world.ask() } else { Ok(()) };
@@ -108,26 +118,34 @@ impl World {
         {
             return Ok(());
         }
-        self.trace.change(self.now, || format!("operator: {action:?}"));
+        self.trace_change(Actor::Console, |_| {
+            format!("asks {} {}", Actor::Server(leader), wording::request(&action))
+        });
         match (self.servers[leader].process.as_mut().map(|process| &mut process.machine), action) {
-            (Some(Machine::Core(bare)), ManageAction::Change(change)) => {
-                let early = !bare.raft.is_established() && self.swarm.has(Class::M1);
-                let plan = bare.raft.plan(local, &change);
-                let answer = bare.raft.change(local, &change);
-                self.trace.change(self.now, || format!("answer: {answer:?}"));
+            (Some(Machine::Core(host)), ManageAction::Change(change)) => {
+                let early = !host.raft.is_established() && self.faults.has(Class::ChangeAfterElection);
+                let plan = host.raft.plan(local, &change);
+                let answer = host.raft.change(local, &change);
+                self.trace.change(self.now, || format!("the operator gets the answer {answer:?}"));
                 let agree = plan.refused.as_ref() == answer.as_ref().err();
-                check!("I13", agree, "{change:?} is planned as {plan:?}, and answered {answer:?}")?;
-                self.coverage.faults_of(Class::M1, u64::from(early));
+                check!(
+                    Invariant::MembershipSafety,
+                    agree,
+                    "{change:?} is planned as {plan:?}, and answered {answer:?}"
+                )?;
+                self.coverage.faults_of(Class::ChangeAfterElection, u64::from(early));
                 self.coverage.count(Situation::ChangeRefused, u64::from(answer.is_err()));
                 if answer.is_ok() {
-                    self.checker.membership.check_planned(&change, &plan.configuration)?;
+                    self.history.membership.check_planned(&change, &plan.configuration)?;
                     self.change_begins(leader, &change)?;
                 }
             }
-            (Some(Machine::Core(bare)), ManageAction::Transfer(to)) => {
-                let answer = bare.raft.transfer(local, to);
-                self.trace.change(self.now, || format!("answer: {answer:?}"));
-                answer.map_or(Ok(()), |target| self.strike_target(leader, target))?;
+            (Some(Machine::Core(host)), ManageAction::Transfer(to)) => {
+                let answer = host.raft.transfer(local, to);
+                self.trace.change(self.now, || format!("the operator gets the answer {answer:?}"));
+                if let Ok(target) = answer {
+                    self.fail_target(leader, target)?;
+                }
             }
             (_, action) => self.ask_console(leader, action),
         }
@@ -137,7 +155,8 @@ impl World {
     /// Counts a change that a leader has accepted.
     pub(crate) fn count_change(&mut self, leader: Node, change: &Change) {
         let leaves = self.servers[leader].id.is_some_and(|id| change.remove.contains(&id));
-        self.coverage.faults_of(Class::M4, u64::from(leaves && self.swarm.has(Class::M4)));
+        self.coverage
+            .faults_of(Class::LeaderRemoval, u64::from(leaves && self.faults.has(Class::LeaderRemoval)));
         self.coverage.count(Situation::ChangeBegun, 1);
     }
 
@@ -145,10 +164,10 @@ impl World {
     fn change_begins(&mut self, leader: Node, change: &Change) -> Check {
         self.count_change(leader, change);
         let draw = self.randoms.operator.unit();
-        if self.swarm.has(Class::M5) && draw < 0.15 {
+        if self.faults.has(Class::ChangeRollback) && draw < 0.15 {
             let lasts = self.elections(1.0, 5);
-            self.strike_around(Class::M5, Fault::isolate(leader, lasts))?;
-        } else if self.swarm.has(Class::M3) && draw > 0.7 {
+            self.inject_with_request(Class::ChangeRollback, Fault::isolate(leader, lasts))?;
+        } else if self.faults.has(Class::LeaderLostDuringChange) && draw > 0.7 {
             self.interrupt_change(leader, self.settings.write_time(2));
         }
         Ok(())
@@ -163,40 +182,42 @@ impl World {
                 return Ok(());
             }
             match (world.elections(1.0, 4), world.randoms.operator.chance(0.5)) {
-                (down, true) => world.kill(Class::M3, leader, down),
-                (lasts, false) => world.strike_around(Class::M3, Fault::isolate(leader, lasts)),
+                (down, true) => world.kill(Class::LeaderLostDuringChange, leader, down),
+                (lasts, false) => {
+                    world.inject_with_request(Class::LeaderLostDuringChange, Fault::isolate(leader, lasts))
+                }
             }
         });
     }
 
     /// Applies a fault that belongs to a request.
-    fn strike_around(&mut self, class: Class, fault: Fault) -> Check {
+    fn inject_with_request(&mut self, class: Class, fault: Fault) -> Check {
         let mut random = Random::of(self.randoms.operator.next());
-        self.strike(class, fault, &mut random)
+        self.inject(class, fault, &mut random)
     }
 
     fn kill(&mut self, class: Class, server: Node, down: Time) -> Check {
-        let loss = if self.randoms.operator.chance(0.5) { Loss::Power } else { Loss::Process };
-        self.strike_around(class, Fault::kill(server, loss, down))
+        let loss = if self.randoms.operator.chance(0.5) { CrashKind::Power } else { CrashKind::Process };
+        self.inject_with_request(class, Fault::kill(server, loss, down))
     }
 
     /// The target of a transfer may be lost, cut off or paused.
-    pub(crate) fn strike_target(&mut self, leader: Node, target: ServerId) -> Check {
+    pub(crate) fn fail_target(&mut self, leader: Node, target: ServerId) -> Check {
         let Some(node) = self.node_of(target).filter(|node| *node != leader) else { return Ok(()) };
-        if !self.swarm.has(Class::M15) || self.randoms.operator.chance(0.4) {
+        if !self.faults.has(Class::TransferTargetLost) || self.randoms.operator.chance(0.4) {
             return Ok(());
         }
         let lasts = self.elections(0.25, 3);
         match self.randoms.operator.below(3) {
-            0 => self.kill(Class::M15, node, lasts),
-            1 => self.strike_around(Class::M15, Fault::isolate(node, lasts)),
-            _ => self.strike_around(Class::M15, Fault::pause(node, false, lasts)),
+            0 => self.kill(Class::TransferTargetLost, node, lasts),
+            1 => self.inject_with_request(Class::TransferTargetLost, Fault::isolate(node, lasts)),
+            _ => self.inject_with_request(Class::TransferTargetLost, Fault::pause(node, false, lasts)),
         }
     }
 
     /// Stops so many voters that only the learners could replace them.
     fn stop_most_voters(&mut self) -> Check {
-        let Some(latest) = self.checker.membership.latest() else { return Ok(()) };
+        let Some(latest) = self.history.membership.latest() else { return Ok(()) };
         if !latest.members.iter().any(|member| member.kind == Learner) {
             return Ok(());
         }
@@ -204,7 +225,7 @@ impl World {
         self.randoms.operator.shuffle(&mut voters);
         voters.truncate(voters.len().div_ceil(2));
         let down = self.elections(1.0, 4);
-        voters.into_iter().flatten().try_for_each(|node| self.kill(Class::M7, node, down))
+        voters.into_iter().flatten().try_for_each(|node| self.kill(Class::VotersLostWithLearners, node, down))
     }
 
     /// Restarts a removed server, which may not know of its removal.
@@ -213,7 +234,7 @@ impl World {
         let removed = self.servers_that(is_removed);
         let Some(server) = self.randoms.operator.pick(&removed) else { return Ok(()) };
         let down = self.randoms.operator.range(1, 4 * self.settings.longest_election());
-        self.kill(Class::M14, server, down)
+        self.kill(Class::RemovedServerRestart, server, down)
     }
 
     /// Restarts these servers one by one. A leader first hands over.
@@ -221,8 +242,8 @@ impl World {
         let Some(next) = servers.pop() else { return Ok(()) };
         if self.leader() == Some(next) && self.servers[next].is_running() {
             let at = &mut self.servers[next];
-            if let Some(Machine::Core(bare)) = at.process.as_mut().map(|process| &mut process.machine) {
-                let _refused = bare.raft.transfer(at.clock.read(self.now), None);
+            if let Some(Machine::Core(host)) = at.process.as_mut().map(|process| &mut process.machine) {
+                let _refused = host.raft.transfer(at.clock.read(self.now), None);
                 self.step(next)?;
             } else {
                 self.give(next, Input::Common(atomix_engine::Input::HandOver))?;
@@ -237,7 +258,7 @@ impl World {
             self.operate_after(20 * MILLISECOND, move |world| world.go_down(server, until, rest));
         } else {
             let down = self.randoms.operator.range(10, 200) * MILLISECOND;
-            self.strike_around(Class::U2, Fault::kill(server, Loss::Process, down))?;
+            self.inject_with_request(Class::RollingRestart, Fault::kill(server, CrashKind::Process, down))?;
             self.operate_after(down + self.settings.longest_election(), |world| world.roll(rest));
         }
         Ok(())
@@ -245,13 +266,16 @@ impl World {
 
     /// A server begins to receive a snapshot.
     pub(crate) fn receiving(&mut self, server: Node) {
-        if self.faults_on && self.swarm.has(Class::M11) {
+        if self.faults.allows(Class::LogOutgrowsSnapshot) {
             self.begin_flood(server);
         }
-        let classes: Vec<_> = [Class::M9, Class::M10].into_iter().filter(|c| self.swarm.has(*c)).collect();
-        if self.faults_on && !classes.is_empty() && self.randoms.operator.chance(0.5) {
+        let classes: Vec<_> = [Class::SnapshotTransferCut, Class::FaultDuringInstall]
+            .into_iter()
+            .filter(|c| self.faults.has(*c))
+            .collect();
+        if self.faults.enabled && !classes.is_empty() && self.randoms.operator.chance(0.5) {
             let wait = self.randoms.operator.exponential(4 * self.settings.write_time(1));
-            self.operate_after(wait, move |world| world.strike_receiver(server, &classes));
+            self.operate_after(wait, move |world| world.fail_receiver(server, &classes));
         }
     }
 
@@ -259,7 +283,7 @@ impl World {
         self.servers[server].raft().is_some_and(atomix_raft::Raft::is_installing)
     }
 
-    fn strike_receiver(&mut self, server: Node, classes: &[Class]) -> Check {
+    fn fail_receiver(&mut self, server: Node, classes: &[Class]) -> Check {
         if !self.is_installing(server) {
             return Ok(());
         }
@@ -267,11 +291,17 @@ impl World {
         let lasts = self.elections(0.25, 3);
         let leader = self.leader().filter(|leader| *leader != server);
         match (class, self.randoms.operator.below(3)) {
-            (Class::M9, 0) => self.strike_around(class, Fault::isolate(server, lasts))?,
+            (Class::SnapshotTransferCut, 0) => {
+                self.inject_with_request(class, Fault::isolate(server, lasts))?
+            }
             // The connections soon return, and the same leader continues the transfer.
-            (Class::M9, 1) if self.profile == Profile::Full => self.reset_node(class, server, false, || true),
-            (Class::M9, _) => leader.map_or(Ok(()), |leader| self.kill(class, leader, lasts))?,
-            (_, 0) => self.strike_around(class, Fault::pause(server, true, lasts))?,
+            (Class::SnapshotTransferCut, 1) if self.profile == Profile::Full => {
+                self.reset_node(class, server, false, || true)
+            }
+            (Class::SnapshotTransferCut, _) => {
+                leader.map_or(Ok(()), |leader| self.kill(class, leader, lasts))?
+            }
+            (_, 0) => self.inject_with_request(class, Fault::pause(server, true, lasts))?,
             _ => self.kill(class, server, lasts)?,
         }
         Ok(())
@@ -291,45 +321,47 @@ impl World {
         let lost = members(&|member| !self.is_whole(member));
         let outsiders = self.outsiders(configuration);
         let mut kinds = Vec::new();
-        let mut may = |kind: Kind, weight: usize, possible: bool| {
-            kinds.extend(std::iter::repeat_n(kind, if possible { weight } else { 0 }));
+        let mut may = |kind: RequestKind, weight: usize, possible: bool| {
+            if possible {
+                kinds.extend(std::iter::repeat_n(kind, weight));
+            }
         };
         let small = voters.len() < self.settings.servers;
-        may(Kind::Add, 5, !outsiders.is_empty());
-        may(Kind::Promote, if small { 10 } else { 4 }, !learners.is_empty() && voters.len() < VOTERS);
-        may(Kind::Demote, 1, !others.is_empty());
-        may(Kind::Remove, 2, !others.is_empty() || !learners.is_empty());
-        may(Kind::RemoveLeader, 2, !others.is_empty() && self.swarm.has(Class::M4));
-        may(Kind::Replace, 20, !lost.is_empty() && !learners.is_empty());
-        may(Kind::Reserve, 1, !reserves.is_empty() || !learners.is_empty());
-        may(Kind::Priority, 1, true);
-        may(Kind::Transfer, 4, !others.is_empty());
+        may(RequestKind::Add, 5, !outsiders.is_empty());
+        may(RequestKind::Promote, if small { 10 } else { 4 }, !learners.is_empty() && voters.len() < VOTERS);
+        may(RequestKind::Demote, 1, !others.is_empty());
+        may(RequestKind::Remove, 2, !others.is_empty() || !learners.is_empty());
+        may(RequestKind::RemoveLeader, 2, !others.is_empty() && self.faults.has(Class::LeaderRemoval));
+        may(RequestKind::Replace, 20, !lost.is_empty() && !learners.is_empty());
+        may(RequestKind::Reserve, 1, !reserves.is_empty() || !learners.is_empty());
+        may(RequestKind::Priority, 1, true);
+        may(RequestKind::Transfer, 4, !others.is_empty());
         let random = &mut self.randoms.operator;
         let Some(kind) = random.pick(&kinds) else { return Ok(()) };
         let mut change = Change { expected: configuration.index, ..Change::default() };
         let learner = random.pick(&learners);
         match kind {
-            Kind::Add => {
+            RequestKind::Add => {
                 let Some(node) = random.pick(&outsiders) else { return Ok(()) };
                 return self.add_server(leader, node, change);
             }
-            Kind::Promote => change.set_kind.extend(learner.map(|id| (id, Voter))),
-            Kind::Demote => change.set_kind.extend(random.pick(&others).map(|id| (id, Learner))),
-            Kind::Remove => change.remove.extend(random.pick(&[others, learners, reserves].concat())),
-            Kind::RemoveLeader => change.remove.extend(own),
-            Kind::Replace => {
+            RequestKind::Promote => change.set_kind.extend(learner.map(|id| (id, Voter))),
+            RequestKind::Demote => change.set_kind.extend(random.pick(&others).map(|id| (id, Learner))),
+            RequestKind::Remove => change.remove.extend(random.pick(&[others, learners, reserves].concat())),
+            RequestKind::RemoveLeader => change.remove.extend(own),
+            RequestKind::Replace => {
                 change.remove.extend(random.pick(&lost));
                 let successor = learner.filter(|id| !change.remove.contains(id));
                 change.set_kind.extend(successor.map(|id| (id, Voter)));
             }
-            Kind::Reserve => {
+            RequestKind::Reserve => {
                 let wake = random.pick(&reserves).map(|id| (id, Learner));
                 change.set_kind.extend(wake.or(learner.map(|id| (id, Reserve))));
             }
-            Kind::Priority => {
+            RequestKind::Priority => {
                 change.set_priority.extend(random.pick(&members(&|_| true)).zip(Some(random.below(3) as u8)));
             }
-            Kind::Transfer => {
+            RequestKind::Transfer => {
                 let to = if random.chance(0.6) { random.pick(&others) } else { None };
                 return self.request(leader, ManageAction::Transfer(to));
             }
@@ -339,11 +371,11 @@ impl World {
 
     /// Servers that do not belong to this configuration. There are none while a change is in progress.
     fn outsiders(&self, configuration: &Configuration) -> Vec<Node> {
-        let membership = &self.checker.membership;
+        let membership = &self.history.membership;
         let settled = configuration.outgoing_voters.is_none() && membership.latest() == Some(configuration);
         let members = configuration.members.iter();
         let taken: Vec<_> = members.map(|member| membership.directory(member.incarnation)).collect();
-        self.servers_that(|at| settled && !taken.contains(&self.checker.directory_of(at.number)))
+        self.servers_that(|at| settled && !taken.contains(&self.history.directory_of(at.number)))
     }
 
     /// Adds a server to the cluster. A former member gets an empty directory. A whole server joins by itself.
@@ -356,7 +388,7 @@ impl World {
         let was_member = if whole { at.id.is_some() } else { at.given.is_some() };
         if was_member {
             let mut random = Random::of(self.randoms.operator.next());
-            self.crash(node, Loss::Process, false, &mut random);
+            self.crash(node, CrashKind::Process, false, &mut random);
             self.wipe_directory(node);
         }
         if whole {
@@ -376,10 +408,13 @@ impl World {
 
     /// Empties a server's directory. From now on this is a new server.
     pub(crate) fn wipe_directory(&mut self, server: Node) {
+        self.trace_change(Actor::Server(server), |_| {
+            "gets an empty directory, and is a new server from now on".into()
+        });
         self.servers[server].wipe();
-        self.checker.wiped(server);
+        self.history.wiped(server);
         if self.profile == Profile::Core {
-            self.checker.inhabits(server, self.servers[server].incarnation);
+            self.history.inhabits(server, self.servers[server].incarnation);
         }
     }
 }

@@ -8,39 +8,49 @@ use atomix_protocol::{Configuration, Index, Member};
 use atomix_raft::Raft;
 use atomix_session::StateMachine;
 
-use crate::sim::checks::checkers::id_of;
-use crate::sim::checks::membership_safety::raise_in;
-use crate::sim::checks::{Check, said};
+use crate::sim::checks::version_safety::raise_in;
+use crate::sim::checks::{Check, Invariant, Subject, panic_message};
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
+use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
-use crate::sim::faults::server_state::Armed;
+use crate::sim::faults::server_state::PlannedCrash;
 use crate::sim::history::membership::holds_log;
+use crate::sim::nodes::server::id_of;
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random, mix};
-use crate::sim::run::world::{Event, World};
+use crate::sim::run::scheduler::Event;
+use crate::sim::run::world::World;
 
 /// Part of the error message of a server whose version lacks an operation.
 const LACKS: &str = "this binary";
 
 /// Runs code of a server. An earlier version may panic because it lacks an operation.
-pub(crate) fn attempt<T>(version: Version, act: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
+pub(crate) fn catch_old_version<T>(
+    version: Version,
+    act: impl FnOnce() -> T,
+) -> Result<T, Box<dyn Any + Send>> {
     if version == Version::NEWEST { Ok(act()) } else { catch_unwind(AssertUnwindSafe(act)) }
 }
 
 impl World {
     /// Restarts a server with another version, after the downtime of `crash`.
-    pub(crate) fn set_version(&mut self, first: Node, version: Version, crash: Armed, random: &mut Random) {
+    pub(crate) fn set_version(
+        &mut self,
+        first: Node,
+        version: Version,
+        crash: PlannedCrash,
+        random: &mut Random,
+    ) {
         let count = self.servers.len();
         // An upgrade selects the next server that does not have the version.
-        let tried = if crash.class == Class::U1 { count } else { 1 };
+        let tried = if crash.class == Class::Upgrade { count } else { 1 };
         let differs = |at: &Node| self.servers[*at].process.is_some() && self.servers[*at].version != version;
         let Some(server) = (first..first + tried).map(|node| node % count).find(differs) else { return };
         self.coverage.fault(crash.class);
         self.servers[server].version = version;
-        self.crash_for(crash.down, server, Loss::Process, false, random);
+        self.crash_for(crash.down, server, CrashKind::Process, false, random);
     }
 
     /// Upgrades all servers to the newest version.
@@ -49,27 +59,27 @@ impl World {
             if self.servers[server].version != Version::NEWEST {
                 self.servers[server].version = Version::NEWEST;
                 let mut random = Random::stream(self.seed, Component::Version, server as u64 + 1);
-                self.crash(server, Loss::Process, false, &mut random);
+                self.crash(server, CrashKind::Process, false, &mut random);
             }
         }
     }
 
     /// A server of an earlier version has panicked. That is only allowed if it lacks an operation.
     pub(crate) fn panicked(&mut self, server: Node, panic: Box<dyn Any + Send>) -> Check {
-        self.unreadable(server, "assert", said(panic.as_ref()))
+        self.unreadable(server, Invariant::NoPanic, panic_message(panic.as_ref()))
     }
 
     /// A server can't read a state. That is only allowed if it lacks an operation. Then the server stops
     /// before its state differs from the others, and is upgraded later.
-    pub(crate) fn unreadable(&mut self, server: Node, name: &'static str, detail: String) -> Check {
-        check!(name, detail.contains(LACKS) && self.is_outrun(server), "{detail}")?;
+    pub(crate) fn unreadable(&mut self, server: Node, invariant: Invariant, detail: String) -> Check {
+        check!(invariant, detail.contains(LACKS) && self.is_outrun(server), "{detail}").at_server(server)?;
         self.trace.change(self.now, || format!("server {} stops for its version: {detail}", id_of(server)));
         self.coverage.count(Situation::LevelStopped, 1);
         let at = &mut self.servers[server];
         at.version = Version::NEWEST;
         let n = mix(u64::from(at.epoch), server as u64 + 1);
         let mut random = Random::stream(self.seed, Component::Version, n);
-        self.crash(server, Loss::Process, false, &mut random);
+        self.crash(server, CrashKind::Process, false, &mut random);
         let down = random.scale(self.settings.longest_election() / 4, 4 * self.settings.longest_election());
         self.after(down, Event::Boot(server));
         Ok(())
@@ -79,8 +89,8 @@ impl World {
     fn is_outrun(&self, server: Node) -> bool {
         let at = &self.servers[server];
         let through = at.raft().map_or(Index::ZERO, Raft::commit_index);
-        let known = self.checker.ledger.last();
-        let news = (known.0 + 1..=through.0).filter_map(|index| self.checker.logged(server, Index(index)));
+        let known = self.history.ledger.last();
+        let news = (known.0 + 1..=through.0).filter_map(|index| self.history.logged(server, Index(index)));
         let raises: Vec<RaiseLevel> = news.filter_map(raise_in).collect();
         let more = |raise: &RaiseLevel| raise.level > at.version.level(&raise.kind);
         let mut levels = self.model.reference.table.levels().iter();
@@ -96,7 +106,7 @@ impl World {
 
     /// Finally, servers agree on all operations, if all members can report theirs.
     pub(crate) fn expect_levels(&mut self) -> Check {
-        let Some(Configuration { members, .. }) = self.checker.membership.latest() else { return Ok(()) };
+        let Some(Configuration { members, .. }) = self.history.membership.latest() else { return Ok(()) };
         let replaced =
             |old: &Member| members.iter().any(|new| new.id > old.id && new.peer_address == old.peer_address);
         let is_silent = |member| holds_log(member) && !self.is_whole(member) && !replaced(member);
@@ -104,8 +114,15 @@ impl World {
             return Ok(());
         }
         let newest = Version::NEWEST.registry(None).kinds();
-        self.expect_none("L2", self.progress_deadline(), "a level of all servers is not committed", |world| {
-            newest.iter().find(|known| world.model.reference.table.levels().of(&known.kind) != known.level)
-        })
+        self.expect_none(
+            Invariant::CommandLiveness,
+            self.progress_deadline(),
+            "a level of all servers is not committed",
+            |world| {
+                newest
+                    .iter()
+                    .find(|known| world.model.reference.table.levels().of(&known.kind) != known.level)
+            },
+        )
     }
 }

@@ -271,7 +271,7 @@ pub struct Coverage {
     /// Sessions opened.
     pub sessions: u64,
     /// Repairs of wrong copies.
-    pub slips: Slips,
+    pub divergence: DivergenceRepairs,
     /// Runs that ended without service, because no resource could ever be created.
     pub without_service: u64,
     /// Runs in which no majority worked alone, because all servers were needed.
@@ -333,9 +333,9 @@ impl Coverage {
         self.committed += other.committed;
         self.digests += other.digests;
         self.sessions += other.sessions;
-        self.slips.replaced += other.slips.replaced;
-        self.slips.odd_leaders += other.slips.odd_leaders;
-        self.slips.stopped += other.slips.stopped;
+        self.divergence.replaced += other.divergence.replaced;
+        self.divergence.odd_leaders += other.divergence.odd_leaders;
+        self.divergence.stopped += other.divergence.stopped;
         self.without_service += other.without_service;
         self.without_majority += other.without_majority;
     }
@@ -343,7 +343,7 @@ impl Coverage {
 
 /// Repairs of servers with wrong copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Slips {
+pub struct DivergenceRepairs {
     /// Number of states that a leader has begun to replace.
     pub replaced: u64,
     /// Number of leaders that handed over because their own copy was wrong.

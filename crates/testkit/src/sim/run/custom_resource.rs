@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use atomix_resource::{Operations, Resource, ResourceHandle};
 
-use crate::sim::faults::divergence::DistributedSlippery;
-use crate::sim::run::coverage::{Coverage, Slips, Use};
+use crate::sim::faults::divergence::DistributedDivergentCounter;
+use crate::sim::run::coverage::{Coverage, DivergenceRepairs, Use};
 use crate::sim::run::plan::Options;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
@@ -25,7 +25,11 @@ where
     H: ResourceHandle + 'static,
 {
     let coverage = try_seeds(Program::new(act), seeds).unwrap_or_else(|violation| panic!("{violation}"));
-    assert_eq!(coverage.slips, Slips::default(), "servers with equal copies took them for different ones");
+    assert_eq!(
+        coverage.divergence,
+        DivergenceRepairs::default(),
+        "servers with equal copies took them for different ones"
+    );
     let kind = H::State::KIND;
     let was_opened = coverage.uses.keys().any(|one| matches!(one, Use::Operation(used, _) if used == kind));
     assert!(was_opened, "{kind} was never used: can it be created with its default configuration?");
@@ -41,21 +45,22 @@ where
 ///
 /// # Errors
 /// If the states differ, or if another check fails.
-pub fn check_slips(seeds: Range<u64>) -> Result<Slips, Violation> {
-    let program = Program::new::<DistributedSlippery>(async |slippery: &DistributedSlippery, _| {
-        // The resource may have been stopped.
-        let _ = slippery.call().await;
-    });
-    try_seeds(Program { slips: true, ..program }, seeds).map(|coverage| coverage.slips)
+pub fn check_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs, Violation> {
+    let program =
+        Program::new::<DistributedDivergentCounter>(async |counter: &DistributedDivergentCounter, _| {
+            // The resource may have been stopped.
+            let _ = counter.call().await;
+        });
+    try_seeds(Program { diverges: true, ..program }, seeds).map(|coverage| coverage.divergence)
 }
 
-/// Runs enough seeds of [`check_slips`] to include a leader with a wrong copy.
+/// Runs enough seeds of [`check_divergence`] to include a leader with a wrong copy.
 ///
 /// # Errors
-/// As [`check_slips`].
+/// As [`check_divergence`].
 pub fn wrong_copies() -> Result<(), String> {
-    let violation = check_slips(0..300).err();
-    violation.map_or(Ok(()), |Violation { name, detail, .. }| Err(format!("{name}: {detail}")))
+    let violation = check_divergence(0..300).err();
+    violation.map_or(Ok(()), |Violation { invariant, detail, .. }| Err(format!("{invariant}: {detail}")))
 }
 
 /// Runs a program in simulated clusters, one for each seed.

@@ -6,17 +6,20 @@ use atomix_engine::Engine;
 use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 use atomix_raft::Raft;
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
-use crate::sim::devices::power_loss::Loss;
+use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
-use crate::sim::history::membership::{has_quorum, holds_log, is_joint};
-use crate::sim::nodes::server::Server;
+use crate::sim::history::membership::{holds_log, is_joint};
+use crate::sim::nodes::server::{Server, id_of};
 use crate::sim::nodes::versions::KINDS;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
 use crate::sim::run::world::World;
+use crate::sim::trace::wording::list;
+use crate::sim::trace::{Actor, fault_wording};
+use crate::succession::has_quorum;
 
 impl World {
     /// The majority elects a leader, executes a command, and all its members catch up. The check is
@@ -28,23 +31,29 @@ impl World {
             return Ok(());
         };
 
-        self.trace.change(self.now, || format!("servers {majority:?} (from 0) are on their own"));
+        let names = list(majority.iter().map(|server| id_of(*server)));
+        self.trace.change(self.now, || format!("end phase: the servers {names} must work alone"));
         self.coverage.count(Situation::MajorityAlone, 1);
         for server in (0..self.servers.len()).filter(|server| !majority.contains(server)) {
             self.leave_out(server, &mut random);
         }
         let led = |world: &World| majority.iter().any(|server| world.servers[*server].is_established());
-        self.expect("L1", self.leader_deadline(), &format!("no leader of {majority:?} (from 0)"), led)?;
+        self.expect(
+            Invariant::LeaderLiveness,
+            self.leader_deadline(),
+            &format!("the servers {names} elect no leader"),
+            led,
+        )?;
         self.expect_progress(visitor)?;
-        let through = self.checker.ledger.last();
+        let through = self.history.ledger.last();
         let has_all = |raft: &Raft| raft.applied_index() >= through && !is_joint(raft);
         let caught_up = |world: &World| {
             // Removed servers don't catch up.
             let mut members = world.replicas().filter(|server| majority.contains(&server.number));
             members.all(|server| server.raft().is_some_and(has_all))
         };
-        let problem = format!("not all of {majority:?} (from 0) get through {through}");
-        self.expect("L3", self.progress_deadline(), &problem, caught_up)
+        let problem = format!("not all of the servers {names} apply index {through}");
+        self.expect(Invariant::Convergence, self.progress_deadline(), &problem, caught_up)
     }
 
     /// Whether all members have reported their operations at some time, so that resources can be created.
@@ -56,7 +65,7 @@ impl World {
     /// Whether clients can be served. Before the first resource, all members must report their operations. A
     /// member that has lost its data can't do so.
     pub(crate) fn can_serve(&self) -> bool {
-        let Some(configuration) = self.checker.membership.latest() else { return false };
+        let Some(configuration) = self.history.membership.latest() else { return false };
         let mut members = configuration.members.iter().filter(|member| holds_log(member));
         self.has_levels() || members.all(|member| self.is_whole(member))
     }
@@ -66,7 +75,7 @@ impl World {
         let mut order = self.servers_that(|server| server.raft().is_some());
         random.shuffle(&mut order);
         // A server that may have lost data does not count for the quorum, but may belong to the selection.
-        order.sort_by_key(|server| !self.checker.is_sound(*server));
+        order.sort_by_key(|server| !self.history.is_sound(*server));
         let more = usize::from(random.chance(0.3));
         let least = (1..order.len()).find(|count| self.decides(&order[..*count]))?;
         let count = (least + more).min(self.servers.len() - 1);
@@ -79,7 +88,7 @@ impl World {
         let decided = |used: &Configuration| has_quorum(used, |member| ids.contains(&member.id));
         // A learner may be promoted before the others notice that it is cut off.
         let promoted = |used: &Configuration| promoted(used, |member| !ids.contains(&member.id));
-        let committed = self.checker.ledger.last();
+        let committed = self.history.ledger.last();
         let used = self.servers.iter().filter_map(Server::configuration);
         let left_behind = self.servers.iter().filter_map(|server| server.left_behind.as_ref());
         let late = self.late_change();
@@ -116,16 +125,16 @@ impl World {
 
     /// Raft of those of these servers that run and have lost no data.
     fn sound_rafts(&self, servers: &[Node]) -> impl Iterator<Item = &Raft> {
-        servers.iter().filter(|at| self.checker.is_sound(**at)).filter_map(|at| self.servers[*at].raft())
+        servers.iter().filter(|at| self.history.is_sound(**at)).filter_map(|at| self.servers[*at].raft())
     }
 
     /// Stops a server or cuts its links, in both directions or one.
     fn leave_out(&mut self, server: Node, random: &mut Random) {
         let (hears, speaks) = match random.below(4) {
             0 => {
-                let loss = if random.chance(0.5) { Loss::Power } else { Loss::Process };
+                let loss = if random.chance(0.5) { CrashKind::Power } else { CrashKind::Process };
                 self.crash(server, loss, random.chance(0.5), random);
-                self.left_out.insert(server);
+                self.faults.left_out.insert(server);
                 return;
             }
             1 => (true, false),
@@ -136,14 +145,21 @@ impl World {
         // Without whole servers, there are no clients with links.
         let nodes = if self.profile == Profile::Core { self.servers.len() } else { self.network.nodes };
         for other in (0..nodes).filter(|other| *other != server) {
-            pairs.extend((!hears).then_some((other, server)));
-            pairs.extend((!speaks).then_some((server, other)));
+            if !hears {
+                pairs.push((other, server));
+            }
+            if !speaks {
+                pairs.push((server, other));
+            }
         }
+        self.trace_change(Actor::Cluster, |world| {
+            format!("links are cut: {}", fault_wording::links(world, &pairs))
+        });
         for (from, to) in &pairs {
             self.network.block(*from, *to);
         }
-        self.look_for_deaf();
-        self.end_with_all(Class::N3, server, move |world| world.unblock(&pairs));
+        self.checkers.term_stability.watch(&self.servers, &self.network, self.now);
+        self.end_with_all(Class::SymmetricPartition, Some(server), move |world| world.unblock(&pairs));
     }
 }
 
@@ -152,6 +168,8 @@ pub(crate) fn promoted(configuration: &Configuration, which: impl Fn(&Member) ->
     let mut next = configuration.clone();
     let learners =
         next.members.iter_mut().filter(|member| member.kind == MemberKind::Learner && which(member));
-    learners.for_each(|member| member.kind = MemberKind::Voter);
+    for learner in learners {
+        learner.kind = MemberKind::Voter;
+    }
     next
 }

@@ -1,4 +1,5 @@
-//! Runs one seed: hands each event to its handler, and reports the result.
+//! One run: its settings and its plan, its world, its phases and its counters. This module hands each event
+//! to its handler, and reports the result.
 
 pub(crate) mod coverage;
 pub(crate) mod custom_resource;
@@ -7,24 +8,31 @@ pub(crate) mod phases;
 pub(crate) mod plan;
 pub(crate) mod profile;
 pub(crate) mod random;
+pub(crate) mod scheduler;
 pub(crate) mod server_counters;
 pub(crate) mod settings;
 pub(crate) mod shrink;
+pub(crate) mod time_limits;
 pub(crate) mod world;
 
+use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use crate::sim::checks::{Broken, Check, said};
+use crate::sim::checks::{Check, Failure, Invariant, panic_message};
 use crate::sim::devices::network::{ConnectionId, Node, Reach, Signal};
 use crate::sim::faults::Class;
 use crate::sim::run::coverage::Coverage;
 use crate::sim::run::plan::{Options, Plan};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::mix;
-use crate::sim::run::settings::Time;
-use crate::sim::run::world::{Event, World};
-use crate::sim::trace::Verbosity;
+use crate::sim::run::scheduler::Event;
+use crate::sim::run::settings::{SECOND, Time};
+use crate::sim::run::world::World;
+use crate::sim::trace::{Verbosity, circumstances};
+
+/// Time before a violation from which the repeated run traces each step.
+const DETAILED_TIME: Time = 5 * SECOND;
 
 /// Result of a run.
 #[derive(Clone, Debug)]
@@ -52,12 +60,12 @@ pub struct Report {
 }
 
 /// A violated invariant.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{name} violated in seed {seed} at {:.6} s: {detail}\nreplay: {replay}", at.as_secs_f64())]
+#[derive(Clone, Debug, PartialEq, Eq)]
+
 pub struct Violation {
-    /// Name of the invariant in `docs/internals/testing.md`, or `assert` for a failed assertion.
-    pub name: &'static str,
-    /// Description.
+    /// The invariant.
+    pub invariant: Invariant,
+    /// What was seen.
     pub detail: String,
     /// The seed.
     pub seed: u64,
@@ -65,63 +73,127 @@ pub struct Violation {
     pub profile: Profile,
     /// Simulated time.
     pub at: Duration,
+    /// Lines about the faults in effect, the servers, and the last events.
+    pub circumstances: String,
     /// Command that repeats the run.
     pub replay: String,
 }
 
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Violation { invariant, detail, seed, profile, at, circumstances, replay } = self;
+        writeln!(f, "{invariant} violated in seed {seed} of profile {} at {at:?}", profile.as_str())?;
+        writeln!(f, "  must hold: {}", invariant.demand())?;
+        writeln!(f, "  seen: {detail}")?;
+        write!(f, "{circumstances}replay: {replay}")
+    }
+}
+
+impl std::error::Error for Violation {}
+
 /// Runs a plan.
 #[must_use]
 pub fn run_plan(plan: &Plan, trace: Verbosity) -> Report {
-    let usual = Options::new(plan.profile);
-    run(plan.seed, &Options { events: plan.events, trace, plan: Some(plan.clone()), ..usual })
+    run(plan.seed, &Options { trace, ..Options::of_plan(plan) })
 }
 
 /// Runs one seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
+    let mut report = run_once(seed, options, 0);
+    if let Some(violation) = &mut report.violation
+        && options.explain
+        && options.trace != Verbosity::All
+    {
+        let details_from = (violation.at.as_micros() as Time).saturating_sub(DETAILED_TIME);
+        let traced = run_once(seed, &Options { trace: Verbosity::All, ..options.clone() }, details_from);
+        // A resource that is not deterministic may fail in another way now.
+        let is_same = |again: &Violation| again.invariant == violation.invariant && again.at == violation.at;
+        if let Some(again) = traced.violation.filter(is_same) {
+            violation.circumstances = again.circumstances;
+        }
+    }
+    report
+}
+
+/// Returns the command that repeats a run.
+fn replay(seed: u64, options: &Options) -> String {
+    if let Some(program) = &options.program {
+        let seeds = seed..seed + 1;
+        return if program.diverges {
+            format!("check_divergence({seeds:?})")
+        } else {
+            format!("check_resource({seeds:?}, …)")
+        };
+    }
+    let mut command = String::from("cargo xtask sim");
+    if options.plan.is_some() {
+        command += " --plan FILE";
+    } else {
+        command += &format!(" --profile {} --seed {seed}", options.profile.as_str());
+        if options.events != Options::new(options.profile).events {
+            command += &format!(" --events {}", options.events);
+        }
+    }
+    if !options.without.is_empty() {
+        let names: Vec<&str> = options.without.iter().map(|class| class.name()).collect();
+        command += &format!(" --without {}", names.join(","));
+    }
+    // This variable selects the planted bug of a process.
+    if let Ok(mutant) = std::env::var("ATOMIX_MUTANT")
+        && !mutant.is_empty()
+    {
+        command += &format!(" --mutant {mutant}");
+    }
+    command + " --trace"
+}
+
+/// Runs one seed. Its trace has no details before the time `details_from`.
+fn run_once(seed: u64, options: &Options, details_from: Time) -> Report {
     let mut world = World::new(seed, options);
+    world.trace.details_from = details_from;
     let ended = catch_unwind(AssertUnwindSafe(|| world.run_phases(options)));
-    let ended = ended.unwrap_or_else(|panic| fail!("assert", "{}", said(panic.as_ref())));
+    let ended = ended.unwrap_or_else(|panic| fail!(Invariant::NoPanic, "{}", panic_message(panic.as_ref())));
     let profile = options.profile;
     let at = Duration::from_micros(world.now);
-    let replay = match (&options.plan, &options.program) {
-        (_, Some(program)) if program.slips => format!("check_slips({seed}..{})", seed + 1),
-        (_, Some(_)) => format!("check_resource({seed}..{}, …)", seed + 1),
-        (Some(_), None) => "cargo xtask sim --plan FILE --trace".into(),
-        (None, None) => format!("cargo xtask sim --profile {} --seed {seed} --trace", profile.as_str()),
-    };
-    let violation = |Broken { name, detail }| Violation { name, detail, seed, profile, at, replay };
+
     world.coverage.uses = world.model.reference.uses.iter().map(|one| (one.clone(), 1)).collect();
-    world.checker.situations.iter().for_each(|situation| world.coverage.count(*situation, 1));
-    world.coverage.faults_of(Class::N1, world.network.delayed);
-    let counted = world.events ^ world.coverage.operations << 20 ^ world.checker.ledger.last_chain();
+    for situation in &world.history.situations {
+        world.coverage.count(*situation, 1);
+    }
+    world.coverage.faults_of(Class::MessageLoss, world.network.delayed);
+    let violation = ended.err().map(|Failure { invariant, detail, subject }| {
+        let circumstances = circumstances::describe(&world, subject);
+        Violation { invariant, detail, seed, profile, at, circumstances, replay: replay(seed, options) }
+    });
+    let counted =
+        world.scheduler.events ^ world.coverage.operations << 20 ^ world.history.ledger.last_chain();
     Report {
         seed,
         profile,
-        events: world.events,
+        events: world.scheduler.events,
         elapsed: at,
-        few_kinds: world.swarm.classes.len() < 2,
-        hash: mix(world.hash, counted),
+        few_kinds: world.faults.swarm.classes.len() < 2,
+        hash: mix(world.trace.hash, counted),
         plan: world.plan(options.events),
         coverage: world.coverage,
-        trace: world.trace.lines,
-        violation: ended.err().map(violation),
+        trace: world.trace.lines(),
+        violation,
     }
 }
 
 impl World {
     /// Handles events until the condition holds or the deadline has passed. Returns whether the condition
     /// holds.
-    pub(crate) fn run(&mut self, deadline: Time, done: impl Fn(&World) -> bool) -> Result<bool, Broken> {
+    pub(crate) fn run(&mut self, deadline: Time, done: impl Fn(&World) -> bool) -> Result<bool, Failure> {
         while !done(self) {
-            let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= deadline) else {
+            let Some((time, event)) = self.scheduler.pop(deadline) else {
                 self.now = self.now.max(deadline);
                 return Ok(done(self));
             };
-            let ((time, _), event) = next.remove_entry();
+
             self.now = time;
-            // An omitted fault is no event. So a plan without it has the same length.
-            self.events += u64::from(!matches!(event, Event::Fault(..)));
+
             self.handle(event)?;
         }
         Ok(true)
@@ -140,8 +212,9 @@ impl World {
     fn on_network(&mut self, connection: ConnectionId, signal: Signal) -> Check {
         let servers = &self.servers;
         let reach = |node: Node| servers.get(node).map_or(Reach::Up, |server| server.reach);
-        let told = self.network.signal(self.now, connection, signal, reach);
+        let delivery = self.network.signal(self.now, connection, signal, reach);
         self.settle_network();
-        told.map_or(Ok(()), |(node, told)| self.deliver(node, told))
+        let Some((node, delivery)) = delivery else { return Ok(()) };
+        self.deliver(node, delivery)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other
 //! decisions depend on the seed. A plan keeps its meaning even if seeds draw other settings later. Lines that
-//! begin with `#` are ignored. Times are in microseconds.
+//! begin with `#` are ignored. Times are in microseconds, and servers and clients are counted from 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,10 +12,11 @@ use std::str::FromStr;
 use ron::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::sim::faults::{Class, Planned, Source, Swarm};
+use crate::sim::faults::{Class, PlannedFault, Source, Swarm};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::settings::{Settings, Time};
-use crate::sim::trace::Verbosity;
+use crate::sim::trace::wording::span;
+use crate::sim::trace::{Verbosity, fault_wording};
 use crate::sim::workload::programs::Program;
 
 /// Settings of a run.
@@ -27,6 +28,8 @@ pub struct Options {
     pub events: u64,
     /// Detail of the trace.
     pub trace: Verbosity,
+    /// Whether a failed run is repeated with a trace, so that its violation shows the last events.
+    pub explain: bool,
     /// Classes of faults that are left out.
     pub without: Vec<Class>,
     /// A plan that replaces the seed's faults. Its profile, seed and length also apply.
@@ -40,7 +43,21 @@ impl Options {
     #[must_use]
     pub fn new(profile: Profile) -> Self {
         let events = if profile == Profile::Full { 20_000 } else { 5_000 };
-        Options { profile, events, trace: Verbosity::Silent, without: Vec::new(), plan: None, program: None }
+        Options {
+            profile,
+            events,
+            trace: Verbosity::Silent,
+            explain: true,
+            without: Vec::new(),
+            plan: None,
+            program: None,
+        }
+    }
+
+    /// The options that repeat a plan. The run must get the plan's [`seed`](Plan::seed).
+    #[must_use]
+    pub fn of_plan(plan: &Plan) -> Self {
+        Options { events: plan.events, plan: Some(plan.clone()), ..Options::new(plan.profile) }
     }
 }
 
@@ -58,7 +75,7 @@ pub struct Plan {
     pub(crate) settings: BTreeMap<String, Value>,
     pub(crate) rates: BTreeMap<Class, f64>,
     /// Ordered by time.
-    pub(crate) faults: Vec<Planned>,
+    pub(crate) faults: Vec<PlannedFault>,
 }
 
 /// An invalid plan.
@@ -86,9 +103,9 @@ pub(crate) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Sourc
         sources = swarm.sources(seed);
     }
     for role in &mut settings.demand.roles {
-        role.slow &= swarm.has(Class::S18);
+        role.slow &= swarm.has(Class::SlowConsumer);
     }
-    if swarm.has(Class::C6) {
+    if swarm.has(Class::EqualElectionTimeouts) {
         settings.election_timeout.1 = settings.election_timeout.0 * 11 / 10;
     }
     settings.program = options.program.clone();
@@ -97,6 +114,22 @@ pub(crate) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Sourc
 }
 
 impl Plan {
+    /// The seed, which decides all that the plan does not name.
+    #[must_use]
+    pub fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    /// Each single fault in words, with its time.
+    #[must_use]
+    pub fn timeline(&self) -> Vec<String> {
+        let line = |planned: &PlannedFault| {
+            let what = fault_wording::fault(&planned.fault, fault_wording::target);
+            format!("at {:?}, {}: {what}", span(planned.at), planned.class)
+        };
+        self.faults.iter().map(line).collect()
+    }
+
     /// Number of single faults.
     #[must_use]
     pub fn faults(&self) -> usize {
@@ -180,13 +213,13 @@ mod tests {
         "servers": 3,
     },
     rates: {
-        N1: 0.002,
-        D2: 1.0,
+        MessageLoss: 0.002,
+        TornWrite: 1.0,
     },
     faults: [
-        (at: 100000, class: N3, seed: 255, fault: Cut(shape: Moving, victim: Leader(2), with_clients: false, lasts: 700000)),
-        (at: 1000007, class: S7, seed: 18446744073709551615, fault: Client(client: 1, how: Kill(down: 20000))),
-        (at: 3500000, class: C2, seed: 1, fault: Drift(victim: Server(0), rate: 1.0123456789)),
+        (at: 100000, class: SymmetricPartition, seed: 255, fault: Cut(shape: Moving, victim: Leader(2), with_clients: false, lasts: 700000)),
+        (at: 1000007, class: ClientKill, seed: 18446744073709551615, fault: Client(client: 1, how: Kill(down: 20000))),
+        (at: 3500000, class: ClockDrift, seed: 1, fault: Drift(victim: Server(0), rate: 1.0123456789)),
     ],
 )
 "#;
@@ -197,7 +230,23 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_wrong_is_named_with_its_line() {
+    fn a_plan_with_the_keys_of_classes_is_the_same_plan() {
+        let mut with_keys = TEXT.to_owned();
+        for (name, key) in [
+            ("MessageLoss", "N1"),
+            ("TornWrite", "D2"),
+            ("SymmetricPartition", "N3"),
+            ("ClientKill", "S7"),
+            ("ClockDrift", "C2"),
+        ] {
+            assert!(with_keys.contains(name));
+            with_keys = with_keys.replace(name, key);
+        }
+        assert_eq!(with_keys.parse::<Plan>().unwrap(), TEXT.parse::<Plan>().unwrap());
+    }
+
+    #[test]
+    fn an_error_in_a_plan_is_named_with_its_line() {
         for (right, wrong, line, named) in [
             ("Core", "Half", 3, "Half"),
             ("seed: 17", "seed: 1 2", 4, "comma"),
@@ -215,12 +264,24 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_that_is_said_can_be_set() {
+    fn every_written_setting_can_be_set() {
         for profile in [Profile::Full, Profile::Core] {
             let drawn = Settings::draw(1, profile);
             let other = Settings::draw(2, profile).with(&drawn.numbers()).unwrap();
             assert_eq!(format!("{other:?}"), format!("{drawn:?}"));
         }
+    }
+
+    #[test]
+    fn the_timeline_has_units_and_counts_from_one() {
+        assert_eq!(
+            TEXT.parse::<Plan>().unwrap().timeline(),
+            [
+                "at 100ms, SymmetricPartition: the leader (without one, server 3) is cut off with a minority for 700ms",
+                "at 1.000007s, ClientKill: client 2 is killed, and is down for 20ms",
+                "at 3.5s, ClockDrift: the clock of server 1 runs at 1.0123 of true speed",
+            ]
+        );
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub(crate) enum Component {
     Hostile,
     Lease,
     Version,
-    Decay,
+    Corruption,
     Application,
     Grant,
     Fence,

@@ -62,9 +62,9 @@ impl World {
                 RemovedRefused removed_refused;
                 HandedOverAtShutdown handed_over_at_shutdown;
             }
-            coverage.slips.replaced += now.states_replaced - was.states_replaced;
-            coverage.slips.odd_leaders += now.odd_leaders - was.odd_leaders;
-            coverage.slips.stopped += now.stopped_for_differences - was.stopped_for_differences;
+            coverage.divergence.replaced += now.states_replaced - was.states_replaced;
+            coverage.divergence.odd_leaders += now.odd_leaders - was.odd_leaders;
+            coverage.divergence.stopped += now.stopped_for_differences - was.stopped_for_differences;
         }
     }
 }

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::sim::nodes::versions::Beginning;
+use crate::sim::nodes::versions::InitialVersions;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
 use crate::sim::workload::programs::Program;
@@ -72,7 +72,7 @@ pub(crate) struct Settings {
     /// Whether too many disks may be damaged. Then only safety is checked. Has its own random stream.
     pub(crate) reckless: bool,
     /// Versions of the servers at the beginning. Has its own random stream.
-    pub(crate) versions: Beginning,
+    pub(crate) versions: InitialVersions,
     /// Behaviour of the users.
     #[serde(flatten)]
     pub(crate) demand: Demand,
@@ -85,7 +85,7 @@ pub(crate) struct Settings {
 
 /// Behaviour of one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Role {
+pub(crate) struct ClientRole {
     /// Writes and reads the map.
     pub(crate) writes: bool,
     /// Uses locks.
@@ -100,7 +100,7 @@ pub(crate) struct Role {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Demand {
     /// Behaviour of each client.
-    pub(crate) roles: Vec<Role>,
+    pub(crate) roles: Vec<ClientRole>,
     pub(crate) locks: u64,
     /// Mean time until a user releases a lock.
     pub(crate) hold: Time,
@@ -124,7 +124,7 @@ impl Demand {
         let calm = r.chance(0.4);
         let role = |r: &mut Random| {
             let kind = r.below(20);
-            Role {
+            ClientRole {
                 writes: matches!(kind, 0..=5 | 15..),
                 contends: matches!(kind, 6..=11 | 15..),
                 watches: matches!(kind, 12..),
@@ -148,8 +148,8 @@ impl Demand {
 
     /// Visitors check all resources after the faults. They watch nothing, because a session with too many
     /// events can be given up.
-    pub(crate) fn role(&self, client: usize) -> Role {
-        let visitor = Role { writes: true, contends: true, watches: false, slow: false };
+    pub(crate) fn role(&self, client: usize) -> ClientRole {
+        let visitor = ClientRole { writes: true, contends: true, watches: false, slow: false };
         self.roles.get(client).copied().unwrap_or(visitor)
     }
 
@@ -213,8 +213,8 @@ impl Settings {
             batch: r.pick(&[0, 0, 100, 1_000]).unwrap_or(0),
             padding: r.pick(&[0, 0, 3_000, 20_000]).unwrap_or(0) as usize,
             promise: Duration::from_millis(promise),
-            reckless: Random::stream(seed, Component::Decay, 0).chance(RECKLESS),
-            versions: Beginning::draw(seed, profile),
+            reckless: Random::stream(seed, Component::Corruption, 0).chance(RECKLESS),
+            versions: InitialVersions::draw(seed, profile),
             demand,
             operator: OperatorSettings::draw(seed),
             program: None,

@@ -1,99 +1,52 @@
 //! The simulated world: time, scheduled events, and the state of all nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
-use atomix_protocol::Index;
 use atomix_raft::Role;
-use parking_lot::Mutex;
 
-use crate::sim::checks::Check;
-use crate::sim::checks::checkers::Checker;
+use crate::sim::checks::checkers::Checkers;
 use crate::sim::devices::clock::Clock;
-use crate::sim::devices::network::{ConnectionId, Network, Node, Signal};
-use crate::sim::faults::outsiders::{Console, Impostor};
-use crate::sim::faults::{Class, Planned, Source, Swarm};
+use crate::sim::devices::network::{Network, Node};
+use crate::sim::faults::Class;
+use crate::sim::faults::state::FaultState;
+use crate::sim::history::History;
 use crate::sim::history::session_model::Model;
-use crate::sim::nodes::client::{Client, Shared};
+use crate::sim::nodes::client::{Client, ClientContext};
 use crate::sim::nodes::server::Server;
+use crate::sim::operator::console_state::Console;
 use crate::sim::run::coverage::Coverage;
 use crate::sim::run::plan;
 use crate::sim::run::plan::Options;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random, mix};
+use crate::sim::run::scheduler::{Event, Scheduler};
 use crate::sim::run::settings::{DRIFT, SECOND, Settings, Time};
 use crate::sim::trace::Trace;
-use crate::sim::workload::guarded_file::Guarded;
-use crate::sim::workload::programs::Meetings;
-use crate::sim::workload::proposals::Proposals;
-
-/// A scheduled event.
-pub(crate) enum Event {
-    /// An event of a connection.
-    Network(ConnectionId, Signal),
-    /// A link opens or closes, without whole servers.
-    Link { at: Node, other: Node, up: bool },
-    /// A server starts.
-    Boot(Node),
-    /// The next fault of a source.
-    Fault(usize, Planned),
-    /// Any other work, such as a timer, a message, a completed disk task, the end of a fault, or a step of a
-    /// user or the operator.
-    Call(Box<dyn Later>),
-}
-
-/// A fault of this class and node that lasts. The function ends the fault, or begins its next part.
-pub(crate) struct Ending(pub(crate) Class, pub(crate) Node, pub(crate) Box<dyn Later>);
-
-/// Work that is scheduled for later.
-pub(crate) trait Later: FnOnce(&mut World) -> Check + 'static {}
-
-impl<F: FnOnce(&mut World) -> Check + 'static> Later for F {}
+use crate::sim::workload::Workload;
 
 /// The whole simulation.
 pub(crate) struct World {
     pub(crate) seed: u64,
     pub(crate) profile: Profile,
     pub(crate) settings: Settings,
-    pub(crate) swarm: Swarm,
+    pub(crate) randoms: Randoms,
     pub(crate) now: Time,
-    pub(crate) events: u64,
-    pub(crate) hash: u64,
-    /// Events by time, and in the order in which they were scheduled.
-    pub(crate) queue: BTreeMap<(Time, u64), Event>,
-    scheduled: u64,
+    pub(crate) scheduler: Scheduler,
+
+    // The nodes, and the network between them.
     pub(crate) servers: Vec<Server>,
     pub(crate) clients: Vec<Client>,
     pub(crate) network: Network,
-    pub(crate) checker: Checker,
-    pub(crate) model: Model,
-    pub(crate) completed: Index,
-    pub(crate) meetings: Arc<Mutex<Meetings>>,
-    pub(crate) guarded: Guarded,
-    pub(crate) proposals: Proposals,
+
+    // What acts on them.
+    pub(crate) workload: Workload,
     pub(crate) console: Console,
-    pub(crate) impostor: Impostor,
+    pub(crate) faults: FaultState,
+
+    // What observes them.
+    pub(crate) history: History,
+    pub(crate) model: Model,
+    pub(crate) checkers: Checkers,
     pub(crate) coverage: Coverage,
     pub(crate) trace: Trace,
-    pub(crate) sources: Vec<Source>,
-    /// All faults so far.
-    pub(crate) struck: Vec<Planned>,
-    pub(crate) active: BTreeMap<u64, Ending>,
-    /// Servers that stay stopped until all faults end.
-    pub(crate) left_out: BTreeSet<Node>,
-    /// Whether all servers stay stopped.
-    pub(crate) stopped: bool,
-    pub(crate) next_ending: u64,
-    /// Servers that receive no messages, with the time, term and process at the beginning.
-    pub(crate) deaf: BTreeMap<Node, (Time, u64, u32)>,
-    pub(crate) faults_on: bool,
-    /// Time at which all faults ended.
-    pub(crate) healed_at: Option<Time>,
-    /// Seed of the faults after a leader was lost during an expiry.
-    pub(crate) lost_leader: Option<u64>,
-    /// Whether there are no new proposals.
-    pub(crate) quiet: bool,
-    pub(crate) randoms: Randoms,
 }
 
 /// Random streams of the simulation itself.
@@ -118,7 +71,7 @@ impl World {
         let mut clock = || {
             let rate = 1.0 - DRIFT + 2.0 * DRIFT * clocks.unit();
             let shown = clocks.below(1_000 * SECOND);
-            Clock::new(shown, if swarm.has(Class::C2) { rate } else { 1.0 })
+            Clock::new(shown, if swarm.has(Class::ClockDrift) { rate } else { 1.0 })
         };
         let all = settings.servers + settings.operator.spares;
         let servers = (0..all).map(|n| Server::new(seed, n, clock(), &settings)).collect();
@@ -133,34 +86,18 @@ impl World {
             seed,
             profile,
             now: 0,
-            events: 0,
-            hash: mix(seed, profile as u64),
-            queue: BTreeMap::new(),
-            scheduled: 0,
+            scheduler: Scheduler::default(),
             servers,
             clients,
-            network: Network::new(seed, nodes, &settings, swarm.rate(Class::N1)),
-            checker: Checker::new(all),
-            model: Model::new(&settings),
-            meetings: Arc::default(),
-            completed: Index::ZERO,
-            guarded: Guarded::new(seed),
-            proposals: Proposals::new(seed),
+            network: Network::new(seed, nodes, &settings, swarm.rate(Class::MessageLoss)),
+            workload: Workload::new(seed),
             console: Console::default(),
-            impostor: Impostor::default(),
+            faults: FaultState::new(swarm, sources),
+            history: History::new(all),
+            model: Model::new(&settings),
+            checkers: Checkers::default(),
             coverage: Coverage::default(),
-            trace: Trace { verbosity: options.trace, lines: Vec::new() },
-            sources,
-            struck: Vec::new(),
-            active: BTreeMap::new(),
-            left_out: BTreeSet::new(),
-            stopped: false,
-            next_ending: 0,
-            deaf: BTreeMap::new(),
-            faults_on: true,
-            healed_at: None,
-            lost_leader: None,
-            quiet: false,
+            trace: Trace::new(options.trace, mix(seed, profile as u64)),
             randoms: Randoms {
                 storage: stream(Component::Storage),
                 message: stream(Component::Network),
@@ -173,13 +110,11 @@ impl World {
                 lease: stream(Component::Lease),
             },
             settings,
-            swarm,
         }
     }
 
     pub(crate) fn schedule(&mut self, time: Time, event: Event) {
-        self.scheduled += 1;
-        self.queue.insert((time.max(self.now), self.scheduled), event);
+        self.scheduler.push(time.max(self.now), event);
     }
 
     pub(crate) fn after(&mut self, wait: Time, event: Event) {
@@ -206,8 +141,8 @@ impl World {
     }
 
     /// Adds a value to the hash of the run.
-    pub(crate) fn note(&mut self, what: u64) {
-        self.hash = mix(self.hash ^ what, self.now);
+    pub(crate) fn add_to_hash(&mut self, what: u64) {
+        self.trace.hash = mix(self.trace.hash ^ what, self.now);
     }
 
     /// Schedules the events of the network.
@@ -225,11 +160,15 @@ impl World {
     }
 
     /// Returns a client, with its clock set, and the shared state for its users.
-    pub(crate) fn client_and_shared(&mut self, client: usize) -> (&mut Client, Shared<'_>) {
-        let World { clients, settings, model, coverage, meetings, completed, faults_on, now, .. } = self;
+    pub(crate) fn client_and_context(&mut self, client: usize) -> (&mut Client, ClientContext<'_>) {
+        let World { clients, settings, model, coverage, workload, faults, now, .. } = self;
         let client = &mut clients[client];
         let now = client.clock.read(*now);
         client.shown.set(now);
-        (client, Shared { settings, model, coverage, meetings, completed, faults_on: *faults_on, now })
+        let Workload { results, completed, .. } = workload;
+        (
+            client,
+            ClientContext { settings, model, coverage, results, completed, faults_on: faults.enabled, now },
+        )
     }
 }

@@ -21,14 +21,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::sim::checks::Check;
-use crate::sim::nodes::client::Shared;
+use crate::sim::checks::{Check, Invariant};
+use crate::sim::nodes::client::ClientContext;
 use crate::sim::run::random::{Component, Random};
-use crate::sim::workload::programs::{self, Board, Task, User};
+use crate::sim::workload::programs::{Board, Task, User};
 
 /// Program of one client. It ends with the session, unless the client recovers.
 pub(crate) struct Application {
-    pub(crate) line: Arc<Line>,
+    pub(crate) line: Arc<RecordingSession>,
     /// The recovering client, if it is one.
     pub(crate) sessions: Option<Arc<Sessions>>,
     pub(crate) board: Rc<RefCell<Board>>,
@@ -38,14 +38,14 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    pub(crate) fn new(seed: u64, line: Arc<Line>, shared: &Shared<'_>) -> Self {
+    pub(crate) fn new(seed: u64, line: Arc<RecordingSession>, shared: &ClientContext<'_>) -> Self {
         let board = Rc::<RefCell<Board>>::default();
         let mut random = Random::of(seed);
         let sessions = seed.is_multiple_of(2).then(|| Sessions::new(line.clone()));
         let user = || User {
             session: sessions.clone().map_or::<Arc<dyn Session>, _>(line.clone(), |sessions| sessions),
             board: board.clone(),
-            meetings: shared.meetings.clone(),
+            results: shared.results.clone(),
             random: Random::of(random.next()),
             settings: shared.settings.clone(),
         };
@@ -59,10 +59,10 @@ impl Application {
     }
 
     /// The client has opened its next session. The program holds no guard of the last session.
-    pub(crate) fn recover(&mut self, line: Arc<Line>) -> Check {
+    pub(crate) fn recover(&mut self, line: Arc<RecordingSession>) -> Check {
         let board = self.board.borrow();
         let guards = board.held.len() + board.shares.len() + board.forgotten;
-        check!("S14", guards == 0, "the program still has {guards} guards")?;
+        check!(Invariant::ClientRecovery, guards == 0, "the program still has {guards} guards")?;
         self.line = line.clone();
         self.contenders.clear();
         if let Some(sessions) = self.sessions.clone() {
@@ -92,7 +92,11 @@ impl Application {
         let held = page.entries.iter().filter(|(held, _)| key.as_ref().is_none_or(|key| key.0 == held));
         let held: Vec<_> = held.map(|(key, entry)| (key, &entry.value, entry.version)).collect();
         let told: Vec<_> = copy.iter().map(|(key, at)| (&key.0, &at.value.0, at.version.index())).collect();
-        check!("I11", held == told, "a watch of {key:?} told of {told:?}, the map holds {held:?}")
+        check!(
+            Invariant::EventDelivery,
+            held == told,
+            "a watch of {key:?} told of {told:?}, the map holds {held:?}"
+        )
     }
 }
 
@@ -104,16 +108,16 @@ pub(crate) fn seed_of(seed: u64, client: usize, session: u64) -> Option<u64> {
 
 /// The time that a client reads. The simulator sets it before the client steps.
 #[derive(Debug, Default)]
-pub(crate) struct Shown(AtomicU64);
+pub(crate) struct ClientClock(AtomicU64);
 
-impl Shown {
+impl ClientClock {
     pub(crate) fn set(&self, now: LocalTime) {
         self.0.store(now.0, Ordering::Relaxed);
     }
 }
 
 #[async_trait]
-impl Clock for Shown {
+impl Clock for ClientClock {
     fn now(&self) -> LocalTime {
         LocalTime(self.0.load(Ordering::Relaxed))
     }
@@ -125,25 +129,25 @@ impl Clock for Shown {
 
 /// An open session that records commands and answers.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct RecordingSession {
     session: CoreSession,
     /// Commands that the checks have not taken yet.
     pub(crate) submitted: Mutex<Vec<(Sequence, Bytes)>>,
-    asked: Mutex<Vec<Asked>>,
+    asked: Mutex<Vec<RecordedQuery>>,
 }
 
 /// A query whose answer is recorded before its handle gets it.
 #[derive(Debug)]
-struct Asked {
+struct RecordedQuery {
     query: Bytes,
     answer: Completion,
     handle: oneshot::Sender<Result<Outcome, SessionError>>,
 }
 
-impl Line {
+impl RecordingSession {
     pub(crate) fn new(id: SessionId, shared: Arc<SharedCore>) -> Arc<Self> {
         let session = CoreSession::new(id, shared);
-        Arc::new(Line { session, submitted: Mutex::default(), asked: Mutex::default() })
+        Arc::new(RecordingSession { session, submitted: Mutex::default(), asked: Mutex::default() })
     }
 
     /// Gives the answers to the handles. Returns each query with its answer.
@@ -156,7 +160,9 @@ impl Line {
                 self.asked.lock().push(asked);
                 continue;
             };
-            answered.extend(result.clone().ok().map(|outcome| (asked.query, outcome)));
+            if let Ok(outcome) = &result {
+                answered.push((asked.query, outcome.clone()));
+            }
             // The handle may have dropped its future.
             let _ = asked.handle.send(result);
         }
@@ -165,7 +171,7 @@ impl Line {
 }
 
 #[async_trait]
-impl Session for Line {
+impl Session for RecordingSession {
     fn id(&self) -> SessionId {
         self.session.id()
     }
@@ -190,7 +196,7 @@ impl Session for Line {
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion {
         let answer = self.session.query(query.clone(), consistency);
         let (handle, completion) = Completion::new();
-        self.asked.lock().push(Asked { query, answer, handle });
+        self.asked.lock().push(RecordedQuery { query, answer, handle });
         completion
     }
 

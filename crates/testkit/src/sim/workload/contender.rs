@@ -10,11 +10,11 @@ use atomix_coordination::lock::op::{Acquired, LockEvent, Wait};
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
 use atomix_resource::fencing::FencingToken;
 
-use crate::sim::nodes::client::Shared;
+use crate::sim::nodes::client::ClientContext;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::{Component, Random};
 use crate::sim::run::settings::{MILLISECOND, Settings};
-use crate::sim::workload::operation::{Handle, LockCommand, Place};
+use crate::sim::workload::operation::{Handle, LockCommand, SharedResource};
 
 /// Limit of requests for one lock at a time.
 const ATTEMPTS: usize = 2;
@@ -22,7 +22,7 @@ const ATTEMPTS: usize = 2;
 /// An opened lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Lock {
-    pub(crate) place: Place,
+    pub(crate) place: SharedResource,
     pub(crate) resource: ResourceId,
 }
 
@@ -33,7 +33,7 @@ impl Lock {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum AttemptState {
     /// Requested. The request may wait in the queue.
     Wanted,
     /// Granted. The user releases the lock at `until`.
@@ -57,7 +57,7 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Contender {
     random: Random,
-    attempts: BTreeMap<Attempt, Stage>,
+    attempts: BTreeMap<Attempt, AttemptState>,
     /// Cancels in progress, with the cancelled request.
     cancels: BTreeMap<Sequence, Attempt>,
     /// Releases and cancels that the session had no room for.
@@ -93,14 +93,14 @@ impl Contender {
 
     /// Whether a request for a lock is in progress.
     pub(crate) fn waits(&self) -> bool {
-        self.attempts.values().any(|stage| matches!(stage, Stage::Wanted | Stage::Cancelled))
+        self.attempts.values().any(|stage| matches!(stage, AttemptState::Wanted | AttemptState::Cancelled))
     }
 
     /// The locks that the user holds.
     pub(crate) fn guards(&self) -> impl Iterator<Item = FencingToken> + '_ {
         self.attempts.iter().filter_map(|((lock, _), stage)| match stage {
-            Stage::Held { token, .. } => Some(FencingToken { lock: lock.resource, token: *token }),
-            Stage::Wanted | Stage::Cancelled => None,
+            AttemptState::Held { token, .. } => Some(FencingToken { lock: lock.resource, token: *token }),
+            AttemptState::Wanted | AttemptState::Cancelled => None,
         })
     }
 
@@ -138,24 +138,25 @@ impl Contender {
     pub(crate) fn let_go(&mut self, now: LocalTime, valid_until: LocalTime) {
         for ((lock, request), stage) in self.attempts.clone() {
             match stage {
-                Stage::Wanted if self.random.chance(0.08) => self.cancel(lock, request),
-                Stage::Held { until, .. } if now < until.min(valid_until) => {}
+                AttemptState::Wanted if self.random.chance(0.08) => self.cancel(lock, request),
+                AttemptState::Held { until, .. } if now < until.min(valid_until) => {}
                 // A program that drops a request right after the grant cancels it.
-                Stage::Held { .. } if self.random.chance(0.2) => self.cancel(lock, request),
-                Stage::Held { token, .. } => self.release(lock, token),
-                Stage::Wanted | Stage::Cancelled => {}
+                AttemptState::Held { .. } if self.random.chance(0.2) => self.cancel(lock, request),
+                AttemptState::Held { token, .. } => self.release(lock, token),
+                AttemptState::Wanted | AttemptState::Cancelled => {}
             }
         }
     }
 
     fn cancel(&mut self, lock: Lock, request: Sequence) {
-        self.attempts.insert((lock, request), Stage::Cancelled);
+        self.attempts.insert((lock, request), AttemptState::Cancelled);
         self.owed.push((lock, LockCommand::Cancel(request)));
     }
 
     /// Releases the lock, if the user holds it with this token.
     fn release(&mut self, lock: Lock, held: Index) {
-        let has_token = |stage: &Stage| matches!(stage, Stage::Held { token, .. } if *token == held);
+        let has_token =
+            |stage: &AttemptState| matches!(stage, AttemptState::Held { token, .. } if *token == held);
         let released = self.attempts.extract_if(.., |(at, _), stage| *at == lock && has_token(stage));
         self.owed.extend(released.map(|_| (lock, LockCommand::Release(held))));
     }
@@ -164,19 +165,26 @@ impl Contender {
     pub(crate) fn submitted(&mut self, lock: Lock, sequence: Sequence, command: LockCommand) {
         match command {
             LockCommand::Acquire(_) if self.random.chance(0.05) => self.cancel(lock, sequence),
-            LockCommand::Acquire(_) => _ = self.attempts.insert((lock, sequence), Stage::Wanted),
+            LockCommand::Acquire(_) => _ = self.attempts.insert((lock, sequence), AttemptState::Wanted),
             LockCommand::Cancel(request) => _ = self.cancels.insert(sequence, (lock, request)),
             LockCommand::Release(_) => {}
         }
     }
 
     /// A request was answered. `None` if its outcome is unknown.
-    pub(crate) fn acquired(&mut self, attempt: Attempt, reply: Option<Acquired>, shared: &mut Shared<'_>) {
+    pub(crate) fn acquired(
+        &mut self,
+        attempt: Attempt,
+        reply: Option<Acquired>,
+        context: &mut ClientContext<'_>,
+    ) {
         match reply {
-            Some(Acquired::Granted { token }) => self.granted(attempt, token, shared),
+            Some(Acquired::Granted { token }) => self.granted(attempt, token, context),
             Some(Acquired::Held | Acquired::QueueFull | Acquired::Deleting) => self.end(attempt),
             // The request may still be queued, so the user cancels it.
-            None if self.attempts.get(&attempt) == Some(&Stage::Wanted) => self.cancel(attempt.0, attempt.1),
+            None if self.attempts.get(&attempt) == Some(&AttemptState::Wanted) => {
+                self.cancel(attempt.0, attempt.1)
+            }
             Some(Acquired::Waiting) | None => {}
         }
     }
@@ -195,27 +203,27 @@ impl Contender {
         }
     }
 
-    pub(crate) fn told(&mut self, lock: Lock, event: LockEvent, shared: &mut Shared<'_>) {
+    pub(crate) fn told(&mut self, lock: Lock, event: LockEvent, context: &mut ClientContext<'_>) {
         match event {
-            LockEvent::Granted { contender, token } => self.granted((lock, contender), token, shared),
+            LockEvent::Granted { contender, token } => self.granted((lock, contender), token, context),
             LockEvent::TimedOut { contender } | LockEvent::Deleted { contender } => {
                 self.end((lock, contender))
             }
             LockEvent::Revoked { token } => {
-                shared.coverage.count(Situation::LockRevoked, 1);
+                context.coverage.count(Situation::LockRevoked, 1);
                 self.release(lock, token);
             }
         }
     }
 
-    fn granted(&mut self, attempt: Attempt, token: Index, shared: &mut Shared<'_>) {
+    fn granted(&mut self, attempt: Attempt, token: Index, context: &mut ClientContext<'_>) {
         match self.attempts.get_mut(&attempt) {
-            Some(stage @ Stage::Wanted) => {
-                let hold = self.random.exponential(shared.settings.demand.hold);
-                *stage = Stage::Held { token, until: shared.now + Duration::from_micros(hold) };
+            Some(stage @ AttemptState::Wanted) => {
+                let hold = self.random.exponential(context.settings.demand.hold);
+                *stage = AttemptState::Held { token, until: context.now + Duration::from_micros(hold) };
             }
-            Some(Stage::Cancelled) => shared.coverage.count(Situation::GrantCrossedCancel, 1),
-            Some(Stage::Held { .. }) | None => {}
+            Some(AttemptState::Cancelled) => context.coverage.count(Situation::GrantCrossedCancel, 1),
+            Some(AttemptState::Held { .. }) | None => {}
         }
     }
 }

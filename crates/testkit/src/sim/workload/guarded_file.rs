@@ -11,9 +11,9 @@ use atomix_protocol::{Index, ResourceId};
 use atomix_resource::fencing::FencingToken;
 use atomix_storage_file::Disk;
 
-use crate::sim::checks::{Broken, Check};
+use crate::sim::checks::{Check, Failure, Invariant};
 use crate::sim::devices::disk::SimDisk;
-use crate::sim::devices::power_loss::{Loss, Wear};
+use crate::sim::devices::power_loss::{CrashKind, PowerLossModel};
 use crate::sim::history::session_model::Model;
 use crate::sim::run::coverage::{Coverage, Situation};
 use crate::sim::run::random::{Component, Random};
@@ -23,7 +23,7 @@ const POWER_CUT: f64 = 0.1;
 
 /// The guarded file.
 #[derive(Debug)]
-pub(crate) struct Guarded {
+pub(crate) struct GuardedFile {
     /// The highest accepted token of each lock.
     accepted: BTreeMap<ResourceId, Index>,
     /// The highest stored token of each lock.
@@ -32,17 +32,22 @@ pub(crate) struct Guarded {
     random: Random,
 }
 
-impl Guarded {
+impl GuardedFile {
     pub(crate) fn new(seed: u64) -> Self {
         let random = Random::stream(seed, Component::Fence, 0);
-        Guarded { accepted: BTreeMap::new(), remembered: BTreeMap::new(), disk: SimDisk::default(), random }
+        GuardedFile {
+            accepted: BTreeMap::new(),
+            remembered: BTreeMap::new(),
+            disk: SimDisk::default(),
+            random,
+        }
     }
 
     /// Copies the file and its disk.
     pub(crate) fn copy(&self, seed: u64) -> Self {
         let disk = self.disk.copy();
         let random = Random::stream(seed, Component::Fence, 1);
-        Guarded { accepted: self.accepted.clone(), remembered: self.remembered.clone(), disk, random }
+        GuardedFile { accepted: self.accepted.clone(), remembered: self.remembered.clone(), disk, random }
     }
 
     /// A write arrives. Accepted tokens ascend, and each was really granted.
@@ -57,13 +62,21 @@ impl Guarded {
             return Ok(());
         }
         let last = self.accepted.insert(lock, token).unwrap_or_default();
-        check!("I12", token >= last, "a write with {guard:?} is accepted after {last}")?;
-        check!("I12", model.grants.contains_key(&(lock, token)), "{guard:?} was never granted")?;
+        check!(
+            Invariant::ResourceGuarantees,
+            token >= last,
+            "a write with {guard:?} is accepted after {last}"
+        )?;
+        check!(
+            Invariant::ResourceGuarantees,
+            model.grants.contains_key(&(lock, token)),
+            "{guard:?} was never granted"
+        )?;
         if self.random.chance(POWER_CUT) { self.lose_power() } else { Ok(()) }
     }
 
     /// Stores a token. Returns `false` if the power failed before the token was durable.
-    fn remember(&mut self, lock: ResourceId, token: Index) -> Result<bool, Broken> {
+    fn remember(&mut self, lock: ResourceId, token: Index) -> Result<bool, Failure> {
         let steps = fence_file::replace(token.0);
         let cut = self.random.chance(POWER_CUT).then(|| self.random.below(steps.len() as u64) as usize);
         for (at, step) in steps.into_iter().enumerate() {
@@ -72,7 +85,7 @@ impl Guarded {
                 return Ok(false);
             }
             let done = carry_out(&mut self.disk, &name_of(lock), step);
-            check!("I12", done.is_ok(), "a fence can't be written: {done:?}")?;
+            check!(Invariant::ResourceGuarantees, done.is_ok(), "a fence can't be written: {done:?}")?;
         }
         self.remembered.insert(lock, token);
         Ok(true)
@@ -80,15 +93,20 @@ impl Guarded {
 
     /// Restarts the machine with the content of its disk.
     fn lose_power(&mut self) -> Check {
-        let wear = Wear { tearing: true, recycling: false };
-        self.disk.lock().crash(Loss::Power, wear, &mut self.random);
+        let wear = PowerLossModel { tearing: true, recycling: false };
+        self.disk.lock().crash(CrashKind::Power, wear, &mut self.random);
         let locks: Vec<ResourceId> = self.accepted.keys().chain(self.remembered.keys()).copied().collect();
         self.remembered.clear();
         for lock in locks {
             let mut bytes = [0; FILE_BYTES + 1];
             let Ok(length) = self.disk.read_at(&name_of(lock), 0, &mut bytes) else { continue };
             let token = fence_file::decode(&bytes[..length]);
-            check!("I12", token.is_some(), "a power cut damaged the fence of lock {}", lock.0)?;
+            check!(
+                Invariant::ResourceGuarantees,
+                token.is_some(),
+                "a power cut damaged the fence of lock {}",
+                lock.0
+            )?;
             self.remembered.extend(token.map(|token| (lock, Index(token))));
         }
         Ok(())

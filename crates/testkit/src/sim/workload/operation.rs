@@ -12,33 +12,34 @@ use atomix_protocol::{Index, InstanceId, ResourceId, Sequence, codec};
 use atomix_resource::{Operation, Resource};
 use bytes::Bytes;
 
+use crate::sim::checks::Invariant;
 use crate::sim::run::random::Random;
 
 /// Path of a resource that the users of all clients share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum SharedResource {
     Map,
     Lock(u64),
 }
 
-impl Place {
+impl SharedResource {
     pub(crate) fn path(self) -> String {
         match self {
-            Place::Map => "/sim/map".into(),
-            Place::Lock(number) => format!("/sim/lock/{number}"),
+            SharedResource::Map => "/sim/map".into(),
+            SharedResource::Lock(number) => format!("/sim/lock/{number}"),
         }
     }
 
-    fn at(path: &str) -> Option<Place> {
-        if path == Place::Map.path() {
-            return Some(Place::Map);
+    fn at(path: &str) -> Option<SharedResource> {
+        if path == SharedResource::Map.path() {
+            return Some(SharedResource::Map);
         }
-        path.strip_prefix("/sim/lock/")?.parse().ok().map(Place::Lock)
+        path.strip_prefix("/sim/lock/")?.parse().ok().map(SharedResource::Lock)
     }
 
     /// The command that opens the resource.
     pub(crate) fn open(self) -> Command {
-        let kind = if self == Place::Map { MapState::KIND } else { LockState::KIND }.into();
+        let kind = if self == SharedResource::Map { MapState::KIND } else { LockState::KIND }.into();
         let path = self.path();
         let configuration = Bytes::new();
         let open = Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared });
@@ -51,9 +52,9 @@ impl Place {
         Command { purpose: Purpose::Other, to: None, body: delete.encode() }
     }
 
-    /// Name of the invariant that a wrong reply or answer breaks; `otherwise` unless the resource is a lock.
-    pub(crate) fn invariant(self, otherwise: &'static str) -> &'static str {
-        if let Place::Lock(_) = self { "I12" } else { otherwise }
+    /// The invariant that a wrong reply or answer breaks; `otherwise` unless the resource is a lock.
+    pub(crate) fn invariant(self, otherwise: Invariant) -> Invariant {
+        if let SharedResource::Lock(_) = self { Invariant::ResourceGuarantees } else { otherwise }
     }
 }
 
@@ -82,7 +83,7 @@ impl Call {
 /// A resource that a client has open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Handle {
-    pub(crate) place: Place,
+    pub(crate) place: SharedResource,
     pub(crate) instance: InstanceId,
     pub(crate) resource: ResourceId,
 }
@@ -99,11 +100,11 @@ pub(crate) struct Command {
 /// Decides which user gets the outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    Open(Place),
+    Open(SharedResource),
     Lock(LockCommand),
     Watch,
     /// A workload opens a shared resource.
-    WorkloadOpen(Place),
+    WorkloadOpen(SharedResource),
     /// A workload calls the operation with this number of a shared lock.
     WorkloadLock(u16),
     /// Only the checks read the outcome.
@@ -112,11 +113,13 @@ pub(crate) enum Purpose {
 
 impl Purpose {
     /// Classifies a command that a real handle has submitted.
-    pub(crate) fn of_workload(body: &Bytes, instances: &BTreeMap<InstanceId, Place>) -> Purpose {
-        let is_lock = |instance| matches!(instances.get(&instance), Some(Place::Lock(_)));
+    pub(crate) fn of_workload(body: &Bytes, instances: &BTreeMap<InstanceId, SharedResource>) -> Purpose {
+        let is_lock = |instance| matches!(instances.get(&instance), Some(SharedResource::Lock(_)));
         let contends = |number| matches!(number, Acquire::NUMBER | Release::NUMBER | Cancel::NUMBER);
         match Envelope::decode(body) {
-            Ok(Envelope::Open(open)) => Place::at(&open.path).map_or(Purpose::Other, Purpose::WorkloadOpen),
+            Ok(Envelope::Open(open)) => {
+                SharedResource::at(&open.path).map_or(Purpose::Other, Purpose::WorkloadOpen)
+            }
             Ok(Envelope::Operation(call, _)) if is_lock(call.instance) && contends(call.number) => {
                 Purpose::WorkloadLock(call.number)
             }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::{EntryId, Index, LocalTime};
 
-use crate::sim::checks::{Broken, Check};
+use crate::sim::checks::{Check, Failure, Invariant};
 use crate::sim::history::logs::Ledger;
-use crate::sim::nodes::raft_only::Bare;
+use crate::sim::nodes::raft_only::RaftOnly;
 use crate::sim::run::random::{Component, Random};
 use crate::sim::run::settings::Settings;
 
@@ -30,28 +30,36 @@ impl Proposals {
     }
 
     /// Begins a proposal or a read with a new number.
-    pub(crate) fn begin(&mut self, now: LocalTime, bare: &mut Bare, settings: &Settings) {
+    pub(crate) fn begin(&mut self, now: LocalTime, host: &mut RaftOnly, settings: &Settings) {
         self.last += 1;
         let bytes = self.random.below(settings.value_bytes) as usize;
         if !self.random.chance(0.3) {
-            bare.propose(now, self.last, bytes);
-        } else if bare.raft.read(now, self.last).is_ok() {
+            host.propose(now, self.last, bytes);
+        } else if host.raft.read(now, self.last).is_ok() {
             self.reads.insert(self.last, self.completed);
         }
     }
 
     pub(crate) fn acknowledged(&mut self, proposal: u64, id: EntryId, ledger: &Ledger) -> Check {
         let committed = ledger.id_at(id.index);
-        check!("I3", committed == Some(id), "{id} was acknowledged, committed there is {committed:?}")?;
+        check!(
+            Invariant::LeaderCompleteness,
+            committed == Some(id),
+            "{id} was acknowledged, committed there is {committed:?}"
+        )?;
         self.acknowledged.insert(proposal, id);
         self.completed = self.completed.max(id.index);
         Ok(())
     }
 
     /// A read sees everything that was acknowledged before it began. Returns `false` if the read is unknown.
-    pub(crate) fn ready(&mut self, read: u64, index: Index) -> Result<bool, Broken> {
+    pub(crate) fn ready(&mut self, read: u64, index: Index) -> Result<bool, Failure> {
         let Some(floor) = self.reads.remove(&read) else { return Ok(false) };
-        check!("I9", index >= floor, "a read saw {index}, acknowledged before it was {floor}")?;
+        check!(
+            Invariant::Linearizability,
+            index >= floor,
+            "a read saw {index}, acknowledged before it was {floor}"
+        )?;
         self.completed = self.completed.max(index);
         Ok(true)
     }
@@ -65,7 +73,7 @@ impl Proposals {
         for (proposal, id) in &self.acknowledged {
             let entry = ledger.at(id.index).map(|committed| &committed.entry).filter(|entry| entry.id == *id);
             let held = entry.is_some_and(|entry| entry.payload.starts_with(&proposal.to_le_bytes()));
-            check!("I3", held, "the acknowledged {id} is not in the committed log")?;
+            check!(Invariant::LeaderCompleteness, held, "the acknowledged {id} is not in the committed log")?;
         }
         Ok(())
     }

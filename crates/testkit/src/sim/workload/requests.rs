@@ -11,11 +11,11 @@ use atomix_resource::fencing::Fenced;
 use atomix_session::core::Core;
 use atomix_session::{Clock, NotDone};
 
-use crate::sim::nodes::client::{Asked, Client, ClientSession, Shared};
+use crate::sim::nodes::client::{Client, ClientContext, ClientSession, PendingQuery};
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::Settings;
 use crate::sim::workload::contender::{Action, Lock};
-use crate::sim::workload::operation::{Call, Command, LockCommand, Place, Purpose, key_bytes};
+use crate::sim::workload::operation::{Call, Command, LockCommand, Purpose, SharedResource, key_bytes};
 use crate::sim::workload::watcher::Watcher;
 
 /// Limit of operations in progress. More load than the cluster can handle shows nothing new.
@@ -23,7 +23,7 @@ const OUTSTANDING: usize = 40;
 
 /// How a user waits for a command.
 #[derive(Clone, Copy)]
-enum Waiting {
+enum WaitMode {
     Forever,
     /// Until the run's timeout of operations.
     Limited,
@@ -33,85 +33,86 @@ enum Waiting {
 
 impl Client {
     /// Lets the users begin new operations.
-    pub(crate) fn act(&mut self, shared: &mut Shared<'_>) {
+    pub(crate) fn act(&mut self, context: &mut ClientContext<'_>) {
         let ClientSession { handles, commands, last_submitted, id, .. } = &self.session;
         // Abandoned commands count too, until they are in the log.
-        let uncommitted = self.record(shared.model).map_or(0, |record| last_submitted.since(record.last()));
+        let uncommitted = self.record(context.model).map_or(0, |record| last_submitted.since(record.last()));
         let is_loaded = self.outstanding().max(uncommitted as usize) >= OUTSTANDING;
         if !self.active || is_loaded || id.is_none() || self.is_over() {
             return;
         }
-        let wanted = self.places(shared.settings);
-        let has_map = handles.contains_key(&Place::Map);
+        let wanted = self.places(context.settings);
+        let has_map = handles.contains_key(&SharedResource::Map);
         let opens = |place| commands.values().any(|sent| sent.command.purpose == Purpose::Open(place));
         if let Some(place) = wanted.iter().find(|place| !handles.contains_key(place) && !opens(**place)) {
-            self.submit(place.open(), Waiting::Forever, shared);
-        } else if shared.faults_on && self.random.chance(shared.settings.demand.deletes) {
+            self.submit(place.open(), WaitMode::Forever, context);
+        } else if context.faults_on && self.random.chance(context.settings.demand.deletes) {
             let Some(place) = self.random.pick(&wanted) else { return };
             let delete = place.delete(self.random.chance(0.5));
-            self.submit(delete, Waiting::Forever, shared);
+            self.submit(delete, WaitMode::Forever, context);
         } else {
             if self.role.watches && has_map {
-                self.change_watches(shared);
+                self.change_watches(context);
             }
             if self.role.contends {
-                self.contend(shared);
+                self.contend(context);
             }
             if self.role.writes && has_map {
-                self.use_map(shared);
+                self.use_map(context);
             }
         }
     }
 
     /// Sometimes begins or ends a watch.
-    fn change_watches(&mut self, shared: &mut Shared<'_>) {
+    fn change_watches(&mut self, context: &mut ClientContext<'_>) {
         let Watcher { random, watches, .. } = &mut self.watcher;
         if watches.len() < 2 && random.chance(if watches.is_empty() { 0.6 } else { 0.05 }) {
             let all = random.chance(0.6);
-            let key = key_bytes(random.below(shared.settings.keys));
-            self.watch(if all { op::Scope::All } else { op::Scope::Key(key) }, shared);
+            let key = key_bytes(random.below(context.settings.keys));
+            self.watch(if all { op::Scope::All } else { op::Scope::Key(key) }, context);
         } else if random.chance(0.03)
             && let Some(watch) = watches.pop()
         {
-            self.call_map(&op::Unwatch { watch }, shared);
+            self.call_map(&op::Unwatch { watch }, context);
         }
     }
 
     /// Registers a watch. Returns `None` if the session refuses it.
-    fn watch(&mut self, scope: op::Scope, shared: &mut Shared<'_>) -> Option<Sequence> {
-        let command = self.command(Place::Map, Purpose::Watch, &Call::new(&op::Watch { scope }))?;
-        self.submit(command, Waiting::Forever, shared).inspect(|watch| self.watcher.watches.push(*watch))
+    fn watch(&mut self, scope: op::Scope, context: &mut ClientContext<'_>) -> Option<Sequence> {
+        let command = self.command(SharedResource::Map, Purpose::Watch, &Call::new(&op::Watch { scope }))?;
+        self.submit(command, WaitMode::Forever, context).inspect(|watch| self.watcher.watches.push(*watch))
     }
 
     /// Registers very many watches, as long as the session has room.
-    pub(crate) fn register_watches(&mut self, count: usize, shared: &mut Shared<'_>) {
-        if self.role.watches && self.session.handles.contains_key(&Place::Map) {
+    pub(crate) fn register_watches(&mut self, count: usize, context: &mut ClientContext<'_>) {
+        if self.role.watches && self.session.handles.contains_key(&SharedResource::Map) {
             for _ in 0..count {
-                let key = key_bytes(self.random.below(shared.settings.keys));
-                let Some(_) = self.watch(op::Scope::Key(key), shared) else { return };
+                let key = key_bytes(self.random.below(context.settings.keys));
+                let Some(_) = self.watch(op::Scope::Key(key), context) else { return };
             }
         }
     }
 
     /// Writes to the map, as long as the session has room.
-    pub(crate) fn flood(&mut self, count: u64, shared: &mut Shared<'_>) {
+    pub(crate) fn flood(&mut self, count: u64, context: &mut ClientContext<'_>) {
         for _ in 0..count {
-            let put = self.draw_put(shared.settings);
-            let Some(_) = self.call_map(&put, shared) else { return };
+            let put = self.draw_put(context.settings);
+            let Some(_) = self.call_map(&put, context) else { return };
         }
     }
 
-    fn contend(&mut self, shared: &mut Shared<'_>) {
+    fn contend(&mut self, context: &mut ClientContext<'_>) {
         let Some(valid_until) = self.ask_core(Core::valid_until) else { return };
         self.contender.let_go(self.shown.now(), valid_until);
-        let locks = self.session.handles.values().filter(|handle| handle.place != Place::Map).map(Lock::of);
-        for action in self.contender.plan(locks, shared.settings) {
+        let locks =
+            self.session.handles.values().filter(|handle| handle.place != SharedResource::Map).map(Lock::of);
+        for action in self.contender.plan(locks, context.settings) {
             match action {
                 Action::Command(lock, command) => {
                     let acquires = matches!(command, LockCommand::Acquire(_));
-                    let waiting = if acquires { Waiting::Limited } else { Waiting::Detached };
+                    let waiting = if acquires { WaitMode::Limited } else { WaitMode::Detached };
                     let encoded = self.command(lock.place, Purpose::Lock(command), &command.call());
-                    match encoded.and_then(|encoded| self.submit(encoded, waiting, shared)) {
+                    match encoded.and_then(|encoded| self.submit(encoded, waiting, context)) {
                         Some(sequence) => self.contender.submitted(lock, sequence, command),
                         None if acquires => {}
                         None => self.contender.owed.push((lock, command)),
@@ -119,26 +120,26 @@ impl Client {
                 }
                 Action::Inspect(lock) => {
                     let consistency = self.draw_consistency();
-                    self.ask(lock.place, &Call::new(&Inspect), consistency, None, shared);
+                    self.ask(lock.place, &Call::new(&Inspect), consistency, None, context);
                 }
                 Action::FencedPut(token) => {
-                    let operation = self.draw_put(shared.settings);
-                    self.call_map(&Fenced { token, operation }, shared);
+                    let operation = self.draw_put(context.settings);
+                    self.call_map(&Fenced { token, operation }, context);
                 }
             }
         }
     }
 
-    fn use_map(&mut self, shared: &mut Shared<'_>) {
-        for _ in 0..=self.random.below(shared.settings.burst) {
+    fn use_map(&mut self, context: &mut ClientContext<'_>) {
+        for _ in 0..=self.random.below(context.settings.burst) {
             if self.random.chance(0.35) {
                 let consistency = self.draw_consistency();
-                let query = self.draw_query(shared.settings);
-                self.ask(Place::Map, &query, consistency, self.deadline(shared.settings), shared);
+                let query = self.draw_query(context.settings);
+                self.ask(SharedResource::Map, &query, consistency, self.deadline(context.settings), context);
             } else {
-                let write = self.draw_write(shared.settings);
-                let Some(command) = self.command(Place::Map, Purpose::Other, &write) else { return };
-                self.submit(command, Waiting::Limited, shared);
+                let write = self.draw_write(context.settings);
+                let Some(command) = self.command(SharedResource::Map, Purpose::Other, &write) else { return };
+                self.submit(command, WaitMode::Limited, context);
             }
         }
     }
@@ -192,45 +193,58 @@ impl Client {
     }
 
     /// Encodes a call of a resource. Returns `None` if the resource is not open.
-    fn command(&self, place: Place, purpose: Purpose, call: &Call) -> Option<Command> {
+    fn command(&self, place: SharedResource, purpose: Purpose, call: &Call) -> Option<Command> {
         let handle = *self.session.handles.get(&place)?;
         Some(Command { purpose, to: Some(handle), body: call.encode(handle.instance) })
     }
 
     /// Submits a command of the map without a timeout.
-    pub(crate) fn call_map(&mut self, call: &impl Operation, shared: &mut Shared<'_>) -> Option<Sequence> {
-        self.submit(self.command(Place::Map, Purpose::Other, &Call::new(call))?, Waiting::Forever, shared)
+    pub(crate) fn call_map(
+        &mut self,
+        call: &impl Operation,
+        context: &mut ClientContext<'_>,
+    ) -> Option<Sequence> {
+        self.submit(
+            self.command(SharedResource::Map, Purpose::Other, &Call::new(call))?,
+            WaitMode::Forever,
+            context,
+        )
     }
 
     /// Submits a command. Returns its sequence number, or `None` if the session refuses it.
-    fn submit(&mut self, command: Command, waiting: Waiting, shared: &mut Shared<'_>) -> Option<Sequence> {
+    fn submit(
+        &mut self,
+        command: Command,
+        waiting: WaitMode,
+        context: &mut ClientContext<'_>,
+    ) -> Option<Sequence> {
         let now = self.shown.now();
         let body = command.body.clone();
         let taken = self.core.as_ref()?.with(|core| match waiting {
-            Waiting::Forever => core.submit(now, body, None),
-            Waiting::Limited => core.submit(now, body, self.deadline(shared.settings)),
-            Waiting::Detached => core.submit_detached(now, body),
+            WaitMode::Forever => core.submit(now, body, None),
+            WaitMode::Limited => core.submit(now, body, self.deadline(context.settings)),
+            WaitMode::Detached => core.submit_detached(now, body),
         });
-        shared.coverage.count(Situation::WindowFull, u64::from(taken == Err(NotDone::Busy)));
-        taken.ok().inspect(|sequence| self.session.submitted(*sequence, command, shared.model))
+        context.coverage.count(Situation::WindowFull, u64::from(taken == Err(NotDone::Busy)));
+        taken.ok().inspect(|sequence| self.session.submitted(*sequence, command, context.model))
     }
 
     /// Starts a query. Returns its number, or `None` if the session refuses it.
     pub(crate) fn ask(
         &mut self,
-        place: Place,
+        place: SharedResource,
         query: &Call,
         consistency: Consistency,
         deadline: Option<LocalTime>,
-        shared: &mut Shared<'_>,
+        context: &mut ClientContext<'_>,
     ) -> Option<u64> {
         let now = self.shown.now();
         let query = query.encode(self.session.handles.get(&place)?.instance);
         let number =
             self.core.as_ref()?.with(|core| core.query(now, query.clone(), consistency, deadline)).ok()?;
-        let completed = *shared.completed;
+        let completed = *context.completed;
         let after = self.session.last_submitted;
-        self.session.queries.insert(number, Asked { place, query, consistency, completed, after });
+        self.session.queries.insert(number, PendingQuery { place, query, consistency, completed, after });
         Some(number)
     }
 }

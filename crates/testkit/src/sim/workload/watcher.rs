@@ -4,7 +4,7 @@
 use atomix_protocol::Sequence;
 use atomix_resource::stream::{EventStream, Feed, StreamEnd, stream};
 
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::faults::Class;
 use crate::sim::run::coverage::{Coverage, Situation};
 use crate::sim::run::random::{Component, Random};
@@ -42,7 +42,8 @@ impl Watcher {
 
     fn begin(&mut self) {
         (self.feed, self.stream) = stream(if self.slow { SMALL } else { LARGE });
-        (self.fed, self.taken) = (0, 0);
+        self.fed = 0;
+        self.taken = 0;
     }
 
     /// Adds an event to the stream.
@@ -60,10 +61,17 @@ impl Watcher {
                 Ok(None) if self.taken == self.fed => break,
                 Err(StreamEnd::Lagged) if self.taken < self.fed => {
                     coverage.count(Situation::StreamLagged, 1);
-                    coverage.fault(Class::S18);
+                    coverage.fault(Class::SlowConsumer);
                     self.begin();
                 }
-                other => return fail!("I11", "a stream gave {other:?} after {} of {}", self.taken, self.fed),
+                other => {
+                    return fail!(
+                        Invariant::EventDelivery,
+                        "a stream gave {other:?} after {} of {}",
+                        self.taken,
+                        self.fed
+                    );
+                }
             }
         }
         Ok(())

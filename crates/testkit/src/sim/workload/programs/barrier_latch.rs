@@ -3,8 +3,8 @@
 use atomix_coordination::barrier::Passage;
 use atomix_coordination::{DistributedBarrier, DistributedCountDownLatch, LockError};
 
-use super::{BARRIER, LATCH, Meetings, Pass, User};
-use crate::sim::checks::Check;
+use super::{BARRIER, LATCH, Pass, SharedResults, User};
+use crate::sim::checks::{Check, Invariant};
 
 /// Number of uses before a client opens a resource again.
 const ROUNDS: usize = 6;
@@ -13,15 +13,23 @@ const PARTIES: u32 = 3;
 /// Count of the latch.
 const COUNT: u64 = 3;
 
-impl Meetings {
+impl SharedResults {
     /// Checks a passage. A round needs the arrivals of all parties, and only one party is the last.
     fn pass(&mut self, Passage { round, is_last }: Passage) -> Check {
         let had_last = self.rounds.entry(round).or_default();
-        check!("I12", !(*had_last && is_last), "two parties were the last of round {round}")?;
+        check!(
+            Invariant::ResourceGuarantees,
+            !(*had_last && is_last),
+            "two parties were the last of round {round}"
+        )?;
         *had_last |= is_last;
         let arrivals = self.arrivals;
         let rounds = self.rounds.len() as u64;
-        check!("I12", arrivals >= u64::from(PARTIES) * rounds, "{rounds} rounds with {arrivals} arrivals")
+        check!(
+            Invariant::ResourceGuarantees,
+            arrivals >= u64::from(PARTIES) * rounds,
+            "{rounds} rounds with {arrivals} arrivals"
+        )
     }
 }
 
@@ -31,11 +39,15 @@ impl User {
         let barrier = DistributedBarrier::open(&self.session, BARRIER, PARTIES).await?;
         let mut last = None;
         for _ in 0..ROUNDS {
-            self.meetings.lock().arrivals += 1;
+            self.results.lock().arrivals += 1;
             match self.patiently(barrier.wait()).await {
                 Some(Ok(passage)) => {
-                    self.meetings.lock().pass(passage)?;
-                    check!("I12", last < Some(passage.round), "{passage:?} after round {last:?}")?;
+                    self.results.lock().pass(passage)?;
+                    check!(
+                        Invariant::ResourceGuarantees,
+                        last < Some(passage.round),
+                        "{passage:?} after round {last:?}"
+                    )?;
                     last = Some(passage.round);
                 }
                 Some(Err(LockError::Broken)) | None => {}
@@ -56,7 +68,11 @@ impl User {
             latch.count_down(1 + self.random.below(2)).await?;
         } else if let Some(Ok(())) = self.patiently(latch.wait()).await {
             let left = latch.count().await;
-            check!("I12", !matches!(left, Ok(1..)), "a latch is open, and has {left:?} left")?;
+            check!(
+                Invariant::ResourceGuarantees,
+                !matches!(left, Ok(1..)),
+                "a latch is open, and has {left:?} left"
+            )?;
             self.delete(LATCH).await?;
         }
         Ok(())

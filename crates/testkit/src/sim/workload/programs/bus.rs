@@ -8,7 +8,7 @@ use atomix_resource::{Handle, Sharing, View};
 
 use super::bus_calls::Peer;
 use super::{Pass, User};
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::settings::MILLISECOND;
 
 /// Number of registrations before a client opens the bus again.
@@ -26,20 +26,20 @@ impl User {
         let view = View::new(bus.clone()).await?;
         let own = (bus.session().id(), bus.instance());
         let identity = self.random.next();
-        let mut peer = Peer::new(self.meetings.clone(), identity);
+        let mut peer = Peer::new(self.results.clone(), identity);
         for _ in 0..ROUNDS {
             peer.names = NAMES.into_iter().filter(|_| self.random.chance(0.6)).map(String::from).collect();
             let place = Place { address: identity.to_string(), identity, names: peer.names.clone() };
             let Ok((_, true)) = bus.command_delivered(&Show { place: place.clone() }).await else { break };
             let is_known = view.values().get(&own) == Some(&place) || !view.is_confirmed();
-            check!("I12", is_known, "a client does not see its own place {own:?}")?;
+            check!(Invariant::ResourceGuarantees, is_known, "a client does not see its own place {own:?}")?;
             self.call(&mut peer, &view).await?;
             self.think().await?;
         }
         bus.command(&Leave {}).await?;
         view.refresh().await?;
         let stays = view.values().contains_key(&own) && view.is_confirmed();
-        Ok(check!("I12", !stays, "a place stays after its client has left {own:?}")?)
+        Ok(check!(Invariant::ResourceGuarantees, !stays, "a place stays after its client has left {own:?}")?)
     }
 
     /// Sends some requests, and answers those of others until all own requests have ended.

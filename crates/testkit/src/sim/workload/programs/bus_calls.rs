@@ -11,8 +11,8 @@ use atomix_resource::View;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::Meetings;
-use crate::sim::checks::Check;
+use super::SharedResults;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::random::Random;
 
 /// A connection: the client that has dialled, and the number of the dial.
@@ -56,7 +56,7 @@ impl Network {
 
 /// A client that sends and answers requests.
 pub(super) struct Peer {
-    meetings: Arc<Mutex<Meetings>>,
+    results: Arc<Mutex<SharedResults>>,
     place: u64,
     core: Core,
     /// Connections by their local number.
@@ -70,7 +70,7 @@ pub(super) struct Peer {
 
 impl Peer {
     /// Registers a new client.
-    pub(super) fn new(meetings: Arc<Mutex<Meetings>>, place: u64) -> Self {
+    pub(super) fn new(results: Arc<Mutex<SharedResults>>, place: u64) -> Self {
         meetings.lock().bus.arriving.insert(place, Vec::new());
         Peer {
             meetings,
@@ -95,7 +95,7 @@ impl Peer {
     /// Handles arrived events and due deadlines.
     pub(super) fn step(&mut self, now: Duration, random: &mut Random, view: &View<Bus>) -> Check {
         self.core.set_places(view.values().values());
-        let meetings = self.meetings.clone();
+        let meetings = self.results.clone();
         let network = &mut meetings.lock().bus;
         if random.chance(0.01)
             && let Some(&wire) = self.links.values().nth(random.below(4) as usize)
@@ -133,7 +133,7 @@ impl Peer {
             outputs.into_iter().try_for_each(|output| self.carry_out(network, now, random, output))?;
         }
         let late = self.asked.values().find(|(_, until)| *until <= now);
-        check!("I12", late.is_none(), "request {late:?} has no end at {now:?}")
+        check!(Invariant::ResourceGuarantees, late.is_none(), "request {late:?} has no end at {now:?}")
     }
 
     fn carry_out(
@@ -168,13 +168,17 @@ impl Peer {
             Output::Handle { asker, message, .. } => {
                 let request = number(&message);
                 let is_new = network.handled.insert(request) && !network.not_done.contains(&request);
-                check!("I12", is_new, "request {request} was handled twice, or after its end")?;
+                check!(
+                    Invariant::ResourceGuarantees,
+                    is_new,
+                    "request {request} was handled twice, or after its end"
+                )?;
                 self.taken.push((asker, message));
             }
             Output::Notify(_) => {}
             Output::Ended(asked, end) => {
                 let Some((request, _)) = self.asked.remove(&asked) else {
-                    return fail!("I12", "a request ended twice");
+                    return fail!(Invariant::ResourceGuarantees, "a request ended twice");
                 };
                 let is_handled = network.handled.contains(&request);
                 let is_right = match &end {
@@ -183,7 +187,11 @@ impl Peer {
                     Err(BusError::Unanswered) => is_handled,
                     Err(_) => true,
                 };
-                check!("I12", is_right, "request {request} ended with {end:?}; handled: {is_handled}")?;
+                check!(
+                    Invariant::ResourceGuarantees,
+                    is_right,
+                    "request {request} ended with {end:?}; handled: {is_handled}"
+                )?;
             }
         }
         Ok(())
@@ -192,7 +200,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        let network = &mut self.meetings.lock().bus;
+        let network = &mut self.results.lock().bus;
         for wire in self.links.values() {
             network.close(self.place, *wire);
         }

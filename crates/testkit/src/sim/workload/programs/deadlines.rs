@@ -8,7 +8,7 @@ use atomix_resource::Ttl;
 use atomix_variables::DistributedValue;
 
 use super::{Pass, Stop, User};
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::settings::{DRIFT, MILLISECOND};
 
 /// Number of reads during one time to live.
@@ -106,12 +106,12 @@ impl User {
         let resolution = Duration::from_micros(MILLISECOND);
         let least = delay.saturating_sub(resolution).mul_f64((1.0 - DRIFT) / (1.0 + DRIFT));
         let passed = self.session.now().since(called);
-        check!("T2", passed >= least, "{what} of {delay:?} has ended after {passed:?}")
+        check!(Invariant::NoEarlyDeadline, passed >= least, "{what} of {delay:?} has ended after {passed:?}")
     }
 }
 
 /// Checks the time to live after a write that keeps it, after a renewal, and after its end.
 fn check_ttls(ttls: [Ttl; 3]) -> Check {
     let is_right = matches!(ttls, [Ttl::Remaining(kept), Ttl::Remaining(renewed), Ttl::Unlimited] if kept <= LONG && renewed > LONG);
-    check!("I12", is_right, "an entry of its own has lived for {ttls:?}")
+    check!(Invariant::ResourceGuarantees, is_right, "an entry of its own has lived for {ttls:?}")
 }

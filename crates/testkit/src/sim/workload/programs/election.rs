@@ -3,10 +3,9 @@
 
 use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};
-use atomix_resource::fencing::Fencing;
 
 use super::{ELECTION, Pass, User, before};
-use crate::sim::checks::Check;
+use crate::sim::checks::{Check, Invariant};
 
 /// Number of candidacies before a client opens the election again.
 const ROUNDS: usize = 5;
@@ -36,7 +35,7 @@ impl User {
         self.count_on(leadership.fencing_token(), leadership.lost()).await;
         let resigned = self.random.chance(0.5) && leadership.resign().await.is_ok();
         let still_leads = resigned && matches!(election.is_leader(epoch).await, Ok(true));
-        check!("I12", !still_leads, "the client resigned {epoch:?}, and leads")
+        check!(Invariant::ResourceGuarantees, !still_leads, "the client resigned {epoch:?}, and leads")
     }
 
     /// Evicts the leader, or promotes the last candidate.
@@ -58,7 +57,7 @@ impl User {
         loop {
             let leader = leaders.next().await?;
             let ascends = last.zip(leader).is_none_or(|(last, next)| last.epoch < next.epoch);
-            check!("I11", ascends, "{leader:?} leads after {last:?}")?;
+            check!(Invariant::EventDelivery, ascends, "{leader:?} leads after {last:?}")?;
             last = leader.or(last);
             if self.random.chance(0.05) && !self.rests() {
                 return Ok(());

@@ -5,10 +5,11 @@ use atomix_collections::{DistributedMap, MapError};
 use atomix_coordination::{DistributedLock, LockGuard};
 use atomix_protocol::Index;
 use atomix_resource::ResourceError;
-use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
+use atomix_resource::fencing::{FenceRefusal, FencingToken};
 use atomix_variables::{DistributedLong, DistributedValue, ValueError};
 
 use super::{Pass, Stop, User};
+use crate::sim::checks::Invariant;
 
 /// Probability that a pass does something. Other workloads must keep their share of the cluster.
 const ACTIVE: f64 = 0.3;
@@ -26,10 +27,10 @@ impl User {
         if !self.random.chance(ACTIVE) {
             return Ok(());
         }
-        let restores = self.meetings.lock().restores;
+        let restores = self.results.lock().restores;
         let result = self.write_with_tokens().await;
         // A restore undoes grants.
-        if self.meetings.lock().restores == restores { result } else { Ok(()) }
+        if self.results.lock().restores == restores { result } else { Ok(()) }
     }
 
     async fn write_with_tokens(&mut self) -> Pass {
@@ -47,17 +48,29 @@ impl User {
 
         let forged = FencingToken { token: Index(token.token.0 + 1), ..token };
         let written = self.write_fenced(&guarded, forged).await?;
-        check!("I12", written.is_err(), "a write passes with {forged:?}, which was never granted")?;
+        check!(
+            Invariant::ResourceGuarantees,
+            written.is_err(),
+            "a write passes with {forged:?}, which was never granted"
+        )?;
         let written = self.write_fenced(&guarded, token).await?;
         let is_held = !guard.valid_for().is_zero();
-        check!("I12", written.is_ok() || !is_held, "the holder of {token:?} is refused: {written:?}")?;
+        check!(
+            Invariant::ResourceGuarantees,
+            written.is_ok() || !is_held,
+            "the holder of {token:?} is refused: {written:?}"
+        )?;
         guard.unlock().await?;
 
         // The later holder writes nothing, and may have gone again.
         let later = self.get_lock(&lock).await?;
         let _kept = self.random.chance(0.5).then_some(later);
         let written = self.write_fenced(&guarded, token).await?;
-        Ok(check!("I12", written.is_err(), "a write passes with {token:?} after a later holder")?)
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            written.is_err(),
+            "a write passes with {token:?} after a later holder"
+        )?)
     }
 
     async fn get_lock(&mut self, lock: &DistributedLock) -> Result<LockGuard, Stop> {

@@ -8,6 +8,7 @@ use atomix_coordination::{DistributedMembershipGroup, GroupError};
 use serde::{Deserialize, Serialize};
 
 use super::{GROUP, Pass, User, before};
+use crate::sim::checks::Invariant;
 
 /// Number of tasks that a client sends before it opens the group again.
 const ROUNDS: usize = 6;
@@ -26,7 +27,7 @@ impl User {
     pub(super) async fn join(&mut self) -> Pass {
         let opened = DistributedMembershipGroup::<u64>::open(&self.session, GROUP).await;
         let data = self.random.below(9);
-        let meetings = self.meetings.clone();
+        let meetings = self.results.clone();
         let group = opened?.forget_after(Duration::from_micros(self.settings.demand.hold));
         let tasks = Tasks::new().on(move |Unique(task)| {
             *meetings.lock().runs.entry(task).or_default() += 1;
@@ -67,13 +68,17 @@ impl User {
                 }
             };
             let end = before(end, self.sleep(patience)).await;
-            let runs = self.meetings.lock().runs.get(&task).copied().unwrap_or(0);
+            let runs = self.results.lock().runs.get(&task).copied().unwrap_or(0);
             let fits = match &end {
                 Some(Ok(_)) => runs == 1,
                 Some(Err(error)) if error.is_not_done() => runs == 0,
                 _ => runs <= 1,
             };
-            check!("I12", fits, "task {task} ran {runs} times, and its caller was told {end:?}")?;
+            check!(
+                Invariant::ResourceGuarantees,
+                fits,
+                "task {task} ran {runs} times, and its caller was told {end:?}"
+            )?;
             if task % 4 == 0 && runs > 0 {
                 self.check_not_early("the delay of a task", delay, called)?;
             }

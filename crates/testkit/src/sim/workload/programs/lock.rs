@@ -3,23 +3,27 @@
 use std::time::Duration;
 
 use atomix_coordination::{DistributedLock, LockGuard};
-use atomix_resource::fencing::Fencing;
 use atomix_resource::{Handle, ResourceHandle, Sharing};
 
 use super::{LOCK, Pass, User, before};
-use crate::sim::workload::operation::Place;
+use crate::sim::checks::Invariant;
+use crate::sim::workload::operation::SharedResource;
 
 /// Number of acquisitions before a client opens the lock again.
 const ROUNDS: usize = 8;
 
 impl User {
     /// Uses a lock of the first release.
-    pub(super) async fn contend_earlier(&mut self, place: Place) -> Pass {
+    pub(super) async fn contend_earlier(&mut self, place: SharedResource) -> Pass {
         let handle = Handle::open(&self.session, &place.path(), &(), Sharing::Shared).await?;
         let resource = handle.resource();
         self.take(&DistributedLock::from_handle(handle.clone())).await;
         let now = handle.resource();
-        Ok(check!("S14", now == resource, "a handle of {resource} reached {now} at {place:?}")?)
+        Ok(check!(
+            Invariant::ClientRecovery,
+            now == resource,
+            "a handle of {resource} reached {now} at {place:?}"
+        )?)
     }
 
     /// Uses a lock.

@@ -9,8 +9,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{MAP, MapCopy, Pass, User};
-use crate::sim::checks::Check;
-use crate::sim::workload::operation::{Place, key_bytes};
+use crate::sim::checks::{Check, Invariant};
+use crate::sim::workload::operation::{SharedResource, key_bytes};
 use crate::sim::workload::raw_bytes::Raw;
 
 /// Number of operations before a client opens the map again.
@@ -63,7 +63,7 @@ impl User {
         // Other clients may clear the map.
         if map.put(&own, &1).await.is_ok() && view.is_confirmed() && view.contains_key(&own) {
             let held = view.get(&own);
-            check!("I11", held == Ok(Some(1)), "a view has {held:?}, not its own write")?;
+            check!(Invariant::EventDelivery, held == Ok(Some(1)), "a view has {held:?}, not its own write")?;
         }
         let _ = map.remove(&own).await;
         Ok(())
@@ -78,7 +78,7 @@ impl User {
 
     /// Does the same with a map of the first release. Finally, the copy is compared with the map.
     pub(super) async fn follow_earlier(&mut self) -> Pass {
-        let map = Handle::open(&self.session, &Place::Map.path(), &(), Sharing::Shared).await?;
+        let map = Handle::open(&self.session, &SharedResource::Map.path(), &(), Sharing::Shared).await?;
         let key = self.one_key().map(|key| Raw(key_bytes(key)));
         let copy = self.board.borrow().copy.clone();
         self.keep(&DistributedMap::from_handle(map), key, &copy).await
@@ -127,5 +127,9 @@ fn take<K: Ord, V: PartialEq + Debug>(
             (None, None)
         }
     };
-    check!("I11", before == expected, "a watch says that a key held {expected:?}, and had told of {before:?}")
+    check!(
+        Invariant::EventDelivery,
+        before == expected,
+        "a watch says that a key held {expected:?}, and had told of {before:?}"
+    )
 }

@@ -36,10 +36,10 @@ use atomix_resource::fencing::FencingToken;
 use atomix_resource::{Registry, ResourceHandle, Session, Sharing, management, open};
 use parking_lot::Mutex;
 
-use crate::sim::checks::Broken;
+use crate::sim::checks::{Failure, Invariant};
 use crate::sim::run::random::Random;
 use crate::sim::run::settings::{MILLISECOND, Settings, Time};
-use crate::sim::workload::operation::Place;
+use crate::sim::workload::operation::SharedResource;
 use crate::sim::workload::raw_bytes::Raw;
 
 /// Resources of newer kinds. Only workloads use them.
@@ -84,7 +84,7 @@ pub(crate) struct Board {
     /// Known content of the first release's map.
     pub(crate) copy: Rc<MapCopy<Raw, Raw>>,
     /// The first violation.
-    pub(crate) broken: Option<Broken>,
+    pub(crate) broken: Option<Failure>,
 }
 
 /// The watched key, if it is only one, and the known content of a map. `None` while no workload watches it.
@@ -100,7 +100,7 @@ pub(crate) struct Share {
 
 /// Results that all clients of a run share.
 #[derive(Default)]
-pub(crate) struct Meetings {
+pub(crate) struct SharedResults {
     /// Number of restores from a backup.
     restores: u64,
     /// Numbers that clients have got, by path. No other client may get the same.
@@ -116,7 +116,7 @@ pub(crate) struct Meetings {
     bus: bus_calls::Network,
 }
 
-impl Meetings {
+impl SharedResults {
     /// After a restore, the same numbers, rounds and tasks can occur again.
     pub(crate) fn restored(&mut self) {
         self.restores += 1;
@@ -131,7 +131,7 @@ enum Stop {
     /// An operation has failed, as it may during faults. The workload begins its next pass.
     Failed,
     /// The run fails.
-    Violated(Broken),
+    Violated(Failure),
 }
 
 impl<E: std::error::Error> From<E> for Stop {
@@ -140,8 +140,8 @@ impl<E: std::error::Error> From<E> for Stop {
     }
 }
 
-impl From<Broken> for Stop {
-    fn from(broken: Broken) -> Self {
+impl From<Failure> for Stop {
+    fn from(broken: Failure) -> Self {
         Stop::Violated(broken)
     }
 }
@@ -155,7 +155,7 @@ pub struct Program {
     pub(crate) register: fn(Registry) -> Registry,
     pub(crate) start: Arc<dyn Fn(User) -> Task + Send + Sync>,
     /// Whether servers sometimes apply its commands wrongly.
-    pub(crate) slips: bool,
+    pub(crate) diverges: bool,
 }
 
 impl Program {
@@ -164,7 +164,7 @@ impl Program {
     ) -> Self {
         let act = Arc::new(act);
         let start = move |user: User| user.act(act.clone());
-        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), slips: false }
+        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), diverges: false }
     }
 }
 
@@ -179,7 +179,8 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
     if let Some(program) = &settings.program {
         return vec![(program.start)(user())];
     }
-    let contend = |lock| user().repeat(async move |user| user.contend_earlier(Place::Lock(lock)).await);
+    let contend =
+        |lock| user().repeat(async move |user| user.contend_earlier(SharedResource::Lock(lock)).await);
     let mut tasks: Vec<Task> = (0..settings.demand.locks).map(contend).collect();
     tasks.push(user().repeat(User::follow_earlier));
     if settings.demand.current {
@@ -213,7 +214,7 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
 pub(crate) struct User {
     pub(crate) session: Arc<dyn Session>,
     pub(crate) board: Rc<RefCell<Board>>,
-    pub(crate) meetings: Arc<Mutex<Meetings>>,
+    pub(crate) results: Arc<Mutex<SharedResults>>,
     pub(crate) random: Random,
     pub(crate) settings: Settings,
 }
@@ -315,7 +316,11 @@ impl User {
 
     /// No client has got this number from the resource before.
     fn check_unique(&self, path: &'static str, number: u64) -> Pass {
-        Ok(check!("I12", self.meetings.lock().given.insert((path, number)), "{path} gave {number} twice")?)
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            self.results.lock().given.insert((path, number)),
+            "{path} gave {number} twice"
+        )?)
     }
 }
 

@@ -7,6 +7,7 @@ use atomix_collections::{DistributedMap, DistributedMultiMap, DistributedSet};
 use atomix_variables::{DistributedIdGenerator, DistributedLong, DistributedValue};
 
 use super::{IDS, LONG, Pass, Stop, TEXT, User, VALUE};
+use crate::sim::checks::Invariant;
 use crate::sim::run::settings::MILLISECOND;
 
 /// Number of changes after which a client stops a watch.
@@ -15,7 +16,7 @@ const ROUNDS: usize = 6;
 impl User {
     /// Uses one resource after the other.
     pub(super) async fn collect(&mut self) -> Pass {
-        let restores = self.meetings.lock().restores;
+        let restores = self.results.lock().restores;
         let result = match self.random.below(12) {
             0 => self.use_set().await,
             1 => self.use_multimap().await,
@@ -31,7 +32,7 @@ impl User {
             _ => self.write_text().await,
         };
         // After a restore, the content is unknown.
-        if self.meetings.lock().restores == restores { result } else { Ok(()) }
+        if self.results.lock().restores == restores { result } else { Ok(()) }
     }
 
     async fn use_set(&mut self) -> Pass {
@@ -39,7 +40,11 @@ impl User {
         let own = self.random.next();
         let added = [set.add(&own).await?, set.add(&own).await?, set.contains(&own).await?];
         let told = (added, [set.remove(&own).await?, set.contains(&own).await?]);
-        Ok(check!("I12", told == ([true, false, true], [true, false]), "a set of its own value: {told:?}")?)
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            told == ([true, false, true], [true, false]),
+            "a set of its own value: {told:?}"
+        )?)
     }
 
     async fn use_multimap(&mut self) -> Pass {
@@ -51,7 +56,11 @@ impl User {
         }
         let told = [map.remove_all(&own).await?, map.get(&own).await?, map.get(&(own + 1)).await?];
         map.remove(&(own + 1), &3).await?;
-        Ok(check!("I12", told == [vec![1, 2], vec![], vec![3]], "a multimap of its own keys: {told:?}")?)
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            told == [vec![1, 2], vec![], vec![3]],
+            "a multimap of its own keys: {told:?}"
+        )?)
     }
 
     /// All clients increment one value. No two get the same count.
@@ -76,7 +85,7 @@ impl User {
             // Other clients count too seldom for faults to meet these events.
             self.check_unique(LONG, long.increment_and_get().await?.unsigned_abs())?;
             let next = self.briefly(numbers.next()).await.ok_or(Stop::Failed)??;
-            check!("I11", next == last + 1, "{next} follows {last}")?;
+            check!(Invariant::EventDelivery, next == last + 1, "{next} follows {last}")?;
             last = next;
         }
         Ok(())
@@ -117,6 +126,6 @@ impl User {
         self.sleep(2 * wait).await;
         let held = map.range(own..=own).all().await?;
         map.remove(&own).await?;
-        Ok(check!("I12", held == [(own, 2)], "its own key {own} holds {held:?}")?)
+        Ok(check!(Invariant::ResourceGuarantees, held == [(own, 2)], "its own key {own} holds {held:?}")?)
     }
 }

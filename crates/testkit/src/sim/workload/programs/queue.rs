@@ -8,7 +8,7 @@ use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_resource::{Handle, ResourceError, ResourceHandle, Sharing};
 
 use super::{PLAIN_QUEUE, Pass, QUEUE, Stop, User};
-use crate::sim::checks::Broken;
+use crate::sim::checks::{Failure, Invariant};
 
 /// Number of operations before a client opens the queue again.
 pub(super) const ROUNDS: usize = 10;
@@ -38,7 +38,7 @@ impl User {
         let watched = if self.random.chance(0.3) { queue.watch().await.ok() } else { None };
         for _ in 0..ROUNDS {
             self.think().await?;
-            let restores = self.meetings.lock().restores;
+            let restores = self.results.lock().restores;
             let mut ended = None;
             match self.random.below(8) {
                 0 | 1 => drop(tasks.submit(&self.random.next()).await),
@@ -49,10 +49,14 @@ impl User {
                 3 | 4 => ended = self.tidy(&tasks, &queue).await,
                 _ => ended = self.do_one(&queue).await?,
             }
-            if let Some(task) = ended.filter(|_| self.meetings.lock().restores == restores) {
+            if let Some(task) = ended.filter(|_| self.results.lock().restores == restores) {
                 self.check_unique(path, task)?;
-                let has_stayed = queue.contains(&task).await? && self.meetings.lock().restores == restores;
-                check!("I12", !has_stayed, "task {task} has left {path}, and is still there")?;
+                let has_stayed = queue.contains(&task).await? && self.results.lock().restores == restores;
+                check!(
+                    Invariant::ResourceGuarantees,
+                    !has_stayed,
+                    "task {task} has left {path}, and is still there"
+                )?;
             }
         }
         let Some(mut changes) = watched else { return Ok(()) };
@@ -63,12 +67,16 @@ impl User {
     }
 
     /// Processes a task. Returns it if it is done.
-    async fn do_one(&mut self, queue: &DistributedQueue<u64>) -> Result<Option<u64>, Broken> {
+    async fn do_one(&mut self, queue: &DistributedQueue<u64>) -> Result<Option<u64>, Failure> {
         let patience = Duration::from_micros(self.patience().min(self.settings.demand.wait));
         let Ok(Some(task)) = queue.take_for(patience).await else { return Ok(None) };
         let number = *task;
         let attempts = task.attempts();
-        check!("I12", attempts <= ATTEMPTS, "task {number} was handed out {attempts} times")?;
+        check!(
+            Invariant::ResourceGuarantees,
+            attempts <= ATTEMPTS,
+            "task {number} was handed out {attempts} times"
+        )?;
         self.work_until(task.lost()).await;
         if self.random.chance(0.2) {
             // The patience of the queue ends meanwhile.

@@ -10,11 +10,11 @@ use atomix_collections::queue::op::{NewTask, Span, Tick};
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_resource::encoding::encode_value;
-use atomix_resource::fencing::Fencing;
 use atomix_resource::{Handle, Sharing};
 
 use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
 use super::{Pass, QUEUE, Stop, User, before};
+use crate::sim::checks::Invariant;
 
 /// Names for the uniqueness of fencing tokens and of ticks.
 const TOKENS: &str = "the fencing of the task queue";
@@ -30,10 +30,10 @@ impl User {
         let tasks = Tasks::open(&self.session, QUEUE, self.queue_settings()).await?;
         for _ in 0..ROUNDS {
             self.think().await?;
-            let restores = self.meetings.lock().restores;
+            let restores = self.results.lock().restores;
             let step = self.round(&tasks, restores).await;
             // A restore undoes what earlier replies have said.
-            if matches!(step, Err(Stop::Violated(_))) && self.meetings.lock().restores == restores {
+            if matches!(step, Err(Stop::Violated(_))) && self.results.lock().restores == restores {
                 return step;
             }
         }
@@ -62,7 +62,7 @@ impl User {
 
     /// As `check_unique`, unless a backup was restored after the request.
     fn check_once(&self, name: &'static str, number: u64, restores: u64) -> Pass {
-        let is_restored = self.meetings.lock().restores != restores;
+        let is_restored = self.results.lock().restores != restores;
         if is_restored { Ok(()) } else { self.check_unique(name, number) }
     }
 
@@ -77,7 +77,7 @@ impl User {
         let is_right = submitted.len() == batch.len()
             && submitted.iter().all(|task| task.is_new)
             && submitted.is_sorted_by(|one, next| one.id < next.id);
-        Ok(check!("I12", is_right, "{batch:?} was submitted as {submitted:?}")?)
+        Ok(check!(Invariant::ResourceGuarantees, is_right, "{batch:?} was submitted as {submitted:?}")?)
     }
 
     /// Submits two tasks with one key, finds the first, and cancels or removes it.
@@ -87,10 +87,10 @@ impl User {
         let both = tasks.submit_all_with([(task, options.clone()), (task, options)]).await?;
         let is_one =
             matches!(both[..], [first, second] if first.is_new && !second.is_new && first.id == second.id);
-        check!("I12", is_one, "two tasks with one key were submitted as {both:?}")?;
+        check!(Invariant::ResourceGuarantees, is_one, "two tasks with one key were submitted as {both:?}")?;
         let found = tasks.get_by_key(&task.to_string()).await?;
         let is_right = found.as_ref().is_none_or(|found| found.id == both[0].id && found.task == Ok(task));
-        check!("I12", is_right, "the key of {both:?} names {found:?}")?;
+        check!(Invariant::ResourceGuarantees, is_right, "the key of {both:?} names {found:?}")?;
         let is_removed = if self.random.chance(0.6) {
             tasks.cancel(both[0].id).await?
         } else {
@@ -102,13 +102,13 @@ impl User {
         }
         self.check_once(QUEUE, task, restores)?;
         let found = tasks.get(both[0].id).await?;
-        Ok(check!("I12", found.is_none(), "{found:?} was removed")?)
+        Ok(check!(Invariant::ResourceGuarantees, found.is_none(), "{found:?} was removed")?)
     }
 
     async fn survey(&mut self, tasks: &Tasks) -> Pass {
         let counts = tasks.counts().await?;
         let all = counts.due + counts.delayed + counts.unreadable + counts.in_hand + counts.dead;
-        check!("I12", all <= CAPACITY, "the queue has {counts:?}")?;
+        check!(Invariant::ResourceGuarantees, all <= CAPACITY, "the queue has {counts:?}")?;
         let states = [TaskState::Waiting, TaskState::InHand, TaskState::Dead];
         let state = self.random.pick(&states).unwrap_or(TaskState::Waiting);
         for task in tasks.list(state, None).await? {
@@ -116,7 +116,11 @@ impl User {
                 TaskState::Waiting => task.attempts < ATTEMPTS,
                 _ => (1..=ATTEMPTS).contains(&task.attempts),
             };
-            check!("I12", is_right && task.state == state, "the list of {state:?} has {task:?}")?;
+            check!(
+                Invariant::ResourceGuarantees,
+                is_right && task.state == state,
+                "the list of {state:?} has {task:?}"
+            )?;
         }
         Ok(())
     }
@@ -132,7 +136,11 @@ impl User {
         let found = tasks.inspect().await?.settings;
         let is_right =
             (found.get_attempts(), found.get_patience()) == (limits.get_attempts(), limits.get_patience());
-        Ok(check!("I12", is_right, "the queue was configured with {settings}, and has {found}")?)
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            is_right,
+            "the queue was configured with {settings}, and has {found}"
+        )?)
     }
 
     /// Sends a tick with a made-up time, because a real schedule reads the wall clock. Some ticks begin a
@@ -151,12 +159,20 @@ impl User {
         let record = queue.command(&tick).await?.1?;
         let is_covered =
             record.covered.iter().any(|covered| covered.from <= span.from && span.to <= covered.to);
-        check!("I12", is_covered, "{span:?} has left {record:?}")?;
+        check!(Invariant::ResourceGuarantees, is_covered, "{span:?} has left {record:?}")?;
         if is_own {
-            check!("I12", tasks.forget_schedule(&name).await?, "schedule {name} was not kept")?;
+            check!(
+                Invariant::ResourceGuarantees,
+                tasks.forget_schedule(&name).await?,
+                "schedule {name} was not kept"
+            )?;
         }
         let is_listed = tasks.schedules().await?.iter().any(|schedule| schedule.name == name);
-        Ok(check!("I12", is_listed != is_own, "schedule {name} is listed: {is_listed}")?)
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            is_listed != is_own,
+            "schedule {name} is listed: {is_listed}"
+        )?)
     }
 
     /// Runs a worker for a short time. Half of the tasks fail.
@@ -176,7 +192,7 @@ impl User {
         let number = *task;
         let attempt = task.attempt().clone();
         let is_right = attempt.number() <= ATTEMPTS && attempt.is_last() == (attempt.number() == ATTEMPTS);
-        check!("I12", is_right, "task {number} was handed out as {attempt:?}")?;
+        check!(Invariant::ResourceGuarantees, is_right, "task {number} was handed out as {attempt:?}")?;
         self.check_once(TOKENS, attempt.fencing_token().token.0, restores)?;
         self.work_until(task.lost()).await;
         let is_lost = self.random.chance(0.4) && !attempt.extend(self.task_time()).await?;
@@ -186,7 +202,11 @@ impl User {
         }
         let is_done = self.random.chance(0.5);
         let has_counted = if is_done { task.done().await? } else { self.fail(task).await? };
-        check!("I12", !(is_lost && has_counted), "the result of {attempt:?} counts after its loss")?;
+        check!(
+            Invariant::ResourceGuarantees,
+            !(is_lost && has_counted),
+            "the result of {attempt:?} counts after its loss"
+        )?;
         if !is_done && self.random.chance(0.5) {
             // Only a dead task is revived.
             tasks.revive(attempt.id()).await?;

@@ -3,6 +3,7 @@
 use atomix_messaging::{Delivery, DistributedTopic};
 
 use super::{Pass, TOPIC, User};
+use crate::sim::checks::Invariant;
 
 /// Number of messages before a client opens the topic again.
 const ROUNDS: usize = 12;
@@ -25,7 +26,7 @@ impl User {
 
     /// Subscribes for a while.
     pub(super) async fn subscribe(&mut self) -> Pass {
-        let restores = self.meetings.lock().restores;
+        let restores = self.results.lock().restores;
         let topic = DistributedTopic::<u64>::open(&self.session, TOPIC).await?;
         let mut messages = topic.on_message().await?;
         let mut last = None;
@@ -36,11 +37,19 @@ impl User {
         for _ in 0..ROUNDS {
             let Some(Ok(message)) = self.patiently(messages.next()).await else { break };
             if let Some(last) = last.replace(message) {
-                let next = *self.meetings.lock().successors.entry((restores, last)).or_insert(message);
-                check!("I12", last != message && next == message, "{message} after {last}; others: {next}")?;
+                let next = *self.results.lock().successors.entry((restores, last)).or_insert(message);
+                check!(
+                    Invariant::ResourceGuarantees,
+                    last != message && next == message,
+                    "{message} after {last}; others: {next}"
+                )?;
             }
             has_first |= message == own[0];
-            check!("I12", message != own[1] || has_first, "message {own:?}: the first is missing")?;
+            check!(
+                Invariant::ResourceGuarantees,
+                message != own[1] || has_first,
+                "message {own:?}: the first is missing"
+            )?;
         }
         Ok(())
     }
