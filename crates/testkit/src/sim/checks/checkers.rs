@@ -3,23 +3,28 @@
 //! Each check looks only at the server that has stepped. So its cost does not grow with the run.
 
 use atomix_engine::Input;
-use atomix_raft::Role;
+use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::{EntryId, EntryKind, Index, ServerId, WriteBatch};
+use atomix_raft::{Raft, Role};
 
+use crate::sim::checks::data_integrity::DataIntegrity;
 use crate::sim::checks::election_safety::ElectionSafety;
 use crate::sim::checks::follower_freshness::FollowerFreshness;
 use crate::sim::checks::membership_safety::MembershipSafety;
+use crate::sim::checks::no_early_deadline::NoEarlyDeadline;
 use crate::sim::checks::state_machine_safety::StateMachineSafety;
 use crate::sim::checks::term_stability::TermStability;
 use crate::sim::checks::version_safety::VersionSafety;
 use crate::sim::checks::{
-    commit_durability, data_integrity, disk_recovery, leader_completeness, log_matching, monotonicity,
-    no_vote_during_repair, server_identity,
+    Check, Failure, commit_durability, data_integrity, disk_recovery, leader_completeness, log_matching,
+    monotonicity, no_vote_during_repair, server_identity,
 };
 use crate::sim::devices::network::Node;
 use crate::sim::history::History;
 use crate::sim::history::membership::is_joint;
 use crate::sim::history::server_view::ServerView;
 use crate::sim::nodes::storage_threads::{Content, DiskContent, UnreportedTask};
+use crate::sim::run::coverage::Situation;
 
 /// The checkers that have a state of their own. All others read only the history.
 #[derive(Clone, Debug, Default)]

@@ -1,7 +1,7 @@
 //! Checks of the replies, answers and events that a client receives.
 
-use atomix_collections::map::op::{Entries, MapEvent, Watch};
-use atomix_coordination::lock::op::{Acquire, LockEvent};
+use atomix_collections::legacy::map::op::{Entries, MapEvent, Watch};
+use atomix_coordination::legacy::lock::op::{Acquire, LockEvent};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::{Index, Sequence, codec};

@@ -5,7 +5,6 @@ use atomix_protocol::{EntryId, Index, ServerId};
 use atomix_raft::Raft;
 
 use crate::sim::checks::{Check, Failure, Invariant};
-use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
 use crate::sim::history::History;
 use crate::sim::history::logs::{CommittedEntry, DiskRecord, chain};

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Entry, EntryId};
-use atomix_protocol::peer::{PeerMessage};
-use bytes::{Bytes};
+use bytes::Bytes;
 
 use crate::sim::checks::{Check, Invariant};
-use crate::sim::history::{History};
-
+use crate::sim::history::History;
 
 /// An entry that is read from a disk or sent to another server has its original content.
 pub(crate) fn check_entry(history: &History, how: &str, entry: &Entry) -> Check {
@@ -42,11 +41,7 @@ impl DataIntegrity {
         }
     }
 
-    /// Bytes that are read from a snapshot were written.
-
-
-
- `whole` is true if they must be all of it.
+    /// Bytes that are read from a snapshot were written. `whole` is true if they must be all of it.
     pub(crate) fn check_bytes(&self, last: EntryId, offset: u64, bytes: &[u8], whole: bool) -> Check {
         let was_written = self.has(last, offset as usize, bytes, whole);
         check!(
@@ -67,16 +62,9 @@ impl DataIntegrity {
 
 #[cfg(test)]
 mod tests {
-
-    use std::collections::{BTreeMap, BTreeSet};
-    
-    use atomix_protocol::peer::PeerMessage;
-    use atomix_protocol::{EntryId, Index, Term};
-    use bytes::Bytes;
+    use atomix_protocol::{Index, Term};
 
     use super::*;
-    use crate::sim::checks::{Check, Invariant};
-    use crate::sim::history::History;
 
     #[test]
     fn only_bytes_of_a_written_snapshot_are_read() {

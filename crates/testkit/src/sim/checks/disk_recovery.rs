@@ -2,14 +2,11 @@
 
 use std::fmt::Debug;
 
-use atomix_protocol::{Entry, EntryId, HardState, Index};
-use atomix_raft::Role;
+use atomix_protocol::{Entry, EntryId, Index};
 use atomix_storage::Recovered;
-use bytes::Bytes;
 
-use crate::sim::checks::checkers::{complete_write, record_write};
 use crate::sim::checks::{
-    Check, Invariant, Subject, commit_durability, data_integrity, no_vote_during_repair,
+    Check, Invariant, Subject, commit_durability, data_integrity, no_vote_during_repair, require,
 };
 use crate::sim::history::History;
 use crate::sim::history::logs::{DiskRecord, LogImage, RequestedWrite, chain};
@@ -228,10 +225,12 @@ fn check_value<T: Debug + PartialEq>(found: &T, durable: &T, asked: Vec<T>) -> C
 
 #[cfg(test)]
 mod tests {
-    use atomix_protocol::{ClusterTime, EntryKind, Term, WriteBatch};
+    use atomix_protocol::{ClusterTime, EntryKind, HardState, Term, WriteBatch};
+    use atomix_raft::Role;
     use bytes::Bytes;
 
     use super::*;
+    use crate::sim::checks::checkers::{complete_write, record_write};
     use crate::sim::history::logs::CommittedEntry;
 
     fn entry(index: u64) -> Entry {

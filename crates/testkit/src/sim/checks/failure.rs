@@ -28,7 +28,8 @@ macro_rules! check {
     };
 }
 
-/// Evaluates to a violation of the named invariant: `return fail!(Invariant::AtMostOnce, "{command} ended twice")`.
+/// Evaluates to a violation of the named invariant:
+/// `return fail!(Invariant::AtMostOnce, "{command} ended twice")`.
 macro_rules! fail {
     ($name:expr, $($detail:tt)+) => {
         Err($crate::sim::checks::Failure { invariant: $name, detail: format!($($detail)+), subject: None })

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-
 macro_rules! invariants {
     ($($(#[$details:meta])* $name:ident $demand:literal;)*) => {
         /// A property that must hold in every run.

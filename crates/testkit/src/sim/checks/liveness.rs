@@ -4,8 +4,8 @@
 use std::fmt::Debug;
 use std::mem;
 
-use atomix_collections::map::op::{Entries, Get, Len, Put};
-use atomix_coordination::lock::op::Inspect;
+use atomix_collections::legacy::map::op::{Entries, Get, Len, Put};
+use atomix_coordination::legacy::lock::op::Inspect;
 use atomix_protocol::client::Consistency;
 use atomix_raft::Raft;
 
@@ -77,7 +77,7 @@ impl World {
         self.start_client(client)?;
         self.expect_ready(client, deadline)?;
         let fresh = Put { key: key_bytes(0), value: "fresh".into() };
-        self.with_client(client, |user, shared| _ = user.call_map(&fresh, context))?;
+        self.with_client(client, |user, context| _ = user.call_map(&fresh, context))?;
         self.expect(Invariant::CommandLiveness, deadline, "a fresh command does not commit", is_idle(client))
     }
 
@@ -126,7 +126,7 @@ impl World {
             // A program that ended before may have written until now.
             self.expect_events()?;
             self.clients[number].check_copy(&mut self.model).at_client(number)?;
-            self.with_client(number, |client, shared| {
+            self.with_client(number, |client, context| {
                 if let Some(application) = &mut client.application {
                     application.leave();
                 }

@@ -1,7 +1,6 @@
 //! [`Invariant::LogMatching`]: logs with an entry of the same index and term are equal up to it.
 
 use atomix_protocol::{Entry, EntryId};
-use atomix_protocol::EntryId;
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::history::logs::Chain;

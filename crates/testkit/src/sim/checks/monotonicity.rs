@@ -1,7 +1,7 @@
 //! [`Invariant::Monotonicity`]: terms, votes, indexes and cluster time never go back.
 
-use atomix_protocol::{Entry, EntryId, HardState, ServerId};
 use atomix_protocol::peer::{AppendOutcome, PeerMessage};
+use atomix_protocol::{Entry, EntryId, HardState, ServerId};
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::history::History;

@@ -1,8 +1,7 @@
 //! [`Invariant::SizeLimits`]: messages, frames and sessions keep to their limits.
 
-use atomix_protocol::{Entry, limits};
-use atomix_protocol::limits;
 use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::{Entry, limits};
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::settings::Settings;

@@ -1,10 +1,15 @@
 //! [`Invariant::StateMachineSafety`]: servers that have applied the same index are in the same state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::sim::checks::Failure;
+use atomix_protocol::Index;
+
+use crate::sim::checks::{Check, Failure, Invariant};
+use crate::sim::devices::network::Node;
 use crate::sim::history::History;
+use crate::sim::history::reference_copy::digest;
 use crate::sim::history::session_model::Model;
+use crate::sim::nodes::server::Machine;
 
 /// States are compared at multiples of this index, and where the state of another server is known.
 const SAMPLE: u64 = 8;

@@ -1,7 +1,7 @@
 //! [`Invariant::TermStability`]: a server that receives no messages does not raise its term or lead on.
 
-use std::time::Duration;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use atomix_protocol::Term;
 use atomix_raft::Role;

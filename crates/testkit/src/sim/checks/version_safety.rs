@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use atomix_protocol::{Entry, MemberKind};
-use atomix_protocol::MemberKind;
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{Entry, MemberKind};
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;

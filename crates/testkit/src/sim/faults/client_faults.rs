@@ -121,7 +121,7 @@ impl World {
             let cut = Fault::Cut { shape: Shape::Deaf, victim, with_clients: false, lasts };
             self.inject_with_client(Class::StaleReadServer, cut)?;
         } else if swarm.has(Class::LargeSessionEnd) && client.outstanding() == 0 {
-            self.with_client(number, |client, shared| client.register_watches(MANY, context))?;
+            self.with_client(number, |client, context| client.register_watches(MANY, context))?;
         }
         Ok(())
     }

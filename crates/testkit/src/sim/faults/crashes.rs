@@ -9,6 +9,7 @@ use crate::sim::faults::Class;
 use crate::sim::faults::server_state::PlannedCrash;
 use crate::sim::nodes::server::{Server, place_of};
 use crate::sim::nodes::storage_threads::{LOG, Threads};
+use crate::sim::operator::upgrades::catch_old_version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::{Component, Random, mix};
 use crate::sim::run::scheduler::Event;
@@ -121,6 +122,22 @@ impl World {
         self.servers[server].list = self.servers.iter().map(Server::address).collect();
     }
 
+    /// Now and then, cuts the power of a server that recovers from a crash. Returns whether it did.
+    fn interrupts_recovery(&mut self, server: Node) -> bool {
+        if let Some(mut random) = self.servers[server].rising.take()
+            && self.faults.enabled
+            && random.chance(self.faults.swarm.rate(Class::KillDuringRecovery))
+        {
+            self.coverage.fault(Class::KillDuringRecovery);
+            self.trace_change(Actor::Server(server), |_| "loses power during its recovery".into());
+            self.servers[server].disk.lock().crash(CrashKind::Power, self.wear(), &mut random);
+            self.after(random.range(1, 200) * MILLISECOND, Event::Boot(server));
+            self.servers[server].rising = Some(random);
+            return true;
+        }
+        false
+    }
+
     /// Starts a server. The process may be killed during the start.
     pub(crate) fn boot(&mut self, server: Node) -> Check {
         if self.faults.all_stopped
@@ -159,15 +176,7 @@ impl World {
             Err(error) => return fail!(Invariant::DiskRecovery, "{}", failed(&error)).at_server(server),
         };
         self.coverage.count(Situation::TornTail, u64::from(self.servers[server].disk.lock().has_zeroed(job)));
-        if let Some(mut random) = self.servers[server].rising.take()
-            && self.faults.enabled
-            && random.chance(self.faults.swarm.rate(Class::KillDuringRecovery))
-        {
-            self.coverage.fault(Class::KillDuringRecovery);
-            self.trace_change(Actor::Server(server), |_| "loses power during its recovery".into());
-            self.servers[server].disk.lock().crash(CrashKind::Power, self.wear(), &mut random);
-            self.after(random.range(1, 200) * MILLISECOND, Event::Boot(server));
-            self.servers[server].rising = Some(random);
+        if self.interrupts_recovery(server) {
             return Ok(());
         }
         self.servers[server].disk.lock().complete(job);

@@ -10,6 +10,7 @@ use crate::sim::run::random::Random;
 use crate::sim::run::settings::{DRIFT, MILLISECOND, SECOND, Settings, Time};
 
 /// Draws the next fault of a class.
+#[expect(clippy::too_many_lines, reason = "a table with one arm for each class")]
 pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
     let election = settings.longest_election();
     let session = settings.session_timeout.1;

@@ -73,7 +73,7 @@ impl World {
         }
         for number in 0..self.settings.clients {
             if self.clients[number].paused == 0 {
-                self.with_client(number, |client, shared| client.flood(AT_ONCE, context))?;
+                self.with_client(number, |client, context| client.flood(AT_ONCE, context))?;
             }
         }
         Ok(())

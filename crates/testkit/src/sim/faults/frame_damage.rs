@@ -4,9 +4,9 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::sim::checks::{Check, Invariant};
+use crate::sim::checks::{Check, Invariant, Subject};
 use crate::sim::devices::network::{Delivery, Node, Parcel};
 use crate::sim::faults::Class;
 use crate::sim::run::coverage::Situation;
@@ -46,7 +46,7 @@ impl World {
     /// connection.
     pub(crate) fn deliver(&mut self, node: Node, mut delivery: Delivery) -> Check {
         let mut broken = None;
-        if let Delivery::Frame(link, frame) = &mut told
+        if let Delivery::Frame(link, frame) = &mut delivery
             && let Some(damaged) = self.may_damage(frame)
         {
             self.trace_change(self.actor(node), |_| format!("gets a damaged frame on link {link}"));

@@ -9,6 +9,7 @@ use atomix_protocol::{HardState, Term, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 
 use crate::sim::checks::checkers::complete_write;
+use crate::sim::checks::disk_recovery::check_recovery;
 use crate::sim::checks::{Check, Failure, Invariant, Subject};
 use crate::sim::devices::disk::DiskCall;
 use crate::sim::devices::network::Node;

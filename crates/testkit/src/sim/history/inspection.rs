@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use atomix_collections::map::MapState;
-use atomix_collections::map::op::{Entry, Scope};
-use atomix_coordination::lock::LockState;
+use atomix_collections::legacy::map::MapState;
+use atomix_collections::legacy::map::op::{Entry, Scope};
+use atomix_coordination::legacy::lock::LockState;
 use atomix_protocol::{Index, codec};
 use atomix_resource::{Caller, Registry, Resource};
 use atomix_session::StateMachine;

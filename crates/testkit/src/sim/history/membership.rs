@@ -11,8 +11,6 @@ use crate::sim::checks::{Check, Invariant};
 use crate::sim::run::coverage::Situation;
 use crate::succession::follows;
 
-pub(crate) use crate::succession::has_quorum;
-
 /// All configurations of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Membership {

@@ -7,9 +7,7 @@ pub(crate) mod reference_copy;
 pub(crate) mod server_view;
 pub(crate) mod session_model;
 
-
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Incarnation, Index, Member, WriteBatch};
-use atomix_protocol::{Configuration, EntryId, HardState, Incarnation, Index, Member, WriteBatch};
 use atomix_raft::Raft;
 
 use crate::sim::checks::Check;

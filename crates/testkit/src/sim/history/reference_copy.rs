@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use atomix_coordination::lock::LockState;
-use atomix_coordination::lock::op::Inspect;
+use atomix_coordination::legacy::lock::LockState;
+use atomix_coordination::legacy::lock::op::Inspect;
 use atomix_protocol::client::{EventHeader, ReplyOutcome};
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::Delivered;

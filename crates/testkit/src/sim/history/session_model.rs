@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use atomix_coordination::lock::op::{Acquire, Acquired, LockEvent};
+use atomix_coordination::legacy::lock::op::{Acquire, Acquired, LockEvent};
 use atomix_protocol::client::EndReason;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::session::{CommandHeader, Open, SessionEntry};

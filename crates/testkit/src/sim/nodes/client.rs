@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_coordination::lock::op::Acquire;
+use atomix_coordination::legacy::lock::op::Acquire;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Address, ClientId, Index, InstanceId, LocalTime, Sequence, SessionId, SessionKey};
 use atomix_resource::{Operation, Session};

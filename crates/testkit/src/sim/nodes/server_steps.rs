@@ -16,6 +16,7 @@ use crate::sim::faults::divergence::with_error;
 use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::{Input, Machine, Process, server_at};
 use crate::sim::nodes::storage_threads::{WriteKind, lane_of};
+use crate::sim::operator::upgrades::catch_old_version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;

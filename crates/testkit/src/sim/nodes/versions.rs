@@ -1,8 +1,8 @@
 //! Versions of the servers.
 
-use atomix_collections::map::MapState;
+use atomix_collections::legacy::map::MapState;
 use atomix_collections::queue::Queue;
-use atomix_coordination::lock::LockState;
+use atomix_coordination::legacy::lock::LockState;
 use atomix_resource::{Registry, Resource};
 use atomix_session::{LEADERSHIPS, StateMachine};
 use serde::{Deserialize, Serialize};

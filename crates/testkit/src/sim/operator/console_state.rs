@@ -1,6 +1,5 @@
 //! State of the operator's console, a node that is neither a server nor a client.
 
-
 use atomix_protocol::change::Change;
 use atomix_protocol::client::ManageAction;
 use atomix_protocol::{LinkId, Term};

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::sim::checks::Check;
-use crate::sim::devices::network::{ConnectionId, Network, Node, Signal};
-use crate::sim::faults::{Fault, PlannedFault};
+use crate::sim::devices::network::{ConnectionId, Node, Signal};
+use crate::sim::faults::PlannedFault;
 use crate::sim::run::settings::Time;
 use crate::sim::run::world::World;
-use crate::sim::workload::operation::Call;
 
 /// A scheduled event.
 pub(crate) enum Event {

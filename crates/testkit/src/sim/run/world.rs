@@ -17,7 +17,7 @@ use crate::sim::run::plan;
 use crate::sim::run::plan::Options;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random, mix};
-use crate::sim::run::scheduler::{Event, Scheduler};
+use crate::sim::run::scheduler::{Event, Later, Scheduler};
 use crate::sim::run::settings::{DRIFT, SECOND, Settings, Time};
 use crate::sim::trace::Trace;
 use crate::sim::workload::Workload;

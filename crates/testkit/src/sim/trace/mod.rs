@@ -9,11 +9,7 @@ pub(crate) mod wording;
 use std::fmt;
 
 use crate::sim::devices::network::Node;
-use crate::sim::faults::impostor_state::Impostor;
-use crate::sim::nodes::client::Client;
-use crate::sim::nodes::server::Server;
-use crate::sim::operator::console_state::Console;
-use crate::sim::run::settings::SECOND;
+use crate::sim::run::settings::{SECOND, Time};
 use crate::sim::run::world::World;
 
 /// Detail of a trace.

@@ -1,20 +1,21 @@
 //! Messages, writes and other outputs in words. What is rare keeps its `Debug` text.
 
-use std::time::Duration;
 use std::fmt::Debug;
+use std::time::Duration;
 
-use atomix_protocol::{Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch};
 use atomix_engine::{Notice, Output};
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
+use atomix_protocol::{
+    Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
+};
 use atomix_session::core::Output as ClientOutput;
 use atomix_session::{Outcome, SessionError};
 use bytes::Bytes;
 
 use crate::sim::devices::network::{Delivery, Node};
-use crate::sim::devices::network::Node;
 use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::{id_of, server_at};
 use crate::sim::nodes::storage_threads::DiskContent;

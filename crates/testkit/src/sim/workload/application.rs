@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
-use atomix_collections::map::op::Page;
+use atomix_collections::legacy::map::op::Page;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use atomix_session::{
-    Clock, Completion, CoreSession, EventSink, Outcome, Session, SessionEnd, SessionError, SessionState,
-    Sessions, SharedCore, Subscription,
+    Clock, Completion, CoreSession, EventSink, Outcome, RecoveringSession, Session, SessionEnd, SessionError,
+    SessionState, SharedCore, Subscription,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -24,13 +24,14 @@ use tokio::sync::{oneshot, watch};
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::nodes::client::ClientContext;
 use crate::sim::run::random::{Component, Random};
+use crate::sim::workload::programs;
 use crate::sim::workload::programs::{Board, Task, User};
 
 /// Program of one client. It ends with the session, unless the client recovers.
 pub(crate) struct Application {
     pub(crate) line: Arc<RecordingSession>,
     /// The recovering client, if it is one.
-    pub(crate) sessions: Option<Arc<Sessions>>,
+    pub(crate) sessions: Option<Arc<RecoveringSession>>,
     pub(crate) board: Rc<RefCell<Board>>,
     tasks: Vec<Task>,
     /// Sequence numbers of its lock requests.
@@ -41,7 +42,7 @@ impl Application {
     pub(crate) fn new(seed: u64, line: Arc<RecordingSession>, shared: &ClientContext<'_>) -> Self {
         let board = Rc::<RefCell<Board>>::default();
         let mut random = Random::of(seed);
-        let sessions = seed.is_multiple_of(2).then(|| Sessions::new(line.clone()));
+        let sessions = seed.is_multiple_of(2).then(|| RecoveringSession::new(line.clone()));
         let user = || User {
             session: sessions.clone().map_or::<Arc<dyn Session>, _>(line.clone(), |sessions| sessions),
             board: board.clone(),
@@ -49,7 +50,7 @@ impl Application {
             random: Random::of(random.next()),
             settings: shared.settings.clone(),
         };
-        let tasks = workload::start(shared.settings, user);
+        let tasks = programs::start(shared.settings, user);
         Application { line, sessions, board, tasks, contenders: Vec::new() }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_coordination::lock::op::{Acquired, LockEvent, Wait};
+use atomix_coordination::legacy::lock::op::{Acquired, LockEvent, Wait};
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
 use atomix_resource::fencing::FencingToken;
 

@@ -1,7 +1,7 @@
 //! What clients do.
 //!
-//! In profile `full`, simulated users send raw operations to a map and to locks, and [`programs`] use the real
-//! handles of all resources. In profile `core`, [`proposals`] go straight to Raft.
+//! In profile `full`, simulated users send raw operations to a map and to locks, and [`programs`] use the
+//! real handles of all resources. In profile `core`, [`proposals`] go straight to Raft.
 
 pub(crate) mod application;
 pub(crate) mod contender;

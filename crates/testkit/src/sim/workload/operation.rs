@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use atomix_collections::map::MapState;
-use atomix_coordination::lock::LockState;
-use atomix_coordination::lock::op::{Acquire, Cancel, Release, Wait};
+use atomix_collections::legacy::map::MapState;
+use atomix_coordination::legacy::lock::LockState;
+use atomix_coordination::legacy::lock::op::{Acquire, Cancel, Release, Wait};
 use atomix_protocol::envelope::{
     DeleteResource, Envelope, OpenReply, OpenResource, Operation as Header, OperationStatus, Sharing,
 };

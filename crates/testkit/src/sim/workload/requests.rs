@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use atomix_collections::map::op;
-use atomix_coordination::lock::op::Inspect;
+use atomix_collections::legacy::map::op;
+use atomix_coordination::legacy::lock::op::Inspect;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, LocalTime, Sequence};
 use atomix_resource::Operation;

@@ -71,9 +71,9 @@ pub(super) struct Peer {
 impl Peer {
     /// Registers a new client.
     pub(super) fn new(results: Arc<Mutex<SharedResults>>, place: u64) -> Self {
-        meetings.lock().bus.arriving.insert(place, Vec::new());
+        results.lock().bus.arriving.insert(place, Vec::new());
         Peer {
-            meetings,
+            results,
             place,
             core: Core::new(place),
             links: BTreeMap::new(),
@@ -95,8 +95,8 @@ impl Peer {
     /// Handles arrived events and due deadlines.
     pub(super) fn step(&mut self, now: Duration, random: &mut Random, view: &View<Bus>) -> Check {
         self.core.set_places(view.values().values());
-        let meetings = self.results.clone();
-        let network = &mut meetings.lock().bus;
+        let results = self.results.clone();
+        let network = &mut results.lock().bus;
         if random.chance(0.01)
             && let Some(&wire) = self.links.values().nth(random.below(4) as usize)
         {

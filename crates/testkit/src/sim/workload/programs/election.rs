@@ -3,6 +3,7 @@
 
 use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};
+use atomix_resource::fencing::Fencing;
 
 use super::{ELECTION, Pass, User, before};
 use crate::sim::checks::{Check, Invariant};

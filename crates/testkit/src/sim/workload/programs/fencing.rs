@@ -5,7 +5,7 @@ use atomix_collections::{DistributedMap, MapError};
 use atomix_coordination::{DistributedLock, LockGuard};
 use atomix_protocol::Index;
 use atomix_resource::ResourceError;
-use atomix_resource::fencing::{FenceRefusal, FencingToken};
+use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};
 use atomix_variables::{DistributedLong, DistributedValue, ValueError};
 
 use super::{Pass, Stop, User};

@@ -79,7 +79,7 @@ impl User {
                 fits,
                 "task {task} ran {runs} times, and its caller was told {end:?}"
             )?;
-            if task % 4 == 0 && runs > 0 {
+            if task.is_multiple_of(4) && runs > 0 {
                 self.check_not_early("the delay of a task", delay, called)?;
             }
         }

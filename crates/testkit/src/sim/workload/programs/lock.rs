@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use atomix_coordination::{DistributedLock, LockGuard};
+use atomix_resource::fencing::Fencing;
 use atomix_resource::{Handle, ResourceHandle, Sharing};
 
 use super::{LOCK, Pass, User, before};

@@ -10,6 +10,7 @@ use atomix_collections::queue::op::{NewTask, Span, Tick};
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_resource::encoding::encode_value;
+use atomix_resource::fencing::Fencing;
 use atomix_resource::{Handle, Sharing};
 
 use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
