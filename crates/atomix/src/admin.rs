@@ -1,5 +1,6 @@
-//! Requests of operators to the leader: plan or make a change of the members, or hand leadership over. They
-//! need no session.
+//! Changes of the members and of the leader, as `atomix member` makes them.
+//!
+//! A request goes to the leader, and needs no session. [`ManageAction`] lists the requests.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,11 +22,11 @@ use thiserror::Error;
 /// to do next:
 ///
 /// - [*Not done*](Error::is_not_done): the call has changed nothing, and never will. It is safe to repeat.
-/// - [*Unknown*](Error::is_unknown): the call may have taken effect, or may yet. A linearizable read by the
-///   same client settles the question.
+/// - [*Unknown*](Error::is_unknown): the call may have taken effect, or may yet. After a write, a
+///   linearizable read by the same client settles the question.
 /// - *Done*: the call has taken effect, and only its result is missing.
 ///
-/// Decide by the effect, and not by the variant.
+/// To decide whether to repeat a call, use the effect, and not the variant.
 ///
 /// ```
 /// use atomix::{Effect, Error, HasEffect, ResourceError};
@@ -54,7 +54,7 @@ pub enum Error {
         path: PathBuf,
         /// What is wrong with it.
         problem: DirectoryProblem,
-        /// In detail.
+        /// The details, such as the error of the operating system.
         reason: String,
     },
     /// A custom storage failed to open or to read.

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 
 use atomix_protocol::Address;
 
-/// The servers of a cluster: one address, or a list of addresses. One text may hold several addresses,
-/// separated by commas.
+/// The servers of a cluster: one address, or a list of addresses.
+///
+/// One text may hold several addresses, separated by commas.
 ///
 /// The compiler infers `A`. It is the type of a list's items, or [`OneAddress`].
 ///
@@ -33,7 +34,7 @@ impl<A: Into<Address>, I: IntoIterator<Item = A>> IntoAddresses<A> for I {
     }
 }
 
-/// Marks the implementations of [`IntoAddresses`] for a single address.
+/// Marks the implementations of [`IntoAddresses`] for a single address. A program never names it.
 #[derive(Debug)]
 pub enum OneAddress {}
 

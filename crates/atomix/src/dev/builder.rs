@@ -18,7 +18,9 @@ use crate::credentials::default_transport;
 use crate::families::families;
 use crate::{Error, Join};
 
-/// Settings of a [`Cluster`]. Awaiting it starts the servers, and returns when clients can open resources.
+/// Settings of a [`Cluster`]. Awaiting it starts the servers.
+///
+/// The wait ends when clients can open resources.
 #[derive(Debug)]
 #[must_use]
 pub struct ClusterBuilder {

@@ -21,7 +21,7 @@ use tracing::warn;
 
 pub use self::builder::ReplicaBuilder;
 use crate::credentials::Renewal;
-use crate::{Atomix, Error};
+use crate::{AccessToken, Atomix, Error};
 
 /// Longest wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
 /// it. The session then ends by its timeout.
@@ -69,7 +69,7 @@ pub struct Replica {
     client_options: ClientOptions,
     transport: Arc<dyn Transport>,
     atomix: Mutex<Atomix>,
-    pub(crate) renewal: Renewal,
+    renewal: Renewal,
 }
 
 impl Replica {
@@ -152,6 +152,34 @@ impl Replica {
     #[must_use]
     pub fn address(&self) -> &Address {
         self.server.address()
+    }
+
+    /// Uses other TLS files for new connections. Files that change in place need no call.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if the server runs without TLS, if the files can't be used, or if they are those
+    /// of another server. The previous certificates then stay in use.
+    #[cfg(feature = "tls")]
+    pub async fn replace_tls(&self, files: crate::tls::TlsFiles) -> Result<(), Error> {
+        let Some(tls) = self.renewal.tls.clone() else {
+            return Err(Error::Settings("this server runs without TLS: restart it with certificates".into()));
+        };
+        match tokio::task::spawn_blocking(move || tls.replace(files)).await {
+            Ok(replaced) => replaced.map_err(|error| Error::Settings(error.to_string())),
+            Err(error) => Err(Error::Stopped(error.to_string())),
+        }
+    }
+
+    /// Shows another token on new connections.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if the server was started without a token.
+    pub fn replace_token(&self, token: AccessToken) -> Result<(), Error> {
+        let Some(slot) = &self.renewal.token else {
+            return Err(Error::Settings("this server runs without a token: restart it with one".into()));
+        };
+        slot.replace(token);
+        Ok(())
     }
 
     /// Waits until the server stops by itself, and returns the reason, such as a failed disk, a duplicate

@@ -1,7 +1,5 @@
 //! How a client or a server proves its name: a certificate, a token, or both.
 
-mod renewal;
-
 use std::sync::Arc;
 #[cfg(feature = "tcp")]
 use std::sync::LazyLock;
@@ -11,7 +9,6 @@ use atomix_transport::Transport;
 #[cfg(feature = "tls")]
 use atomix_transport_tls::{TlsFiles, TlsTransport};
 
-pub(crate) use self::renewal::Renewal;
 use crate::Error;
 
 /// Certificates and a token, for functions that take a transport.
@@ -34,6 +31,15 @@ pub struct Credentials {
     tls: Option<TlsFiles>,
     token: Option<AccessToken>,
     inner: Option<OwnTransport>,
+}
+
+/// The parts of a transport whose credentials can be replaced.
+#[derive(Debug, Default)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "only servers renew, and they run on Unix"))]
+pub(crate) struct Renewal {
+    #[cfg(feature = "tls")]
+    pub(crate) tls: Option<TlsTransport>,
+    pub(crate) token: Option<TokenSlot>,
 }
 
 /// A program's own transport.
