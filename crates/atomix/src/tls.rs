@@ -10,7 +10,9 @@
 //!
 //! The page `docs/operations/tls.md` of the manual has the procedures for operators.
 
-// Named apart, so that rustdoc does not copy all of rustls into this reference.
+// Without `no_inline`, rustdoc copies all of rustls into this reference.
 #[doc(no_inline)]
-pub use atomix_transport_tls::rustls;
 pub use atomix_transport_tls::*;
+#[cfg(feature = "certificates")]
+pub use atomix_transport_tls::{Authority, Issued, Validity};
+pub use atomix_transport_tls::{TlsError, TlsFiles, TlsTransport};
