@@ -1,26 +1,34 @@
-//! Benchmarks that are packages of their own, because they link the libraries of other systems.
+//! `cargo xtask bench`: builds the package in `xtask/bench`, and runs one of its benchmarks.
+
+#[path = "../bench/src/benchmark.rs"]
+mod benchmark;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+use clap::ValueEnum as _;
+
 use crate::command::{cargo, pass, words};
 use crate::metadata::Metadata;
-use crate::task::{End, Result};
+use crate::task::{End, Result, usage};
+pub(crate) use benchmark::Benchmark;
 
-/// Runs a task of `xtask/peers`. The program finds the server's binary beside its own.
-pub(super) fn peers(task: &str, arguments: &[OsString]) -> Result<End> {
-    let mut program = build("peer-bench", "--package atomix-cli --features peer-bench/others")?;
-    Err(program.arg(task).args(arguments).exec().into())
-}
-
-/// Runs `xtask/consensus`.
-pub(super) fn consensus(arguments: &[OsString]) -> Result<End> {
-    Err(build("consensus-bench", "--features openraft")?.args(arguments).exec().into())
-}
-
-/// Builds a package in the release profile, and returns a call of its binary.
-fn build(package: &str, options: &str) -> Result<Command> {
-    pass(cargo(&["build", "--release", "--locked", "--package", package]).args(words(options)))?;
-    Ok(Command::new(Metadata::load()?.target_directory.join("release").join(package)))
+pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
+    let has_options = matches!(benchmark, Benchmark::Peers | Benchmark::Scaling | Benchmark::Consensus);
+    if !has_options && !arguments.is_empty() {
+        return Err(usage("only peers, scaling and consensus take arguments"));
+    }
+    // The benchmarks find the server's binary beside their own.
+    let mut build = cargo(&words("build --release --locked --package bench --package atomix-cli"));
+    match benchmark {
+        Benchmark::Peers => _ = build.arg("--features=bench/others"),
+        Benchmark::Consensus => _ = build.arg("--features=bench/openraft"),
+        _ => {}
+    }
+    pass(&mut build)?;
+    let name = benchmark.to_possible_value().ok_or("the benchmark has no name")?;
+    let mut program = Command::new(Metadata::load()?.target_directory.join("release/bench"));
+    // `exec` returns only if it fails.
+    Err(program.arg(name.get_name()).args(arguments).exec().into())
 }

@@ -29,7 +29,7 @@ enum Target {
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Asked {
+pub(crate) struct Arguments {
     /// Targets to run; by default all
     targets: Vec<Target>,
     /// Seconds of processor time for each target
@@ -37,11 +37,11 @@ pub(crate) struct Asked {
     seconds: u32,
 }
 
-pub(crate) fn run(asked: &Asked) -> Result<End> {
+pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let folder = Metadata::load()?.target_directory.join("fuzz");
     let fuzzer = build(&folder)?;
     let all = <Target as clap::ValueEnum>::value_variants();
-    for target in if asked.targets.is_empty() { all } else { &asked.targets } {
+    for target in if arguments.targets.is_empty() { all } else { &arguments.targets } {
         let name = format!("{target:?}").to_lowercase();
         let corpus = folder.join("corpus").join(&name);
         let findings = folder.join("findings").join(&name);
@@ -50,7 +50,7 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
         let mut command = Command::new(&fuzzer);
         command.arg(corpus).args(words(LIMITS)).arg("-print_final_stats=1");
         command.arg(format!("-artifact_prefix={}/", findings.display()));
-        command.env("FUZZ_TARGET", &name).env("FUZZ_SECONDS", asked.seconds.to_string());
+        command.env("FUZZ_TARGET", &name).env("FUZZ_SECONDS", arguments.seconds.to_string());
         let has_ended = command.env("FUZZ_FINDINGS", &findings).status()?.success();
         let found = fs::read_dir(&findings)?.count();
         ensure!(
@@ -59,7 +59,7 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
             findings.display()
         );
         ensure!(has_ended, "{name}: the fuzzer has failed");
-        println!("fuzz: {name}: nothing found in {} s of processor time", asked.seconds);
+        println!("fuzz: {name}: nothing found in {} s of processor time", arguments.seconds);
     }
     Ok(End::Passed)
 }

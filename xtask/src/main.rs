@@ -1,25 +1,23 @@
 //! The project's own tasks: `cargo xtask help`.
 
 #[macro_use]
-mod task;
+extern crate harness;
 
-#[cfg(feature = "servers")]
 mod bench;
 mod ci;
-mod command;
 mod copy;
 #[cfg(feature = "servers")]
 mod examples;
 #[cfg(feature = "servers")]
 mod faults;
-#[cfg(feature = "servers")]
-mod flips;
 mod fuzz;
 mod layers;
 mod licences;
 #[cfg(feature = "servers")]
-mod load;
+mod manual;
 mod metadata;
+#[cfg(feature = "servers")]
+mod mirror;
 mod mutants;
 mod packages;
 #[cfg(feature = "servers")]
@@ -29,10 +27,12 @@ mod seeds;
 mod server;
 mod sim;
 mod spec;
+mod task;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser};
+use harness::command;
 
 use command::{cargo, pass, words};
 use task::{End, Result};
@@ -63,11 +63,18 @@ enum Task {
     /// Simulate clusters, one for each seed
     Sim(sim::Asked),
     /// Search for deliberate bugs, each of which a checker must find
-    Mutants(mutants::Asked),
+    Mutants(mutants::Arguments),
     /// Fuzz the decoders of frames, values, keys, snapshots and backups (needs a C++ compiler)
-    Fuzz(fuzz::Asked),
+    Fuzz(fuzz::Arguments),
     /// Print exit codes and messages of the real binary for bad input
     BadInput,
+    /// Measure the release build, mostly with real server processes
+    Bench {
+        benchmark: bench::Benchmark,
+        /// Options of peers, scaling or consensus; `-- --help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
+    },
     #[cfg(feature = "servers")]
     #[command(flatten)]
     WithServers(WithServers),
@@ -78,13 +85,13 @@ enum Task {
 #[derive(clap::Subcommand)]
 enum WithServers {
     /// Cut the power of a file system under real servers (needs root, a loop device and ext4)
-    Powercut(faults::powercut::Asked),
+    Powercut(faults::powercut::Arguments),
     /// Kill real servers at any system call (needs strace)
-    Killpoints(faults::killpoints::Asked),
+    Killpoints(faults::killpoints::Arguments),
     /// Flip bits in the files of servers: each must be detected and repaired, and never be served
-    Flips(flips::Asked),
+    Flips(faults::flips::Arguments),
     /// Fill the disks of real servers, and make room again (needs root, a loop device and ext4)
-    FullDisk(faults::full::Asked),
+    FullDisk(faults::full::Arguments),
     /// Check that data, servers and programs of released versions work with this tree
     Released {
         /// The only part to check
@@ -96,13 +103,11 @@ enum WithServers {
         #[arg(long)]
         build_time: bool,
     },
-    /// Measure the release build, mostly with real server processes
-    Bench {
-        bench: bench::Bench,
-        /// Options of peers, scaling or consensus; `-- --help` lists them
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<std::ffi::OsString>,
-    },
+    /// Run the commands in the README and the manual, and check their links (needs curl and openssl)
+    Manual(manual::Arguments),
+    /// What the pages of the manual get when they call cargo
+    #[command(hide = true)]
+    ManualCargo(manual::project::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -132,20 +137,22 @@ fn run(task: Task) -> Result<End> {
         Task::Licences => licences::run(),
         Task::Packages => packages::run(),
         Task::Spec { rules } => spec::run(&rules),
-        Task::Sim(asked) => sim::run(&asked),
-        Task::Mutants(asked) => mutants::run(&asked),
-        Task::Fuzz(asked) => fuzz::run(&asked),
+        Task::Sim(arguments) => sim::run(&arguments),
+        Task::Mutants(arguments) => mutants::run(&arguments),
+        Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::BadInput => bad_input(),
+        Task::Bench { benchmark, arguments } => bench::run(benchmark, &arguments),
         #[cfg(feature = "servers")]
         Task::WithServers(task) => match task {
-            WithServers::Powercut(asked) => server::run(faults::powercut::run(&asked)),
-            WithServers::Killpoints(asked) => server::run(faults::killpoints::run(&asked)),
-            WithServers::Flips(asked) => flips::run(asked),
-            WithServers::FullDisk(asked) => server::run(faults::full::run(&asked)),
+            WithServers::Powercut(arguments) => server::run(faults::powercut::run(&arguments)),
+            WithServers::Killpoints(arguments) => server::run(faults::killpoints::run(&arguments)),
+            WithServers::Flips(arguments) => faults::flips::run(arguments),
+            WithServers::FullDisk(arguments) => server::run(faults::full::run(&arguments)),
             WithServers::Released { part } => server::run(released::run(part)),
             WithServers::Examples { build_time: true } => examples::build_from_nothing(),
             WithServers::Examples { build_time: false } => examples::run(),
-            WithServers::Bench { bench, arguments } => bench::run(bench, &arguments),
+            WithServers::Manual(arguments) => manual::run(&arguments),
+            WithServers::ManualCargo(arguments) => manual::project::run(&arguments),
         },
     }
 }
@@ -159,6 +166,8 @@ fn fix() -> Result<End> {
 
 /// Prints the table of a test of the command line.
 fn bad_input() -> Result<End> {
-    pass(&mut cargo(&words("test --quiet --package atomix-cli --test bad_input -- --nocapture")))?;
+    pass(&mut cargo(&words(
+        "test --quiet --package atomix-cli --test processes bad_input:: -- --nocapture",
+    )))?;
     Ok(End::Passed)
 }

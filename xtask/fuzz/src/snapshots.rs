@@ -62,7 +62,9 @@ pub(crate) fn assemble(input: &[u8]) -> Bytes {
     }
     snapshot.extend_from_slice(MACHINE);
     let begin = snapshot.len();
-    of_machine.iter().for_each(|part| codec::put_part(&mut snapshot, part));
+    for part in &of_machine {
+        codec::put_part(&mut snapshot, part);
+    }
     let length = (snapshot.len() - begin) as u64;
     snapshot.extend_from_slice(&length.to_le_bytes());
     snapshot.freeze()

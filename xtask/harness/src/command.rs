@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use crate::task::{Context as _, Result};
 
 /// Returns a call of the cargo that runs this task.
-pub(crate) fn cargo(arguments: &[&str]) -> Command {
+pub fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments);
     // `cargo run` has set these variables. If a build script watches them, cargo would build its crate and
@@ -19,19 +19,19 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 }
 
 /// Runs a command, which must succeed. It prints to the output of this task.
-pub(crate) fn pass(command: &mut Command) -> Result<()> {
+pub fn pass(command: &mut Command) -> Result<()> {
     let status = command.status().context(format_args!("{command:?}"))?;
     ensure!(status.success(), "{command:?}: {status}");
     Ok(())
 }
 
 /// Splits a command line whose words have no blanks.
-pub(crate) fn words(line: &str) -> Vec<&str> {
+pub fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
 /// Runs a command, which must succeed, and returns what it prints.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub fn output(command: &mut Command) -> Result<String> {
     let Output { status, stdout, stderr } = command.output().context(format_args!("{command:?}"))?;
     ensure!(status.success(), "{command:?}: {status}: {}", String::from_utf8_lossy(&stderr).trim());
     Ok(String::from_utf8_lossy(&stdout).into_owned())

@@ -1,77 +1,40 @@
-//! Real server processes: the binary, options and logs that the tasks share.
+//! Real server processes: calls of the binary, data directories, and the end of a cluster.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::SystemTime;
 
-use atomix::Status;
 use atomix_cli::cluster::Cluster;
 use tokio::process::Command;
 
-use crate::command::{cargo, pass};
-use crate::metadata::Metadata;
 use crate::task::{Context as _, End, Result};
 
 /// Lines of a server's log that are shown after a failure.
 const LOG_LINES: usize = 12;
 
-/// Options of tasks that start server processes.
-#[derive(clap::Args)]
-pub(crate) struct Options {
-    /// Seed of all random choices
-    #[arg(long, default_value_t = u64::from(std::process::id()), hide_default_value = true)]
-    pub(crate) seed: u64,
-    /// Server binary; built if not given
-    #[arg(long, value_name = "BINARY")]
-    with: Option<PathBuf>,
-}
-
-impl Options {
-    /// Returns the server's binary.
-    pub(crate) fn executable(&self) -> Result<PathBuf> {
-        self.with.clone().map_or_else(build, Ok)
-    }
-}
-
-/// Builds the server in the profile of this process, and returns its path.
-pub(crate) fn build() -> Result<PathBuf> {
-    let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
-    // Together with this tool: alone, the server's dependencies would have fewer features and be compiled
-    // again.
-    let packages = ["--package", "atomix-cli", "--package", "xtask", "--bins", "--profile", profile];
-    pass(cargo(&["build", "--quiet", "--locked"]).args(packages))?;
-    let folder = if profile == "dev" { "debug" } else { profile };
-    Ok(Metadata::load()?.target_directory.join(folder).join("atomix"))
-}
-
 /// Returns a call of the binary `atomix` as a client of these servers. The words of `line` have no blanks.
-pub(crate) fn atomix(executable: &Path, servers: &[String], line: &str) -> Command {
+pub fn atomix(executable: &Path, servers: &[String], line: &str) -> Command {
     let mut command = Command::new(executable);
     command.args(line.split(' ')).env("ATOMIX_CLUSTER", servers.join(",")).stdin(Stdio::null());
     command
 }
 
 /// Runs a program. Returns its exit code, its output and its errors.
-pub(crate) async fn finish(command: &mut Command) -> Result<(Option<i32>, String, String)> {
+pub async fn finish(command: &mut Command) -> Result<(Option<i32>, String, String)> {
     let output = command.kill_on_drop(true).output().await;
     let Output { status, stdout, stderr } = output.context(command.as_std().get_program().display())?;
     Ok((status.code(), String::from_utf8_lossy(&stdout).into(), String::from_utf8_lossy(&stderr).into()))
 }
 
-/// Returns the number of a log's segment from the name of its file.
-pub(crate) fn segment_number(file: &str) -> Option<u64> {
-    u64::from_str_radix(file.strip_prefix("log-")?.strip_suffix(".seg")?, 16).ok()
-}
-
 /// Returns the length of a file's contents without the zeros at their end.
-pub(crate) fn used(bytes: &[u8]) -> usize {
+pub fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Runs a task until it ends or the user interrupts it. In both cases, what the task has started or mounted
 /// is gone afterwards.
-pub(crate) fn run(task: impl Future<Output = Result<End>>) -> Result<End> {
+pub fn run(task: impl Future<Output = Result<End>>) -> Result<End> {
     tokio::runtime::Runtime::new()?.block_on(async {
         tokio::select! {
             ended = task => ended,
@@ -85,7 +48,7 @@ pub(crate) fn run(task: impl Future<Output = Result<End>>) -> Result<End> {
 
 /// Stops a cluster, and returns how its task ended. After a failure, the status and the last log lines of
 /// each server are added.
-pub(crate) async fn stop<T>(cluster: Cluster, ended: Result<T>) -> Result<T> {
+pub async fn stop<T>(cluster: Cluster, ended: Result<T>) -> Result<T> {
     let state = if ended.is_err() { state(&cluster).await } else { String::new() };
     let stopped = cluster.stop().await;
     let ended = ended.map_err(|problem| format!("{problem}\n{state}"))?;
@@ -94,7 +57,7 @@ pub(crate) async fn stop<T>(cluster: Cluster, ended: Result<T>) -> Result<T> {
 }
 
 /// Returns names, lengths and modification times of the files in a data directory.
-pub(crate) fn files(directory: &Path) -> std::io::Result<BTreeMap<String, (u64, SystemTime)>> {
+pub fn files(directory: &Path) -> std::io::Result<BTreeMap<String, (u64, SystemTime)>> {
     let mut files = BTreeMap::new();
     for file in std::fs::read_dir(directory)? {
         let file = file?;
@@ -118,16 +81,4 @@ async fn state(cluster: &Cluster) -> String {
         text += &format!("-- server {number} of {size}: {status:?}; its log ends with\n{last}\n");
     }
     text
-}
-
-/// Checks that no server reports damage, since the servers were only interrupted. An interrupted write may
-/// leave one of two copies incomplete: that is no damage, since the other copy is whole.
-pub(crate) async fn check_undamaged(cluster: &Cluster) -> Result<()> {
-    for (server, status) in (1..).zip(cluster.statuses().await) {
-        let Some(Status { damage, abstains_until, .. }) = status else { continue };
-        let harmless = damage.iter().all(|damage| damage.contains("the other copy is whole"));
-        ensure!(harmless, "server {server} reports damage: {damage:?}");
-        ensure!(abstains_until.is_none(), "server {server} does not vote before {abstains_until:?}");
-    }
-    Ok(())
 }

@@ -1,24 +1,27 @@
-//! What all tasks share.
+//! How a task fails and ends.
 
 use std::fmt::Display;
-use std::path::Path;
 use std::process::ExitCode;
 
 /// Why a task could not go on, or what it found.
-pub(crate) type Problem = Box<dyn std::error::Error + Send + Sync>;
-pub(crate) type Result<T, E = Problem> = std::result::Result<T, E>;
+pub type Problem = Box<dyn std::error::Error + Send + Sync>;
+/// The result of a task, or of one of its steps.
+pub type Result<T, E = Problem> = std::result::Result<T, E>;
 
 /// Returns from the function with a problem. Takes the arguments of `format!`.
+#[macro_export]
 macro_rules! bail {
     ($($message:tt)+) => { return Err(format!($($message)+).into()) };
 }
 
 /// As `assert!`, but returns a problem. So the task can still clean up and describe its servers.
+#[macro_export]
 macro_rules! ensure {
-    ($condition:expr, $($message:tt)+) => { if !$condition { bail!($($message)+) } };
+    ($condition:expr, $($message:tt)+) => { if !$condition { $crate::bail!($($message)+) } };
 }
 
-pub(crate) trait Context<T> {
+/// Adds context to an error.
+pub trait Context<T> {
     /// Puts the place or step of a failure before its message.
     fn context(self, place: impl Display) -> Result<T>;
 }
@@ -31,12 +34,14 @@ impl<T, E: Display> Context<T> for Result<T, E> {
 
 /// How a task ended that could go on to its end.
 #[derive(Debug, PartialEq)]
-pub(crate) enum End {
+pub enum End {
+    /// All checks of the task hold.
     Passed,
     /// The task has printed what failed.
     Failed,
     /// This machine can't run the task, for this reason.
     Skipped(String),
+    /// The task exits with this code, such as that of another program.
     Code(ExitCode),
 }
 
@@ -48,11 +53,6 @@ impl From<bool> for End {
 
 /// Returns an error in the arguments that `clap` can't find. It ends this tool with the same exit code as
 /// other wrong arguments.
-pub(crate) fn usage(problem: impl Display) -> Problem {
+pub fn usage(problem: impl Display) -> Problem {
     clap::Error::raw(clap::error::ErrorKind::ValueValidation, problem).into()
-}
-
-/// The workspace's folder.
-pub(crate) fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }

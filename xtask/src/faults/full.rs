@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 use atomix::Status;
 use atomix_cli::cluster::until;
 use atomix_cli::exit::Exit;
+use harness::load::{WAIT, wait_for};
 use tokio::task::JoinSet;
 
 use super::disk::Disk;
-use super::{ON, Site};
-use crate::load::{WAIT, wait_for};
+use super::{PROOF_OF_PROGRESS, Site};
 use crate::server::{self, atomix, finish};
 use crate::task::{Context as _, End, Result};
 
@@ -45,7 +45,7 @@ const REFILL: Duration = Duration::from_millis(10);
 const FILLS: Duration = Duration::from_secs(20);
 
 #[derive(clap::Args)]
-pub(crate) struct Asked {
+pub(crate) struct Arguments {
     /// Number of rounds, each with one and with all disks full
     #[arg(long, default_value_t = 2)]
     rounds: u64,
@@ -62,24 +62,24 @@ struct Servers {
     fillers: BTreeMap<usize, JoinSet<()>>,
 }
 
-pub(crate) async fn run(asked: &Asked) -> Result<End> {
+pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     if let Err(why) = Disk::probe() {
         return Ok(End::Skipped(why.to_string()));
     }
-    let executable = asked.options.executable()?;
+    let executable = arguments.options.executable()?;
     let begin = Instant::now();
     let mut acknowledged = 0;
     let mut refused = 0;
     for segment in [AMPLE, SCANT] {
         let mut servers = Servers::start(&executable, segment)?;
         let ended =
-            if segment == AMPLE { servers.rounds(asked.rounds).await } else { servers.used_up().await };
+            if segment == AMPLE { servers.rounds(arguments.rounds).await } else { servers.used_up().await };
         servers.fillers.clear();
         acknowledged += servers.site.load.acknowledged();
         refused += servers.site.load.counts().full;
         servers.site.stop(ended).await?;
     }
-    println!("{} rounds of full disks, and reserves used up ({:.0?})", asked.rounds, begin.elapsed());
+    println!("{} rounds of full disks, and reserves used up ({:.0?})", arguments.rounds, begin.elapsed());
     println!("  {acknowledged} acknowledged writes, 0 lost; {refused} refused for want of room, 0 done");
     Ok(End::Passed)
 }
@@ -99,8 +99,10 @@ impl Servers {
 
     /// Lets refusals use up small reserves, so that no server can write anything, not even a vote.
     async fn used_up(&mut self) -> Result<()> {
-        self.site.load.progress(ON).await?;
-        (0..3).try_for_each(|server| self.fill(server))?;
+        self.site.load.progress(PROOF_OF_PROGRESS).await?;
+        for server in 0..3 {
+            self.fill(server)?;
+        }
         let no_leader = until("all servers to stop leading", REFUSED, async || {
             let statuses = self.site.cluster.statuses().await;
             statuses.iter().flatten().all(|status| status.role != "leader").then_some(())
@@ -108,12 +110,14 @@ impl Servers {
         let led = if no_leader.await.is_ok() { "no server led any more" } else { "they lasted" };
         let refused = self.site.load.counts().full;
         println!("full-disk: reserves of {SCANT} bytes, {refused} refused writes: {led}");
-        (0..3).try_for_each(|server| self.empty(server))?;
+        for server in 0..3 {
+            self.empty(server)?;
+        }
         self.recovered().await
     }
 
     async fn rounds(&mut self, times: u64) -> Result<()> {
-        self.site.load.progress(ON).await?;
+        self.site.load.progress(PROOF_OF_PROGRESS).await?;
         for round in 1..=times {
             for (role, offset) in [("leader", 0), ("follower", 1)] {
                 let victim = (self.site.cluster.leader(WAIT).await? + offset) % 3;
@@ -130,7 +134,7 @@ impl Servers {
         self.fill(victim)?;
         self.reports(victim, "its full disk", |status| status.full && !status.is_ready()).await?;
         self.reports(victim, "that it does not lead", |status| status.role != "leader").await?;
-        self.site.load.progress(ON).await?;
+        self.site.load.progress(PROOF_OF_PROGRESS).await?;
         self.site.load.check().await?;
         self.empty(victim)?;
         self.recovered().await
@@ -139,9 +143,13 @@ impl Servers {
     /// All disks full: commands are refused, and queries are answered.
     async fn all(&mut self) -> Result<()> {
         let pids = [0, 1, 2].map(|server| self.site.cluster.pid(server));
-        (0..3).try_for_each(|server| self.fill(server))?;
+        for server in 0..3 {
+            self.fill(server)?;
+        }
         self.read_only().await?;
-        (0..3).try_for_each(|server| self.empty(server))?;
+        for server in 0..3 {
+            self.empty(server)?;
+        }
         self.recovered().await?;
         let after = [0, 1, 2].map(|server| self.site.cluster.pid(server));
         if pids == after { Ok(()) } else { Err("a server has ended and was started again".into()) }
@@ -150,7 +158,9 @@ impl Servers {
     /// As [`Servers::all`], but the servers are killed and start on full disks. Then one disk after the other
     /// has room again.
     async fn all_started_again(&mut self) -> Result<()> {
-        (0..3).try_for_each(|server| self.fill(server))?;
+        for server in 0..3 {
+            self.fill(server)?;
+        }
         self.read_only().await?;
         for server in 0..3 {
             self.site.cluster.kill(server).await?;
@@ -162,7 +172,7 @@ impl Servers {
         self.reports(0, "a disk with room", |status| !status.full).await?;
         self.refused().await?;
         self.empty(1)?;
-        self.site.load.progress(ON).await?;
+        self.site.load.progress(PROOF_OF_PROGRESS).await?;
         self.empty(2)?;
         self.recovered().await
     }
@@ -225,7 +235,7 @@ impl Servers {
         for server in 0..3 {
             self.reports(server, "that it is ready", Status::is_ready).await?;
         }
-        self.site.load.progress(ON).await?;
+        self.site.load.progress(PROOF_OF_PROGRESS).await?;
         self.site.load.check().await?;
         for server in 0..3 {
             self.site.check_at(server).await?;

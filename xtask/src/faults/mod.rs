@@ -1,15 +1,8 @@
-//! Real server processes on real disks that lose their power, fail or are full, and processes killed at any
-//! system call.
-//!
-//! | module | contents |
-//! |---|---|
-//! | `powercut` | `cargo xtask powercut`: file systems that are shut down under running servers |
-//! | `killpoints` | `cargo xtask killpoints`: servers killed at a system call, and system calls that fail |
-//! | `full` | `cargo xtask full-disk`: disks without room |
-//! | `disk` | an ext4 file system for one task |
-//! | `strace` | system calls that are recorded, delayed or made to fail |
+//! Faults of real servers on real disks: power cuts, failing and full disks, flipped bits, and kills at any
+//! system call. Each public module is one task.
 
 mod disk;
+pub(crate) mod flips;
 pub(crate) mod full;
 pub(crate) mod killpoints;
 pub(crate) mod powercut;
@@ -19,19 +12,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use atomix_cli::cluster::Cluster;
+use harness::load::{Load, WAIT, Writes};
 
 use crate::command::words;
-use crate::load::{Load, WAIT, Writes};
 use crate::server;
 use crate::task::{Context as _, Result};
 
 /// Options with which servers start new segments and take snapshots all the time. So each fault meets some
 /// change of files.
-const OFTEN: &str = "--heartbeat 20ms --election-timeout 100ms..200ms --snapshot-log-bytes 100000";
+const BUSY_FILES: &str = "--heartbeat 20ms --election-timeout 100ms..200ms --snapshot-log-bytes 100000";
 /// Length of a segment that goes with these options.
 const SEGMENT: u64 = 65_536;
 /// Acknowledged writes that show that a cluster works.
-const ON: u64 = 200;
+const PROOF_OF_PROGRESS: u64 = 200;
 
 /// A cluster of server processes under load.
 struct Site {
@@ -42,7 +35,7 @@ struct Site {
 impl Site {
     /// Prepares servers, and starts writers that wait for them.
     fn prepare(executable: &Path, servers: usize, segment_bytes: u64, writers: u64) -> Result<Self> {
-        let options = format!("{OFTEN} --segment-bytes {segment_bytes}");
+        let options = format!("{BUSY_FILES} --segment-bytes {segment_bytes}");
         let cluster = Cluster::prepare(executable, servers, &words(&options))?;
         Ok(Site { load: load(&cluster, writers), cluster })
     }
@@ -50,7 +43,10 @@ impl Site {
     /// Starts all servers, as children of another program if one is given.
     fn start(&mut self, under: &[String]) -> Result<()> {
         let under: Vec<&str> = under.iter().map(String::as_str).collect();
-        Ok((0..self.cluster.size()).try_for_each(|server| self.cluster.start_server_under(server, &under))?)
+        for server in 0..self.cluster.size() {
+            self.cluster.start_server_under(server, &under)?;
+        }
+        Ok(())
     }
 
     /// Checks that the cluster has all acknowledged writes, that all servers run, and that none reports
@@ -61,8 +57,10 @@ impl Site {
             ended = any_end(&mut self.cluster) => return Err(ended.into()),
         }
         server::check_undamaged(&self.cluster).await?;
-        for server in (0..self.cluster.size()).filter(|_| each) {
-            self.check_at(server).await.context(format!("server {}", server + 1))?;
+        if each {
+            for server in 0..self.cluster.size() {
+                self.check_at(server).await.context(format!("server {}", server + 1))?;
+            }
         }
         Ok(())
     }

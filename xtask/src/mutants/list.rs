@@ -12,6 +12,8 @@ use crate::task::{Context as _, Result, usage};
 
 /// The folder of the patches.
 pub(crate) const FOLDER: &str = "xtask/mutants";
+/// Most names that an error suggests.
+const SUGGESTIONS: usize = 5;
 
 /// A scenario of the simulator, with its name. Its error begins with the name of a checker.
 type Scenario = (&'static str, fn() -> std::result::Result<(), String>);
@@ -51,13 +53,19 @@ impl Mutant {
         Ok(mutants)
     }
 
-    /// Returns the mutant with this name.
+    /// Returns the mutant with this name. The error suggests similar names.
     pub(super) fn named<'a>(all: &'a [Mutant], name: &str) -> Result<&'a Mutant> {
-        let found = all.iter().find(|mutant| mutant.name == name);
-        found.ok_or_else(|| usage(format!("there is no mutant `{name}`")))
+        if let Some(mutant) = all.iter().find(|mutant| mutant.name == name) {
+            return Ok(mutant);
+        }
+        let advice = match &near_names(all.iter().map(|mutant| mutant.name.as_str()), name)[..] {
+            [] => "`cargo xtask mutants --list` prints all".to_owned(),
+            names => format!("did you mean `{}`?", names.join("`, `")),
+        };
+        Err(usage(format!("there is no mutant `{name}`; {advice}")))
     }
 
-    fn parse(name: &str, text: &str) -> Result<Mutant> {
+    pub(super) fn parse(name: &str, text: &str) -> Result<Mutant> {
         let (head, _) =
             text.split_once("\n\n").ok_or("there is no empty line between its head and its diff")?;
         let field = |wanted: &str| {
@@ -94,8 +102,10 @@ impl Mutant {
         let calls = added.flat_map(|line| line.split("mutant::active(\"").skip(1));
         let switches: Vec<&str> = calls.filter_map(|call| call.split('"').next()).collect();
         ensure!(!switches.is_empty(), "nothing in it calls `mutant::active(\"{}\")`", self.name);
-        let other = switches.iter().find(|name| **name != self.name);
-        other.map_or(Ok(()), |name| Err(format!("it uses the switch of `{name}`").into()))
+        for switch in switches {
+            ensure!(switch == self.name, "it uses the switch of `{switch}`");
+        }
+        Ok(())
     }
 
     /// Whether the simulator must catch it.
@@ -111,6 +121,17 @@ impl Mutant {
         let test = self.test.as_ref().map(|test| format!("the test {}::{}", test.package, test.name));
         seeds.into_iter().chain(directed).chain(test).collect::<Vec<_>>().join(" and ")
     }
+}
+
+/// Returns the names that contain `wrong` or differ little from it, the nearest first.
+fn near_names<'a>(names: impl Iterator<Item = &'a str>, wrong: &str) -> Vec<&'a str> {
+    let wrong = wrong.trim_end_matches(".patch").to_lowercase().replace('-', "_");
+    let distance = |name: &str| strsim::damerau_levenshtein(name, &wrong);
+    let is_near = |name: &&str| name.contains(&wrong) || distance(name) <= wrong.len() / 3;
+    let mut near: Vec<&str> = names.filter(is_near).collect();
+    near.sort_by_key(|name| distance(name));
+    near.truncate(SUGGESTIONS);
+    near
 }
 
 /// A test, as the head of a patch names it.
@@ -182,14 +203,17 @@ fn simulated_failure(report: &str) -> Option<(&str, &str)> {
 mod tests {
     use super::*;
 
-    const GOOD: &str = "bug: it is wrong\nseeds: core\ntest: raft rules figure_8\nfails: lost\ncheckers: I3 I4\n\n\
-                        +++ b/a.rs\n@@ -1 +1 @@\n-right\n+if mutant::active(\"B01\")\n";
+    const GOOD: &str = "bug: it is wrong\nseeds: core\ntest: raft rules figure_8\nfails: lost\ncheckers: LogMatching ElectionSafety\n\n\
+                        +++ b/a.rs\n@@ -1 +1 @@\n-right\n+if mutant::active(\"lost_write\")\n";
 
     #[test]
     fn a_head_is_read() {
-        let mutant = Mutant::parse("B01", GOOD).expect("a mutant");
+        let mutant = Mutant::parse("lost_write", GOOD).expect("a mutant");
         assert_eq!((mutant.bug.as_str(), mutant.checkers.len()), ("it is wrong", 2));
-        assert_eq!(mutant.caught_by(), "I3, I4 in seeds core and the test raft::figure_8");
+        assert_eq!(
+            mutant.caught_by(),
+            "LogMatching, ElectionSafety in seeds core and the test raft::figure_8"
+        );
     }
 
     #[test]
@@ -200,13 +224,23 @@ mod tests {
             ("test: raft rules", "directed:", "directed: there is no scenario `figure_8`"),
             ("raft rules", "raft", "test: expected CRATE TARGET NAME"),
             ("fails: lost\n", "", "`fails:` is missing: a part of the test's message"),
-            ("\"B01\"", "\"B02\"", "it uses the switch of `B02`"),
-            ("mutant::active", "active", "nothing in it calls `mutant::active(\"B01\")`"),
+            ("\"lost_write\"", "\"stale_read\"", "it uses the switch of `stale_read`"),
+            ("mutant::active", "active", "nothing in it calls `mutant::active(\"lost_write\")`"),
         ] {
             assert!(GOOD.contains(good));
-            let found = Mutant::parse("B01", &GOOD.replace(good, bad)).map_err(|found| found.to_string());
+            let found =
+                Mutant::parse("lost_write", &GOOD.replace(good, bad)).map_err(|found| found.to_string());
             assert_eq!(found.err().as_deref(), Some(problem));
         }
+    }
+
+    #[test]
+    fn a_wrong_name_gets_the_near_ones() {
+        let near =
+            |wrong| near_names(["vote_before_sync", "ack_before_sync", "stale_read"].into_iter(), wrong);
+        assert_eq!(near("ack-before-sync"), ["ack_before_sync", "vote_before_sync"]);
+        assert_eq!(near("stale"), ["stale_read"]);
+        assert_eq!(near("other"), [""; 0]);
     }
 
     /// Finds renamed tests without a build.

@@ -21,14 +21,16 @@ use crate::task::{End, Result};
 
 use hunt::{Effort, Found};
 pub(crate) use list::Mutant;
-use planted::Planted;
+use planted::PlantedCopy;
 pub(crate) use planted::elsewhere;
 
 /// Mutants that are searched for if none is named.
 const ROTATING: usize = 5;
+const KILLED: &str = "killed";
+const ALIVE: &str = "ALIVE";
 
 #[derive(clap::Args)]
-pub(crate) struct Asked {
+pub(crate) struct Arguments {
     /// Names of mutants; by default five, others on another day
     names: Vec<String>,
     /// Search for all mutants
@@ -44,37 +46,37 @@ pub(crate) struct Asked {
     effort: Effort,
 }
 
-pub(crate) fn run(asked: &Asked) -> Result<End> {
+pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let all = Mutant::all(crate::task::root())?;
-    if asked.list {
+    if arguments.list {
         print_list(&all);
         return Ok(End::Passed);
     }
-    let chosen = chosen(asked, &all)?;
+    let chosen = chosen(arguments, &all)?;
     crate::seeds::hush();
     if planted::is_planted() {
         for mutant in chosen {
-            println!("{}", serde_json::json!(hunt::search(mutant, asked.effort)?));
+            println!("{}", serde_json::json!(hunt::search(mutant, arguments.effort)?));
         }
         return Ok(End::Passed);
     }
-    let planted = Planted::copy(&all)?;
+    let planted = PlantedCopy::copy(&all)?;
     if chosen.iter().any(|mutant| mutant.is_simulated()) {
         planted.build(false)?;
     }
-    Ok(report(&chosen, asked.effort, &planted)?.into())
+    Ok(report(&chosen, arguments.effort, &planted)?.into())
 }
 
-fn chosen<'a>(asked: &Asked, all: &'a [Mutant]) -> Result<Vec<&'a Mutant>> {
-    if asked.all {
+fn chosen<'a>(arguments: &Arguments, all: &'a [Mutant]) -> Result<Vec<&'a Mutant>> {
+    if arguments.all {
         return Ok(all.iter().collect());
     }
-    if asked.names.is_empty() {
+    if arguments.names.is_empty() {
         let day = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() / 86_400);
         let first = usize::try_from(day).unwrap_or(0).wrapping_mul(ROTATING) % all.len().max(1);
         return Ok(all.iter().cycle().skip(first).take(ROTATING.min(all.len())).collect());
     }
-    asked.names.iter().map(|name| Mutant::named(all, name)).collect()
+    arguments.names.iter().map(|name| Mutant::named(all, name)).collect()
 }
 
 fn print_list(mutants: &[Mutant]) {
@@ -85,52 +87,99 @@ fn print_list(mutants: &[Mutant]) {
     }
 }
 
-/// Searches for mutants. Returns whether the named checkers caught all of them.
-fn report(mutants: &[&Mutant], effort: Effort, planted: &Planted) -> Result<bool> {
-    println!("{:<34} {:<24}   seed  seeds  directed        s  without  others", "mutant", "by seed");
-    let mut good = true;
+/// Searches for mutants, and prints the results. Returns whether the named checkers caught all of them.
+fn report(mutants: &[&Mutant], effort: Effort, planted: &PlantedCopy) -> Result<bool> {
+    let width = mutants.iter().map(|mutant| mutant.name.len()).max().unwrap_or(0);
+    let mut failures = Vec::new();
     // Tests that have passed without a bug. Each runs only once for all mutants that name it.
     let mut passed = BTreeSet::new();
     for mutant in mutants {
         let begin = Instant::now();
         let mut found =
             if mutant.is_simulated() { planted.search(mutant, effort)? } else { Found::default() };
-        let mut clean = passes_without(mutant, &found);
+        let mut passes_without_bug = passes_without(mutant, &found);
         if let Some(test) = &mutant.test {
             if passed.contains(&test.id()) || planted.test(test, None)?.is_none() {
                 passed.insert(test.id());
             } else {
-                clean = false;
+                passes_without_bug = false;
             }
             match planted.test(test, Some(mutant))? {
                 Some(panic) if test.expects(&panic) => found.directed = Some("test".into()),
-                other => found.others.extend(other),
+                Some(panic) => _ = found.others.insert(panic),
+                None => {}
             }
         }
-        // A dash means that the patch does not name this kind of search.
-        let missed = |meant: bool| if meant { "ALIVE" } else { "-" };
-        let by_seed = found.by_seed.as_ref().map_or(missed(mutant.seeds.is_some()), |(checker, _)| checker);
-        let is_directed = mutant.directed.is_some() || mutant.test.is_some();
-        let directed = found.directed.as_deref().unwrap_or(missed(is_directed));
-        println!(
-            "{:<34} {by_seed:<24} {:>6} {:>6}  {directed:<9} {:>7.1}  {:<8} {}",
-            mutant.name,
-            found.by_seed.as_ref().map_or("-".to_owned(), |(_, seed)| seed.to_string()),
-            found.seeds,
-            begin.elapsed().as_secs_f64(),
-            if clean { "passes" } else { "FAILS" },
-            Vec::from_iter(found.others).join(" ")
-        );
-        good &= clean && by_seed != "ALIVE" && directed != "ALIVE";
+
+        let (result, details) = describe(mutant, &found, passes_without_bug);
+        println!("{:<width$}  {result:<6} {:>6.1} s  {details}", mutant.name, begin.elapsed().as_secs_f64());
+        if result != KILLED {
+            failures.push(mutant.name.as_str());
+        }
     }
-    Ok(good)
+    println!("mutants: {} of {} killed", mutants.len() - failures.len(), mutants.len());
+    if !failures.is_empty() {
+        println!("mutants: again: cargo xtask mutants {}", failures.join(" "));
+    }
+    Ok(failures.is_empty())
+}
+
+/// Returns the result of a mutant in one word, and what each search that its patch names has found.
+fn describe(mutant: &Mutant, found: &Found, passes_without_bug: bool) -> (&'static str, String) {
+    let mut result = KILLED;
+    let mut details = Vec::new();
+    if let Some((checker, seed)) = &found.by_seed {
+        details.push(format!("{checker} in seed {seed}"));
+    } else if mutant.seeds.is_some() {
+        result = ALIVE;
+        details.push(format!("not caught in {} seeds", found.seeds));
+    }
+    let place = if mutant.test.is_some() { "its test" } else { "its scenario" };
+    match &found.directed {
+        Some(_) if mutant.test.is_some() => details.push(place.into()),
+        Some(checker) => details.push(format!("{checker} in {place}")),
+        None if mutant.test.is_some() || mutant.directed.is_some() => {
+            result = ALIVE;
+            details.push(format!("not caught in {place}"));
+        }
+        None => {}
+    }
+    if !passes_without_bug {
+        result = "BROKEN";
+        details.push("the check fails without the bug too".into());
+    }
+    if !found.others.is_empty() {
+        let others: Vec<&str> = found.others.iter().map(String::as_str).collect();
+        details.push(format!("not counted: {}", others.join(", ")));
+    }
+    (result, details.join("; "))
 }
 
 /// Whether the seed and the scenario that caught a mutant pass without it.
 fn passes_without(mutant: &Mutant, found: &Found) -> bool {
-    let seed = found.by_seed.as_ref().map(|(_, seed)| *seed);
-    let seed_passes = seed
-        .zip(mutant.seeds)
-        .is_none_or(|(seed, profile)| sim::run(seed, &Options::new(profile)).violation.is_none());
-    seed_passes && mutant.directed.is_none_or(|(_, scenario)| scenario().is_ok())
+    if let (Some((_, seed)), Some(profile)) = (&found.by_seed, mutant.seeds)
+        && sim::run(*seed, &Options::new(profile)).violation.is_some()
+    {
+        return false;
+    }
+    mutant.directed.is_none_or(|(_, scenario)| scenario().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mutant_is_killed_only_if_each_named_search_catches_it() {
+        let head = "bug: b\nseeds: core\ntest: raft lib a\nfails: f\ncheckers: LogMatching\n\n";
+        let diff = "+++ b/a.rs\n@@ -1 +1 @@\n-right\n+if mutant::active(\"lost_write\")\n";
+        let mutant = Mutant::parse("lost_write", &[head, diff].concat()).expect("a mutant");
+        let mut found = Found { seeds: 9, directed: Some("test".into()), ..Found::default() };
+        assert_eq!(describe(&mutant, &found, true), (ALIVE, "not caught in 9 seeds; its test".into()));
+        found.by_seed = Some(("LogMatching".into(), 7));
+        assert_eq!(describe(&mutant, &found, true), (KILLED, "LogMatching in seed 7; its test".into()));
+        assert_ne!(describe(&mutant, &found, false).0, KILLED);
+        found.directed = None;
+        assert_eq!(describe(&mutant, &found, true).0, ALIVE);
+    }
 }

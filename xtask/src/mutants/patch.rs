@@ -118,7 +118,9 @@ pub(super) fn apply<'a>(
 ) -> Result<BTreeMap<String, String>, Vec<String>> {
     let mut by_file: BTreeMap<&str, Vec<(&str, &Hunk)>> = BTreeMap::new();
     for (patch, hunks) in patches {
-        hunks.iter().for_each(|hunk| by_file.entry(&hunk.file).or_default().push((patch, hunk)));
+        for hunk in hunks {
+            by_file.entry(&hunk.file).or_default().push((patch, hunk));
+        }
     }
     let mut changed = BTreeMap::new();
     let mut problems = Vec::new();

@@ -36,27 +36,27 @@ pub(crate) fn elsewhere(mutant: &str) -> Result<Option<End>> {
     let mutants = Mutant::all(crate::task::root())?;
     Mutant::named(&mutants, mutant)?;
     let task: Vec<String> = std::env::args().skip(1).collect();
-    let planted = Planted::copy(&mutants)?;
+    let planted = PlantedCopy::copy(&mutants)?;
     planted.build(task.first().is_some_and(|task| task == "flips"))?;
     let code = planted.command(mutant).args(task).status()?.code().unwrap_or(1);
     Ok(Some(End::Code(u8::try_from(code).unwrap_or(1).into())))
 }
 
 /// A copy of the source with all bugs in it, each behind its switch.
-pub(super) struct Planted {
+pub(super) struct PlantedCopy {
     folder: PathBuf,
     /// The target folder of the original, which has the dependencies already.
     target: PathBuf,
 }
 
-impl Planted {
+impl PlantedCopy {
     /// Updates the copy.
-    pub(super) fn copy(mutants: &[Mutant]) -> Result<Planted> {
+    pub(super) fn copy(mutants: &[Mutant]) -> Result<PlantedCopy> {
         let target = Metadata::load()?.target_directory;
         let folder = target.join("mutants");
         let files = source(crate::task::root(), mutants)?;
         copy::write(&folder, &files).context(folder.display())?;
-        Ok(Planted { folder, target })
+        Ok(PlantedCopy { folder, target })
     }
 
     fn cargo(&self, task: &str) -> Command {
@@ -70,8 +70,12 @@ impl Planted {
     pub(super) fn build(&self, with_servers: bool) -> Result<()> {
         let mut build = self.cargo("build");
         build.args(["--offline", "--package", PACKAGE]);
-        build.args((PROFILE == "release").then_some("--release"));
-        build.args((!with_servers).then_some("--no-default-features"));
+        if PROFILE == "release" {
+            build.arg("--release");
+        }
+        if !with_servers {
+            build.arg("--no-default-features");
+        }
         pass(&mut build).context("the source with all mutants does not build")
     }
 

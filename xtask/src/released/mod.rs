@@ -8,10 +8,10 @@
 //! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost |
 //! | `programs` | programs written against its public API compile unchanged, and pass |
 
+mod binaries;
 mod client;
 mod data;
 mod kinds;
-mod mirror;
 mod old;
 mod programs;
 mod release;
@@ -19,7 +19,7 @@ mod upgrade;
 
 use crate::server;
 use crate::task::{Context as _, End, Result};
-use mirror::Mirror;
+use binaries::Binaries;
 use release::Release;
 
 /// One part of the task.
@@ -41,17 +41,17 @@ pub(crate) async fn run(part: Option<Part>) -> Result<End> {
         match part {
             Part::Data => {
                 let binary = server::build()?;
-                let mirror = Mirror::build(&releases)?;
+                let binaries = Binaries::build(&releases)?;
                 // The checks mostly wait, and the data of each release has its own addresses.
                 let [first, second] = releases
                     .each_ref()
-                    .map(async |release| report(release, data::check(release, &binary, &mirror).await));
+                    .map(async |release| report(release, data::check(release, &binary, &binaries).await));
                 tokio::try_join!(first, second)?;
             }
             Part::Programs => {
-                let mirror = Mirror::build(&releases)?;
+                let binaries = Binaries::build(&releases)?;
                 for release in &releases {
-                    report(release, programs::check(release, &mirror).await)?;
+                    report(release, programs::check(release, &binaries).await)?;
                 }
             }
             Part::Upgrade => {

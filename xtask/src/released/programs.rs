@@ -5,8 +5,8 @@ use std::path::Path;
 
 use tokio::process::Command;
 
+use super::binaries::Binaries;
 use super::client::unconfigured;
-use super::mirror::Mirror;
 use super::release::{Release, WAIT};
 use crate::server::finish;
 use crate::task::{Context as _, Result};
@@ -15,20 +15,20 @@ use crate::task::{Context as _, Result};
 const SHOP: &str = "compat-shop";
 const SHOP_BACKUP: &str = "programs/calls/src/shop.backup";
 
-pub(super) async fn check(release: &Release, mirror: &Mirror) -> Result<String> {
-    let programs = Vec::from_iter(mirror.programs(release));
+pub(super) async fn check(release: &Release, binaries: &Binaries) -> Result<String> {
+    let programs = Vec::from_iter(binaries.programs(release));
     ensure!(!programs.is_empty(), "it has no programs");
     let scratch = tempfile::tempdir()?;
     for program in &programs {
-        mirror.check_features(program).context(&program.name)?;
-        let mut command = call(&mirror.binary(&program.name));
+        binaries.check_features(program).context(&program.name)?;
+        let mut command = call(&binaries.binary(&program.name));
         if program.name == SHOP {
             command.arg("restore").arg(release.folder.join(SHOP_BACKUP)).args(["--data-dir", "restored"]);
         }
         run(command.current_dir(&scratch)).await.context(&program.name)?;
     }
     if programs.iter().any(|program| program.has_tests) {
-        mirror.test(programs.iter().copied())?;
+        binaries.test(programs.iter().copied())?;
     }
     Ok(format!("its {} programs pass", programs.len()))
 }

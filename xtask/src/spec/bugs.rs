@@ -28,11 +28,6 @@ pub(super) fn parse(page: &str) -> Vec<Bug> {
     bugs.collect()
 }
 
-/// Returns the tests in the last column of another page's tables.
-pub(super) fn tests_in(page: &str) -> Vec<String> {
-    parse(page).into_iter().flat_map(|row| row.caught_by).filter(|name| name.contains("::")).collect()
-}
-
 impl Bug {
     /// Whether anything catches it.
     pub(super) fn is_shown(&self) -> bool {
@@ -70,17 +65,17 @@ mod tests {
         let tree =
             Tree::of([("crates/raft/tests/known_bugs/log.rs", "#[test]\nfn a() {}\n#[test]\nfn b() {}\n")]);
         let page = "| bug | what broke | caught by |\n|---|---|---|\n\
-                    | x#1 | it | `raft::a`, `B01` |\n| x#2 | it | `raft::c`, `B02` |\n\
+                    | x#1 | it | `raft::a`, `lost_write` |\n| x#2 | it | `raft::c`, `stale_read` |\n\
                     | x#3 | it | luck |\n| x#4 | it | not built yet: disks |\n";
         let bugs = parse(page);
         assert_eq!((bugs.len(), bugs.iter().filter(|bug| bug.is_shown()).count()), (4, 2));
         let mut problems = Vec::new();
-        check(&bugs, &tree, &["B01".into()], &mut problems);
+        check(&bugs, &tree, &["lost_write".into()], &mut problems);
         assert_eq!(
             problems,
             [
                 "docs/internals/known-bugs.md: x#2: there is no raft::c",
-                "docs/internals/known-bugs.md: x#2: there is no B02",
+                "docs/internals/known-bugs.md: x#2: there is no stale_read",
                 "docs/internals/known-bugs.md: x#3: nothing catches it",
                 "docs/internals/known-bugs.md: crates/raft/tests/known_bugs has b, and no bug is caught by it",
             ]

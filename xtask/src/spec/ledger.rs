@@ -1,14 +1,14 @@
 //! Reads the rows. A row is the name of a rule and its text, and then indented cells.
 //!
 //! ```text
-//! append_entries_1 [Figure 3.1, §3.5] A request of an earlier term is refused.
+//! R3 A request of an earlier term is refused.
 //!   code: raft/src/rpc/append_entries.rs::on_append_entries
 //!   test: raft::append_entries_1_a_stale_term_is_refused
 //!   mutant: - what is refused leaves nothing behind that a checker could see
 //! ```
 //!
-//! The sections of the dissertation are in brackets. A cell may have several references, and several lines
-//! with the same key.
+//! Sections of the dissertation may follow the name, in brackets. A cell may have several references, and
+//! several lines with the same key.
 
 /// One rule.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl Cell {
 
     pub(super) fn in_full(&self, between: &str) -> String {
         match (&self.references[..], &self.reason[..]) {
-            ([], []) => "MISSING".into(),
+            ([], []) => String::new(),
             ([], reason) => format!("- {}", reason.join(" ")),
             (references, _) => references.join(between),
         }
@@ -110,6 +110,14 @@ pub(super) fn first_cells(page: &str) -> Vec<String> {
     cells.flat_map(|(cell, _)| cell.split(", ")).map(|name| name.trim_matches('`').into()).collect()
 }
 
+/// Returns the threats in the table of a page's section "Threats".
+pub(super) fn threats(page: &str) -> Vec<String> {
+    let section = page.lines().skip_while(|line| *line != "## Threats").skip(1);
+    let rows = section.take_while(|line| !line.starts_with('#')).filter_map(|line| line.strip_prefix("| "));
+    // The first row is the head.
+    rows.skip(1).filter_map(|row| row.split(" | ").next()).map(Into::into).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,6 +144,12 @@ mod tests {
         ] {
             assert!(parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn threats_come_from_their_section_only() {
+        let page = "| a | b |\n## Threats\n| threat | protection |\n|---|---|\n| A lie. | None. |\n## Next\n| c | d |\n";
+        assert_eq!(threats(page), ["A lie."]);
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! `cargo xtask spec`: rule → code → test → mutant.
 //!
-//! The rules come from Ongaro's dissertation (Figures 3.1 and 3.2, chapters 4 to 6 and other parts that this
-//! project uses) and from docs/internals/protocol.md. For each rule, `docs/internals/spec/*.txt` names the
-//! code that follows it, a test, and a deliberate bug that breaks it. This task checks that all of them
-//! exist. An empty cell fails. An exception is a `-` with its reason.
+//! The ledgers in `docs/internals/spec` have a row for each rule of docs/internals/protocol.md, each rule of
+//! Ongaro's dissertation that this project uses, and each threat of docs/operations/security.md. Every row
+//! names tests. A rule of the protocol also names the code that follows it, and a deliberate bug that breaks
+//! it. This task checks that all of them exist. An exception is a `-` with its reason.
 //!
-//! The task also checks that every rule of docs/internals/protocol.md has a row, that every mutant breaks a
-//! rule, and that docs/internals/known-bugs.md refers only to existing tests and mutants.
+//! The task also checks that every mutant breaks a rule, and that docs/internals/known-bugs.md refers only to
+//! existing tests and mutants.
 
 mod bugs;
 mod ledger;
@@ -19,14 +19,34 @@ use crate::task::{Context as _, End, Result};
 use ledger::{Cell, Row};
 use tree::Tree;
 
-/// Files with rows, and the sources of their rules.
-const LEDGERS: [(&str, &str); 2] = [
-    ("docs/internals/spec/dissertation.txt", "the dissertation"),
-    ("docs/internals/spec/protocol.txt", "docs/internals/protocol.md"),
-];
+/// A file with rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ledger {
+    Dissertation,
+    Protocol,
+    Threats,
+}
+
+impl Ledger {
+    const ALL: [Ledger; 3] = [Ledger::Dissertation, Ledger::Protocol, Ledger::Threats];
+
+    fn path(self) -> &'static str {
+        match self {
+            Ledger::Dissertation => "docs/internals/spec/dissertation.txt",
+            Ledger::Protocol => "docs/internals/spec/protocol.txt",
+            Ledger::Threats => "docs/internals/spec/threats.txt",
+        }
+    }
+
+    /// Whether each row needs a cell of this kind.
+    fn requires(self, kind: &str) -> bool {
+        kind == "test" || self == Ledger::Protocol
+    }
+}
+
 const RULES: &str = "docs/internals/protocol.md";
 const CHECKERS: &str = "docs/internals/testing.md";
-/// Has a table of threats with their tests.
+/// Has a table of threats.
 const THREATS: &str = "docs/operations/security.md";
 
 /// Checks all rules, or prints some in full.
@@ -40,14 +60,14 @@ pub(crate) fn run(rules: &[String]) -> Result<End> {
 struct Spec {
     tree: Tree,
     /// The rows of each ledger.
-    rows: Vec<(&'static str, Vec<Row>)>,
+    rows: Vec<(Ledger, Vec<Row>)>,
     /// Names of the rules of docs/internals/protocol.md.
     rules: Vec<String>,
     /// Names of the rows of docs/internals/testing.md.
     checkers: Vec<String>,
     mutants: Vec<String>,
     bugs: Vec<bugs::Bug>,
-    /// Tests in the table of threats.
+    /// Threats of docs/operations/security.md, in the words of that page.
     threats: Vec<String>,
 }
 
@@ -55,15 +75,15 @@ impl Spec {
     fn read(root: &Path) -> Result<Spec> {
         let tree = Tree::read(root)?;
         let mut rows = Vec::new();
-        for (path, source) in LEDGERS {
-            rows.push((source, ledger::parse(tree.text(path)?).context(path)?));
+        for ledger in Ledger::ALL {
+            rows.push((ledger, ledger::parse(tree.text(ledger.path())?).context(ledger.path())?));
         }
         Ok(Spec {
             rules: ledger::rules(tree.text(RULES)?),
             checkers: ledger::first_cells(tree.text(CHECKERS)?),
             mutants: Mutant::all(root)?.into_iter().map(|mutant| mutant.name).collect(),
             bugs: bugs::parse(tree.text(bugs::PAGE)?),
-            threats: bugs::tests_in(tree.text(THREATS)?),
+            threats: ledger::threats(tree.text(THREATS)?),
             rows,
             tree,
         })
@@ -79,7 +99,7 @@ impl Spec {
             (bugs::PAGE, self.bugs.len()),
             (bugs::TESTS, self.tree.tests_below(bugs::TESTS).len()),
         ];
-        let ledgers = LEDGERS.iter().zip(&self.rows).map(|((path, _), (_, rows))| (*path, rows.len()));
+        let ledgers = self.rows.iter().map(|(ledger, rows)| (ledger.path(), rows.len()));
         for (path, found) in pages.into_iter().chain(ledgers) {
             ensure!(found > 0, "nothing was found in {path}; correct its layout, or the code that reads it");
         }
@@ -97,29 +117,37 @@ impl Spec {
         for rule in self.rules.iter().filter(|rule| !self.rows().any(|row| row.name == **rule)) {
             problems.push(format!("{rule}: stands in {RULES} and has no row"));
         }
-        for row in self.rows() {
-            problems.extend(self.problems_of(row).iter().map(|problem| format!("{}: {problem}", row.name)));
+        for threat in self.threats.iter().filter(|threat| !self.rows().any(|row| row.words == **threat)) {
+            problems.push(format!("{THREATS}: \"{threat}\" has no row in {}", Ledger::Threats.path()));
+        }
+        for (ledger, rows) in &self.rows {
+            for row in rows {
+                for problem in self.problems_of(*ledger, row) {
+                    problems.push(format!("{}: {problem}", row.name));
+                }
+            }
         }
         let named: Vec<&String> = self.rows().flat_map(|row| &row.mutant.references).collect();
         for mutant in self.mutants.iter().filter(|mutant| !named.contains(mutant)) {
             problems.push(format!("{mutant}: no rule names this mutant"));
         }
-        for test in self.threats.iter().filter(|test| !self.tree.has_test(test)) {
-            problems.push(format!("{THREATS}: there is no {test}"));
-        }
         bugs::check(&self.bugs, &self.tree, &[&self.checkers[..], &self.mutants].concat(), &mut problems);
         problems
     }
 
-    fn problems_of(&self, row: &Row) -> Vec<String> {
-        let empty = row.cells().into_iter().filter(|(_, cell)| cell.is_empty());
+    fn problems_of(&self, ledger: Ledger, row: &Row) -> Vec<String> {
+        let empty = row.cells().into_iter().filter(|(kind, cell)| cell.is_empty() && ledger.requires(kind));
         let mut problems: Vec<String> = empty.map(|(kind, _)| format!("no {kind}")).collect();
         problems.extend(row.code.references.iter().filter_map(|code| self.tree.find_code(code).err()));
         let tests = row.test.references.iter().filter(|test| !self.tree.has_test(test));
         problems.extend(tests.map(|test| format!("there is no test {test}")));
         let mutants = row.mutant.references.iter().filter(|mutant| !self.mutants.contains(mutant));
         problems.extend(mutants.map(|mutant| format!("there is no mutant {mutant}")));
-        if row.sections.is_empty() && !self.rules.contains(&row.name) {
+        if ledger == Ledger::Threats {
+            if !self.threats.contains(&row.words) {
+                problems.push(format!("has a row and does not stand in {THREATS}"));
+            }
+        } else if row.sections.is_empty() && !self.rules.contains(&row.name) {
             problems.push(format!("has a row and does not stand in {RULES}"));
         }
         problems
@@ -128,8 +156,8 @@ impl Spec {
     /// Prints the table and all problems. Returns whether there are none.
     fn report(&self) -> bool {
         println!("{:<24} {:<50} {:<70} mutant", "rule", "code", "test");
-        for (source, rows) in &self.rows {
-            println!("-- {} rules of {source}", rows.len());
+        for (ledger, rows) in &self.rows {
+            println!("-- {} rows of {}", rows.len(), ledger.path());
             for Row { name, code, test, mutant, .. } in rows {
                 let code = code.in_short(50);
                 let test = test.in_short(70);
@@ -137,14 +165,16 @@ impl Spec {
             }
         }
         let problems = self.problems();
-        problems.iter().for_each(|problem| println!("spec: {problem}"));
+        for problem in &problems {
+            println!("spec: {problem}");
+        }
         let count = |cell: fn(&Row) -> &Cell| self.rows().flat_map(|row| &cell(row).references).count();
         let code = count(|row| &row.code);
         let tests = count(|row| &row.test);
         let named = count(|row| &row.mutant);
         let exceptions = self.rows().flat_map(Row::cells).filter(|(_, cell)| !cell.reason.is_empty()).count();
         let shown = self.bugs.iter().filter(|bug| bug.is_shown()).count();
-        println!("\nspec: {} rules: {code} places in code, {tests} tests", self.rows().count());
+        println!("\nspec: {} rows: {code} places in code, {tests} tests", self.rows().count());
         println!("spec: {} mutants ({named} named); {exceptions} cells are exceptions", self.mutants.len());
         println!("spec: {} known bugs, {shown} of them shown; {} problems", self.bugs.len(), problems.len());
         problems.is_empty()
@@ -156,7 +186,7 @@ impl Spec {
             let row =
                 self.rows().find(|row| row.name == *name).ok_or(format!("there is no rule `{name}`"))?;
             println!("{} ({}): {}", row.name, row.sections, row.words);
-            for (kind, cell) in row.cells() {
+            for (kind, cell) in row.cells().into_iter().filter(|(_, cell)| !cell.is_empty()) {
                 println!("  {kind:<7} {}", cell.in_full("\n          "));
             }
         }
@@ -175,17 +205,16 @@ mod tests {
         ];
         Spec {
             tree: Tree::of(files),
-            rows: vec![("a page", ledger::parse(row).expect("a row"))],
+            rows: vec![(Ledger::Protocol, ledger::parse(row).expect("a row"))],
             rules: vec!["R1".into()],
             checkers: Vec::new(),
-            mutants: vec!["B01".into()],
+            mutants: vec!["lost_write".into()],
             bugs: Vec::new(),
             threats: Vec::new(),
         }
     }
 
-    const GOOD: &str =
-        "R1 It commits.\n  code: raft/src/commit.rs::advance\n  test: raft::r1_is_shown\n  mutant: B01\n";
+    const GOOD: &str = "R1 It commits.\n  code: raft/src/commit.rs::advance\n  test: raft::r1_is_shown\n  mutant: lost_write\n";
 
     #[test]
     fn a_complete_row_passes() {
@@ -208,8 +237,21 @@ mod tests {
             assert!(GOOD.contains(good));
             assert_eq!(spec(&GOOD.replace(good, planted)).problems(), [problem], "{good} -> {planted}");
         }
-        let unknown = spec(&GOOD.replace("B01", "B02")).problems();
-        assert_eq!(unknown, ["R1: there is no mutant B02", "B01: no rule names this mutant"]);
+        let unknown = spec(&GOOD.replace("lost_write", "stale_read")).problems();
+        assert_eq!(unknown, ["R1: there is no mutant stale_read", "lost_write: no rule names this mutant"]);
+    }
+
+    #[test]
+    fn a_threat_needs_a_row_with_a_test_and_nothing_else() {
+        let problems = |row| {
+            let mut spec = spec(GOOD);
+            spec.threats.push("A member lies.".into());
+            spec.rows.push((Ledger::Threats, ledger::parse(row).expect("a row")));
+            spec.problems()
+        };
+        assert_eq!(problems("lie A member lies.\n  test: raft::r1_is_shown\n"), [""; 0]);
+        assert_eq!(problems("lie A member lies.\n"), ["lie: no test"]);
+        assert_eq!(problems("lie A member errs.\n  test: raft::r1_is_shown\n").len(), 2);
     }
 
     #[test]

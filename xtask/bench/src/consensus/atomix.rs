@@ -16,10 +16,10 @@ use atomix_protocol::{
 };
 use atomix_raft::{Config, Input, Output, Raft, Recovered, Role};
 use bytes::Bytes;
-use measure::Result;
+use harness::task::Result;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::load::{Applied, Cluster, Leader};
+use crate::consensus::load::{AppliedCounter, Cluster, Leader};
 
 /// Capacity of a member's channel, as in openraft.
 const CAPACITY: usize = 65_536;
@@ -62,7 +62,7 @@ pub(crate) async fn start() -> Result<Cluster<Inbox>> {
     // openraft's tail of 1,000.
     let config =
         Config { election_timeout, log_memory_bytes: 1 << 20, log_tail_bytes: 64_000, ..Config::default() };
-    let applied: [Applied; 3] = Default::default();
+    let applied: [AppliedCounter; 3] = Default::default();
     let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel(CAPACITY)).unzip();
     let (elected, mut leaders) = mpsc::unbounded_channel();
     for ((id, receiver), applied) in (1..).zip(receivers).zip(applied.clone()) {
@@ -107,7 +107,7 @@ struct Driver {
     answers: Vec<Input>,
     /// Clients that wait for an entry, by ascending index.
     waiting: VecDeque<(Index, oneshot::Sender<()>)>,
-    applied: Applied,
+    applied: AppliedCounter,
 }
 
 impl Driver {
@@ -130,7 +130,9 @@ impl Driver {
             }
             self.drain(now);
             while !self.answers.is_empty() {
-                self.answers.drain(..).for_each(|answer| self.raft.step(now, answer));
+                for answer in self.answers.drain(..) {
+                    self.raft.step(now, answer);
+                }
                 self.drain(now);
             }
             self.compact(now);

@@ -5,17 +5,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-use measure::Result;
+use harness::task::Result;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-use crate::options::Options;
+use crate::consensus::options::Options;
 
 /// Limit on the wait for a leader, for the last replies, and for the followers.
-const PATIENCE: Duration = Duration::from_secs(10);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of writes in one member's state machine.
-pub(crate) type Applied = Arc<AtomicU64>;
+pub(crate) type AppliedCounter = Arc<AtomicU64>;
 
 /// A client's handle to the leader.
 pub(crate) trait Leader: Clone + Send + 'static {
@@ -26,7 +26,7 @@ pub(crate) trait Leader: Clone + Send + 'static {
 /// Three running members. They stop with their runtime.
 pub(crate) struct Cluster<L> {
     pub(crate) leader: L,
-    pub(crate) applied: [Applied; 3],
+    pub(crate) applied: [AppliedCounter; 3],
 }
 
 /// Starts a cluster, and returns its acknowledged writes per second.
@@ -39,7 +39,8 @@ pub(crate) fn rate<L: Leader>(
 ) -> Result<f64> {
     let members = runtime(options.member_threads.get())?;
     let separate = (options.client_threads > 0).then(|| runtime(options.client_threads)).transpose()?;
-    let cluster = members.block_on(async { timeout(PATIENCE, start).await.map_err(|_| "no leader")? })?;
+    let cluster =
+        members.block_on(async { timeout(OPERATION_TIMEOUT, start).await.map_err(|_| "no leader")? })?;
     separate.as_ref().unwrap_or(&members).block_on(async {
         let warm_up = write_for(&cluster.leader, clients, options.seconds / 4).await?;
         let began = Instant::now();
@@ -62,7 +63,7 @@ async fn write_for(leader: &impl Leader, clients: usize, duration: Duration) -> 
     stop.store(true, Relaxed);
     let mut writes = 0;
     for task in tasks {
-        writes += timeout(PATIENCE, task).await.map_err(|_| "a write got no reply")???;
+        writes += timeout(OPERATION_TIMEOUT, task).await.map_err(|_| "a write got no reply")???;
     }
     Ok(writes)
 }
@@ -77,10 +78,10 @@ async fn client(leader: impl Leader, stop: Arc<AtomicBool>) -> Result<u64> {
 }
 
 /// Waits until every member has applied the acknowledged writes.
-async fn check(applied: &[Applied], acknowledged: u64) -> Result<()> {
+async fn check(applied: &[AppliedCounter], acknowledged: u64) -> Result<()> {
     let began = Instant::now();
     while applied.iter().any(|count| count.load(Relaxed) != acknowledged) {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > OPERATION_TIMEOUT {
             return Err(format!("{acknowledged} writes acknowledged, but {applied:?} applied").into());
         }
         sleep(Duration::from_millis(5)).await;

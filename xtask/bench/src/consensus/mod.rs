@@ -6,16 +6,15 @@
 mod atomix;
 mod load;
 #[cfg(feature = "openraft")]
-mod open;
+mod openraft;
 mod options;
 
-use clap::Parser;
-use measure::Result;
-use measure::rounds::median;
-use measure::text::{cell, integer};
+use harness::task::Result;
 
+use crate::measure::rounds::median;
+use crate::measure::text::{cell, integer};
 use load::rate;
-use options::Options;
+pub(crate) use options::Options;
 
 /// Returns the writes per second of one system with a number of outstanding writes.
 type Measure = fn(&Options, usize) -> Result<f64>;
@@ -24,13 +23,14 @@ type Measure = fn(&Options, usize) -> Result<f64>;
 const SYSTEMS: &[(&str, Measure)] = &[
     ("Atomix", |options, clients| rate(options, clients, atomix::start())),
     #[cfg(feature = "openraft")]
-    ("openraft", |options, clients| rate(options, clients, open::start(open::Appends::Sequential))),
+    ("openraft", |options, clients| rate(options, clients, openraft::start(openraft::Appends::Sequential))),
     #[cfg(feature = "openraft")]
-    ("openraft pipelined", |options, clients| rate(options, clients, open::start(open::Appends::Pipelined))),
+    ("openraft pipelined", |options, clients| {
+        rate(options, clients, openraft::start(openraft::Appends::Pipelined))
+    }),
 ];
 
-fn main() -> Result<()> {
-    let options = Options::parse();
+pub(crate) fn run(options: &Options) -> Result<()> {
     let Options { rounds, seconds, member_threads, client_threads, .. } = options;
     println!("Writes per second: median (min–max) of {rounds} rounds of {seconds:?}.");
     println!("Threads: {member_threads} for the members, {client_threads} more for the clients.");
@@ -43,7 +43,7 @@ fn main() -> Result<()> {
     println!("\n| outstanding | {} | ratio |", names.join(" | "));
     println!("|{}", "--:|".repeat(names.len() + 2));
     for clients in &options.outstanding {
-        println!("| {} | {} |", integer(clients.get()), row(&options, clients.get())?);
+        println!("| {} | {} |", integer(clients.get()), row(options, clients.get())?);
     }
     Ok(())
 }

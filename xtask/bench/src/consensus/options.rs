@@ -3,11 +3,10 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use clap::Parser;
-use measure::text::seconds;
+use crate::measure::text::seconds;
 
 /// Measures consensus alone, with three members in memory, and prints a Markdown table.
-#[derive(Debug, Parser)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Measurements of each system at each load.
     #[arg(long, default_value = "5")]

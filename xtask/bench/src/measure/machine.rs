@@ -5,16 +5,15 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use harness::task::Result;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::Result;
-
 /// Zeros are written in pieces of this length.
-pub const PIECE: usize = 1 << 20;
+pub(crate) const PIECE: usize = 1 << 20;
 
 /// A file that is filled with zeros in advance. Appends wrap around at its end, so it does not grow.
 #[derive(Debug)]
-pub struct RawFile {
+pub(crate) struct RawFile {
     file: File,
     length: u64,
     at: u64,
@@ -22,15 +21,17 @@ pub struct RawFile {
 
 impl RawFile {
     /// Fills an empty file with zeros.
-    pub fn new(file: File, length: u64) -> Result<RawFile> {
+    pub(crate) fn new(file: File, length: u64) -> Result<RawFile> {
         let zeros = vec![0; PIECE];
-        (0..length).step_by(PIECE).try_for_each(|at| file.write_all_at(&zeros, at))?;
+        for at in (0..length).step_by(PIECE) {
+            file.write_all_at(&zeros, at)?;
+        }
         file.sync_all()?;
         Ok(RawFile { file, length, at: 0 })
     }
 
     /// Writes bytes with one call, and syncs them.
-    pub fn append(&mut self, bytes: &[u8]) -> Result<()> {
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<()> {
         if self.at + bytes.len() as u64 > self.length {
             self.at = 0;
         }
@@ -40,39 +41,41 @@ impl RawFile {
     }
 
     /// Appends the same bytes several times, and returns how long that took.
-    pub fn repeat(&mut self, bytes: &[u8], times: usize) -> Result<Duration> {
+    pub(crate) fn repeat(&mut self, bytes: &[u8], times: usize) -> Result<Duration> {
         let begin = Instant::now();
-        (0..times).try_for_each(|_| self.append(bytes))?;
+        for _ in 0..times {
+            self.append(bytes)?;
+        }
         Ok(begin.elapsed())
     }
 }
 
 /// Raises the limit of open files. Servers that start afterwards inherit it.
-pub fn allow_connections() -> Result<()> {
+pub(crate) fn allow_connections() -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
 }
 
 /// Returns the resident memory of a process.
-pub fn resident_mib(pid: u32) -> Result<f64> {
+pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
     let kib = counter(format!("/proc/{pid}/status"), "VmRSS");
     Ok(mib(kib.map_err(|problem| format!("the server has ended: {problem}"))? << 10))
 }
 
 /// Converts bytes to MiB.
-pub fn mib(bytes: u64) -> f64 {
+pub(crate) fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
 /// Returns the processor time that these processes have used since their start, in microseconds.
-pub fn cpu_micros(pids: &[u32]) -> Result<f64> {
+pub(crate) fn cpu_micros(pids: &[u32]) -> Result<f64> {
     // User and system time, counted from the end of the program's name.
     let of_stat = |stat: String| micros(stat.rsplit(')').next().unwrap_or_default(), &[11, 12]);
     pids.iter().map(|pid| of_stat(fs::read_to_string(format!("/proc/{pid}/stat"))?)).sum()
 }
 
 /// Returns the voluntary and involuntary context switches of all threads of these processes.
-pub fn switches(pids: &[u32]) -> f64 {
+pub(crate) fn switches(pids: &[u32]) -> f64 {
     let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task"))).flatten().flatten();
     let names = ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"];
     // A thread may end at any moment.
@@ -81,22 +84,22 @@ pub fn switches(pids: &[u32]) -> f64 {
 }
 
 /// Returns the number in a line `name: number` of a file in `/proc`.
-pub fn counter(file: impl AsRef<Path>, name: &str) -> Result<u64> {
+pub(crate) fn counter(file: impl AsRef<Path>, name: &str) -> Result<u64> {
     Ok(sum(after(&fs::read_to_string(file)?, &format!("{name}:"))?, &[0])? as u64)
 }
 
 /// Returns the sum of some columns of clock ticks, in microseconds.
-pub fn micros(line: &str, columns: &[usize]) -> Result<f64> {
+pub(crate) fn micros(line: &str, columns: &[usize]) -> Result<f64> {
     Ok(sum(line, columns)? * 1e6 / rustix::param::clock_ticks_per_second() as f64)
 }
 
 /// Returns the rest of the line that starts with `label`.
-pub fn after<'a>(text: &'a str, label: &str) -> Result<&'a str> {
+pub(crate) fn after<'a>(text: &'a str, label: &str) -> Result<&'a str> {
     Ok(text.lines().find_map(|line| line.strip_prefix(label)).ok_or(format!("/proc has no `{label}`"))?)
 }
 
 /// Returns the sum of some columns of a line.
-pub fn sum(line: &str, columns: &[usize]) -> Result<f64> {
+pub(crate) fn sum(line: &str, columns: &[usize]) -> Result<f64> {
     let number = |column: &usize| line.split_whitespace().nth(*column)?.parse::<f64>().ok();
     Ok(columns.iter().map(number).sum::<Option<f64>>().ok_or(format!("unexpected counters: {line}"))?)
 }

@@ -1,19 +1,6 @@
-//! Load generators, figures and counters for the benchmarks in `xtask`, `xtask/peers` and `xtask/consensus`.
-//! It knows no measured system.
-//!
-//! | module | contents |
-//! |---|---|
-//! | [`workers`] | tasks that each have one operation outstanding |
-//! | [`figures`] | rate, latency and pauses of operations |
-//! | [`rounds`] | medians and ratios of repeated measurements |
-//! | [`machine`] | processor time and memory of processes, and durable writes of the disk alone |
-//! | [`text`] | numbers and Markdown tables |
+//! Load generators, statistics and counters for all benchmarks. They know no measured system.
 
-pub mod figures;
-pub mod machine;
-pub mod rounds;
-pub mod text;
-pub mod workers;
-
-/// The result of a measurement, or the reason why it failed.
-pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+pub(crate) mod machine;
+pub(crate) mod rounds;
+pub(crate) mod text;
+pub(crate) mod workers;

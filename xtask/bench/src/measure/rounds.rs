@@ -1,13 +1,13 @@
 //! Medians of the rounds of a measurement.
 
 /// Returns the ratio of each round. Within a round, both measurements had the same load of the machine.
-pub fn ratios(measured: &[f64], reference: &[f64]) -> Vec<f64> {
+pub(crate) fn ratios(measured: &[f64], reference: &[f64]) -> Vec<f64> {
     measured.iter().zip(reference).map(|(measured, reference)| measured / reference).collect()
 }
 
 /// Returns the median; for an even number of values, the mean of the two in the middle. Without values, it is
 /// NaN.
-pub fn median(values: &[f64]) -> f64 {
+pub(crate) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     match sorted.len() {
@@ -17,13 +17,13 @@ pub fn median(values: &[f64]) -> f64 {
 }
 
 /// Returns the median, the least and the greatest value.
-pub fn summary(values: &[f64]) -> [f64; 3] {
+pub(crate) fn summary(values: &[f64]) -> [f64; 3] {
     let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().reduce(pick).unwrap_or(f64::NAN);
     [median(values), extreme(f64::min), extreme(f64::max)]
 }
 
 /// Formats the median, the least and the greatest value.
-pub fn spread(values: &[f64], decimals: usize) -> String {
+pub(crate) fn spread(values: &[f64], decimals: usize) -> String {
     let [median, least, most] = summary(values);
     format!("{median:.decimals$} [{least:.decimals$}-{most:.decimals$}]")
 }

@@ -4,18 +4,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use harness::figures::Figures;
+use harness::task::Result;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
-use crate::Result;
-use crate::figures::Figures;
-
 /// Time after which an operation counts as failed.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs an operation once for each number. Returns the results in any order.
-pub async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+pub(crate) async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
     numbers: Range<usize>,
     outstanding: usize,
     operation: impl Fn(usize) -> F + Send + Sync + 'static,
@@ -24,10 +23,11 @@ pub async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 
     let mut workers = JoinSet::<Result<_>>::new();
     for shared in std::iter::repeat_n(shared, outstanding) {
         workers.spawn(async move {
-            let ((numbers, operation), mut results) = (&*shared, Vec::new());
+            let (numbers, operation) = &*shared;
+            let mut results = Vec::new();
             loop {
                 let Some(number) = numbers.lock().next() else { return Ok(results) };
-                results.push(timeout(PATIENCE, operation(number)).await??);
+                results.push(timeout(OPERATION_TIMEOUT, operation(number)).await??);
             }
         });
     }
@@ -42,7 +42,10 @@ pub async fn for_each<T: Send + 'static, F: Future<Output = Result<T>> + Send + 
 ///
 /// `new_worker` gets a worker's number, and returns its operation. The operation gets a turn, which no other
 /// operation has.
-pub async fn closed_loop<O: FnMut(usize) -> F + Send + 'static, F: Future<Output = Result<()>> + Send>(
+pub(crate) async fn closed_loop<
+    O: FnMut(usize) -> F + Send + 'static,
+    F: Future<Output = Result<()>> + Send,
+>(
     workers: usize,
     Range { start, end }: Range<Instant>,
     new_worker: impl Fn(usize) -> O,
@@ -65,7 +68,7 @@ pub async fn closed_loop<O: FnMut(usize) -> F + Send + 'static, F: Future<Output
             Ok(figures)
         });
     }
-    let limit = (end + PATIENCE).into();
+    let limit = (end + OPERATION_TIMEOUT).into();
     while let Some(worker) = timeout_at(limit, tasks.join_next()).await.map_err(|_| "an operation hangs")? {
         all.merge(&worker??);
     }

@@ -1,7 +1,7 @@
 //! Line charts as SVG. The vertical axis is linear and starts at zero, and each point has its figure as a
 //! label.
 
-use measure::text::{figure, integer};
+use crate::measure::text::{figure, integer};
 
 const PANEL_WIDTH: f64 = 380.0;
 /// Space beside the first and the last point.

@@ -8,11 +8,11 @@ use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
 
-use measure::Result;
+use harness::task::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::system::{Ports, System, address};
+use crate::peers::system::{Ports, System, address};
 
 /// Ports below the ephemeral range, so that no outgoing connection takes one before its member listens.
 const PORTS: Range<u16> = 12_000..32_000;

@@ -15,14 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use measure::Result;
-use measure::machine::RawFile;
+use harness::task::Result;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
+
+use crate::measure::machine::RawFile;
 
 pub(crate) const PUT: u8 = 1;
 pub(crate) const GET: u8 = 2;
@@ -186,7 +187,9 @@ impl Leader {
             }
             index += 1;
             let batch = self.state.lock().batch(index)?;
-            followers.iter().for_each(|follower| follower.push(|bytes| bytes.put_slice(&batch)));
+            for follower in followers {
+                follower.push(|bytes| bytes.put_slice(&batch));
+            }
             // The senders run first, so that the followers sync while the leader does.
             yield_now().await;
             log.append(&batch)?;

@@ -7,18 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use measure::Result;
-use measure::figures::Figures;
-use measure::text::figure;
-use measure::workers::{PATIENCE, closed_loop, for_each};
+use harness::figures::Figures;
+use harness::task::Result;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::client::Client;
-use crate::machine::Usage;
+use crate::measure::text::figure;
+use crate::measure::workers::{OPERATION_TIMEOUT, closed_loop, for_each};
+use crate::peers::client::Client;
+use crate::peers::machine::Usage;
 
 pub(crate) const KEYS: usize = 10_000;
 pub(crate) const VALUE_BYTES: usize = 256;
@@ -55,7 +55,7 @@ pub(crate) async fn connect<C: Client>(addresses: &[String], clients: usize) -> 
 }
 
 /// Runs a load, and waits until its clients have closed. Otherwise they would disturb the next measurement.
-pub(crate) async fn and_close(load: impl Future<Output = Result<Measured>>) -> Result<Measured> {
+pub(crate) async fn and_close(load: impl Future<Output = Result<Measurement>>) -> Result<Measurement> {
     let runtime = tokio::runtime::Handle::current().metrics();
     let before = runtime.num_alive_tasks();
     let measured = load.await;
@@ -100,13 +100,13 @@ pub(crate) async fn verify<C: Client>(address: &str, keys: usize) -> Result<()> 
     for_each(0..1_000, 64, check).await.map(drop)
 }
 
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     pub(crate) figures: Figures,
     /// Cost of one operation.
     pub(crate) cost: Usage,
 }
 
-impl fmt::Display for Measured {
+impl fmt::Display for Measurement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Usage { servers_micros, busy_micros, idle_micros, stolen_micros, switches, disk_kib } = self.cost;
         let figures = &self.figures;
@@ -144,7 +144,7 @@ impl ClosedLoop {
         clients: &[Arc<C>],
         keys: usize,
         bytes: usize,
-    ) -> Result<Measured> {
+    ) -> Result<Measurement> {
         let value = value(bytes);
         let write = move |client: Arc<C>, random: usize| {
             let value = value.clone();
@@ -154,12 +154,12 @@ impl ClosedLoop {
     }
 
     /// Reads random keys.
-    pub(crate) async fn reads<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measured> {
+    pub(crate) async fn reads<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measurement> {
         self.run(clients, |client, random| async move { read(&*client, random % KEYS).await }).await
     }
 
     /// Acquires and releases one lock. Each worker has its own session.
-    pub(crate) async fn locks<C: Client>(&self, addresses: &[String]) -> Result<Measured> {
+    pub(crate) async fn locks<C: Client>(&self, addresses: &[String]) -> Result<Measurement> {
         let clients = connect::<C>(addresses, self.workers).await?;
         self.run(&clients, |client, _| async move { client.cycle_lock().await }).await
     }
@@ -169,7 +169,7 @@ impl ClosedLoop {
         &self,
         addresses: &[String],
         audience: Audience,
-    ) -> Result<Measured> {
+    ) -> Result<Measurement> {
         let (watchers, connections, is_topic) = match audience {
             Audience::Watchers(watchers) => (watchers, watchers, false),
             Audience::Subscribers { subscribers, connections } => (subscribers, connections, true),
@@ -177,18 +177,18 @@ impl ClosedLoop {
         assert_eq!(self.workers, 1, "events are counted for one write at a time");
         let writer = connect::<C>(addresses, 1).await?;
         let value = value(VALUE_BYTES);
-        timeout(PATIENCE, writer[0].insert(WATCHED, &value)).await??;
+        timeout(OPERATION_TIMEOUT, writer[0].insert(WATCHED, &value)).await??;
         let events = Arc::new(AtomicUsize::new(0));
         let all_seen = Arc::new(Notify::new());
         let clients = connect::<C>(addresses, connections).await?;
         let mut tasks = JoinSet::new();
         for client in clients.iter().cycle().take(watchers) {
             // Without the read, a follower that lags could report the insert as a change.
-            timeout(PATIENCE, client.get(WATCHED)).await??;
+            timeout(OPERATION_TIMEOUT, client.get(WATCHED)).await??;
             let watch = async {
                 if is_topic { client.subscribe(WATCHED).await } else { client.watch(WATCHED).await }
             };
-            let mut watch = timeout(PATIENCE, watch).await??;
+            let mut watch = timeout(OPERATION_TIMEOUT, watch).await??;
             let events = events.clone();
             let all_seen = all_seen.clone();
             tasks.spawn(async move {
@@ -230,7 +230,7 @@ impl ClosedLoop {
         &self,
         clients: &[Arc<C>],
         operation: impl Fn(Arc<C>, usize) -> F + Clone + Send + 'static,
-    ) -> Result<Measured> {
+    ) -> Result<Measurement> {
         let start = Instant::now() + self.warm_up;
         let end = start + self.length;
         let new_worker = |worker| {
@@ -248,6 +248,6 @@ impl ClosedLoop {
         let load = closed_loop(self.workers, start..end, new_worker);
         // The counters are read before the histograms of the workers are merged.
         let (before, after, figures) = tokio::try_join!(biased; usage_at(start), usage_at(end), load)?;
-        Ok(Measured { cost: after.per_operation(before, figures.count() as f64), figures })
+        Ok(Measurement { cost: after.per_operation(before, figures.count() as f64), figures })
     }
 }

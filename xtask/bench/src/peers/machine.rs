@@ -2,8 +2,9 @@
 
 use std::fs::{self, read_to_string};
 
-use measure::Result;
-use measure::machine::{after, counter, cpu_micros, mib, micros, sum};
+use harness::task::Result;
+
+use crate::measure::machine::{after, counter, cpu_micros, mib, micros, sum};
 
 /// Counters that only grow. All but `servers_micros` cover the whole machine, with the clients.
 #[derive(Clone, Copy)]

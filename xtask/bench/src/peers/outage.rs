@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use measure::Result;
-use measure::workers::PATIENCE;
+use harness::task::Result;
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use crate::client::Client;
-use crate::cluster::Cluster;
-use crate::load::connect;
+use crate::measure::workers::OPERATION_TIMEOUT;
+use crate::peers::client::Client;
+use crate::peers::cluster::Cluster;
+use crate::peers::load::connect;
 
 const KEY: &str = "probe-key-0000000000";
 static VALUE: Bytes = Bytes::from_static(b"x");
@@ -35,8 +35,10 @@ pub(crate) async fn ready<C: Client>(cluster: &mut Cluster<'_>) -> Result<usize>
                 let written = timeout(ATTEMPT, write_if_leader::<C>(&address)).await;
                 match written.unwrap_or_else(|late| Err(late.into())) {
                     Ok(()) => return Ok(member),
-                    Err(problem) if start.elapsed() > PATIENCE => {
-                        return Err(format!("no write within {PATIENCE:?}: member {member}: {problem}"));
+                    Err(problem) if start.elapsed() > OPERATION_TIMEOUT => {
+                        return Err(format!(
+                            "no write within {OPERATION_TIMEOUT:?}: member {member}: {problem}"
+                        ));
                     }
                     // Polls take processor time from a slow start. This pause adds at most 1 % to it.
                     Err(_) => sleep(PERIOD.max(start.elapsed() / 100)).await,
@@ -80,7 +82,7 @@ pub(crate) async fn failover<C: Client>(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let start = Instant::now();
     let mut signalled = None;
-    while start.elapsed() < PATIENCE {
+    while start.elapsed() < OPERATION_TIMEOUT {
         if signalled.is_none() && start.elapsed() > LEAD_IN {
             if !timeout(ATTEMPT, C::is_leader(&address)).await?? {
                 return Err("the leader changed before the signal".into());
@@ -103,5 +105,5 @@ pub(crate) async fn failover<C: Client>(
             }
         }
     }
-    Err(format!("no write succeeded within {PATIENCE:?}; {failed} failed").into())
+    Err(format!("no write succeeded within {OPERATION_TIMEOUT:?}; {failed} failed").into())
 }

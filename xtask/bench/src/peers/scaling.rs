@@ -4,15 +4,15 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use measure::Result;
-use measure::text::{self, figure, integer};
+use harness::task::Result;
 
-use crate::client::atomix::Atomix;
-use crate::cluster::Cluster;
-use crate::load::{Audience, ClosedLoop, KEYS, Measured, VALUE_BYTES, and_close, connect, fill};
-use crate::outage::ready;
-use crate::system::System;
-use crate::{chart, machine};
+use crate::measure::text::{self, figure, integer};
+use crate::peers::client::atomix::Atomix;
+use crate::peers::cluster::Cluster;
+use crate::peers::load::{Audience, ClosedLoop, KEYS, Measurement, VALUE_BYTES, and_close, connect, fill};
+use crate::peers::outage::ready;
+use crate::peers::system::System;
+use crate::peers::{chart, machine};
 
 const WARM_UP: Duration = Duration::from_millis(500);
 
@@ -97,7 +97,9 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let system = System::atomix(options.atomix.as_ref())?;
     let mut failed = Vec::new();
     println!("{} on {}; loads of {:?}", system.version()?, machine::describe()?, options.seconds);
-    options.charts.iter().try_for_each(fs::create_dir_all)?;
+    if let Some(folder) = &options.charts {
+        fs::create_dir_all(folder)?;
+    }
     for &axis in &options.only {
         let (name, _) = axis.words();
         match sweep(options, &system, axis).await {
@@ -112,8 +114,10 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
 }
 
 /// Measures each size on a fresh cluster. Only the keys grow within one cluster.
-async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(usize, Measured)>> {
-    let ((name, _), mut points, mut kept) = (axis.words(), Vec::new(), None);
+async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(usize, Measurement)>> {
+    let (name, _) = axis.words();
+    let mut points = Vec::new();
+    let mut kept = None;
     for &size in axis.sizes().iter().filter(|size| options.up_to.is_none_or(|most| **size <= most)) {
         let Point { members, sessions, keys, watchers, bytes, workers } = axis.point(size);
         let (mut cluster, filled) = match kept.take() {
@@ -133,15 +137,17 @@ async fn sweep(options: &Options, system: &System, axis: Axis) -> Result<Vec<(us
         let measured = cluster.check().and(measured)?;
         eprintln!("{name} {:>10}  {measured}", integer(size));
         points.push((size, measured));
-        kept = (axis == Axis::Keys).then_some((cluster, keys));
+        if axis == Axis::Keys {
+            kept = Some((cluster, keys));
+        }
     }
     Ok(points)
 }
 
-fn report(options: &Options, axis: Axis, points: &[(usize, Measured)]) -> Result<()> {
+fn report(options: &Options, axis: Axis, points: &[(usize, Measurement)]) -> Result<()> {
     let (name, conditions) = axis.words();
     let head = [name, "CPU µs of all servers per write", "writes/s", "p50 ms", "KiB to disk per write"];
-    let figures = |of: &Measured| {
+    let figures = |of: &Measurement| {
         [of.cost.servers_micros, of.figures.rate(), of.figures.milliseconds(0.5), of.cost.disk_kib]
     };
     let row = |(size, of): &(usize, _)| [vec![integer(*size)], figures(of).map(figure).into()].concat();

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use measure::Result;
+use harness::task::Result;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
@@ -37,7 +37,7 @@ pub(crate) struct System {
 impl System {
     /// Returns Atomix with this server binary. The default is the binary beside this program.
     pub(crate) fn atomix(binary: Option<&PathBuf>) -> Result<Self> {
-        let program = binary.cloned().unwrap_or(std::env::current_exe()?.with_file_name("atomix"));
+        let program = binary.cloned().unwrap_or(crate::server_binary()?);
         Ok(System { kind: Kind::Atomix, name: "Atomix".into(), program })
     }
 

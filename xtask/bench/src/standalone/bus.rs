@@ -9,11 +9,11 @@ use atomix_cli::cluster::Cluster;
 use atomix_transport::Connection;
 use atomix_transport_tcp::TcpTransport;
 use bytes::Bytes;
-use measure::rounds::median;
-use measure::workers::closed_loop;
+use harness::task::{Problem, Result};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::task::{Problem, Result};
+use crate::measure::rounds::median;
+use crate::measure::workers::closed_loop;
 
 /// Numbers of requests in flight.
 const OUTSTANDING: [usize; 2] = [1, 64];

@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 use atomix::admin::{Change, ManageAction, ManageOutcome, NewMember, manage};
 use atomix::{Consistency, MemberKind, Status};
 use atomix_cli::cluster::{Cluster, Entry, free_addresses, until};
-use measure::figures::Figures;
+use harness::figures::Figures;
+use harness::load::{Clients, Load, Map, VALUE, Writes, value};
+use harness::server::files;
+use harness::task::{Problem, Result};
 use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::members::member;
 use super::proxy::{CLOSED, Proxy, Traffic};
-use crate::load::{Clients, Load, Map, VALUE, Writes, value};
-use crate::server::files;
-use crate::task::{Problem, Result};
 
 /// Keys of the map.
 const KEYS: u64 = 400_000;

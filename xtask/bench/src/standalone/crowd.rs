@@ -8,13 +8,13 @@ use atomix_cli::cluster::Cluster;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{BootNonce, GroupId};
-use measure::machine::resident_mib;
-use measure::rounds::{median, ratios, spread};
+use harness::load::{Load, WAIT, Writes};
+use harness::task::{Context as _, Result};
 use tokio::task::spawn_blocking;
 
 use super::table::print_table;
-use crate::load::{Load, WAIT, Writes};
-use crate::task::{Context as _, Result};
+use crate::measure::machine::resident_mib;
+use crate::measure::rounds::{median, ratios, spread};
 
 const IDLE: usize = 2_000;
 const SLOW: usize = 200;

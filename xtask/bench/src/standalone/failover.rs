@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use atomix_cli::cluster::Cluster;
 use atomix_protocol::limits::{ELECTION_TIMEOUT, HEARTBEAT, SESSION_TIMEOUT};
-use measure::rounds::median;
+use harness::load::{Clients, Load, Map, VALUE, WAIT, Writes};
+use harness::task::{Context as _, Result};
 use rustix::process::Signal;
 
-use crate::load::{Clients, Load, Map, VALUE, WAIT, Writes};
-use crate::task::{Context as _, Result};
+use crate::measure::rounds::median;
 
 /// Leaders that fail in each row.
 const TRIALS: usize = 7;

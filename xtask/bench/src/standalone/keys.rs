@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use atomix::{Atomix, DistributedMap};
 use atomix_cli::cluster::{Cluster, until};
-use measure::figures::Figures;
-use measure::machine::resident_mib;
-use measure::workers::for_each;
+use harness::figures::Figures;
+use harness::load::{Load, VALUE, WAIT, Writes, value};
+use harness::task::Result;
 
-use crate::load::{Load, VALUE, WAIT, Writes, value};
-use crate::task::Result;
+use crate::measure::machine::resident_mib;
+use crate::measure::workers::for_each;
 
 /// Keys of the map.
 const KEYS: u64 = 1_000_000;

@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use atomix::{Atomix, DistributedLock};
 use atomix_cli::cluster::Cluster;
-use measure::figures::Figures;
-use measure::machine::cpu_micros;
+use harness::figures::Figures;
+use harness::load::WAIT;
+use harness::task::Result;
 use tokio::task::JoinSet;
 
-use crate::load::WAIT;
-use crate::task::Result;
+use crate::measure::machine::cpu_micros;
 
 /// Contenders, each with a session of its own.
 const CONTENDERS: u64 = 8;
@@ -51,7 +51,9 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     let before = status().await?.commit_index;
     let servers = cpu_micros(&cluster.pids())?;
     let mut waits = Figures::default();
-    round(CYCLES).await?.iter().for_each(|of_one| waits.merge(of_one));
+    for of_one in round(CYCLES).await?.iter() {
+        waits.merge(of_one);
+    }
     let waits = waits.take();
     let cycles = CONTENDERS * CYCLES;
     let cpu = (cpu_micros(&cluster.pids())? - servers) / cycles as f64;

@@ -18,11 +18,11 @@ use atomix_protocol::{
 use atomix_storage::Storage;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use bytes::Bytes;
-use measure::machine::{PIECE, RawFile, counter};
-use measure::rounds::{median, ratios, spread};
+use harness::task::Result;
 
 use super::table::{Row, print_table};
-use crate::task::Result;
+use crate::measure::machine::{PIECE, RawFile, counter};
+use crate::measure::rounds::{median, ratios, spread};
 
 /// The rows.
 const CASES: [Case; 3] = [

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use atomix_cli::cluster::{Cluster, Entry};
+use harness::load::{Load, VALUE, WAIT, Writes};
+use harness::server::{atomix, finish};
+use harness::task::Result;
 
 use super::table::{Row, print_table};
-use crate::load::{Load, VALUE, WAIT, Writes};
-use crate::server::{atomix, finish};
-use crate::task::Result;
 
 const WRITERS: u64 = 64;
 /// Time without a change, between two changes.
@@ -104,7 +104,9 @@ pub(super) async fn member(executable: &Path, cluster: &Cluster, line: &str) -> 
     let begin = Instant::now();
     let (code, out, err) = finish(&mut command).await?;
     println!("atomix member {line}: {} ms", begin.elapsed().as_millis());
-    err.lines().chain(out.lines()).for_each(|line| println!("  {line}"));
+    for line in err.lines().chain(out.lines()) {
+        println!("  {line}");
+    }
     ensure!(code == Some(0), "`atomix member {line}` ended with {code:?}");
     Ok(begin.elapsed())
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use atomix_cli::cluster::Cluster;
 use atomix_cli::table::Table;
 use atomix_protocol::limits;
-use measure::machine::{mib, resident_mib};
+use harness::load::{Load, VALUE, WAIT, Writes};
+use harness::server::files;
+use harness::task::Result;
 
-use crate::load::{Load, VALUE, WAIT, Writes};
-use crate::server::files;
-use crate::task::Result;
+use crate::measure::machine::{mib, resident_mib};
 
 /// Entries that must go through the log.
 const ENTRIES: u64 = 10_000_000;

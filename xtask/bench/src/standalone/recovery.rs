@@ -13,15 +13,15 @@ use std::time::Instant;
 
 use atomix_storage::Storage;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
-use measure::machine::{counter, mib};
-use measure::rounds::{median, ratios, spread};
+use harness::command::{output, pass};
+use harness::server::{files, used};
+use harness::task::{End, Result};
 use rustix::fs::{Advice, fadvise};
 
 use super::log::{ENTRY_BYTES, LogFile};
 use super::table::print_table;
-use crate::command::{output, pass};
-use crate::server::{files, used};
-use crate::task::{End, Result};
+use crate::measure::machine::{counter, mib};
+use crate::measure::rounds::{median, ratios, spread};
 
 /// Entries of the log.
 const ENTRIES: usize = 1_000_000;
@@ -30,7 +30,7 @@ const BATCH: usize = 64;
 /// Rounds of each row.
 const ROUNDS: usize = 9;
 /// Greatest ratio of the time for recovery to that of `cat`.
-const WANTED: f64 = 3.0;
+const MAX_RATIO: f64 = 3.0;
 
 /// Measures. Returns whether recovery is fast enough.
 pub(super) fn run() -> Result<bool> {
@@ -57,7 +57,7 @@ pub(super) fn run() -> Result<bool> {
             prepare(&data, cold)?;
             cats.push(cat(&whole, &last)?);
         }
-        enough &= keeps || median(&ratios(&recoveries, &cats)) <= WANTED;
+        enough &= keeps || median(&ratios(&recoveries, &cats)) <= MAX_RATIO;
         rows.push(vec![
             ("entries", if keeps { "kept" } else { "handed out" }.into()),
             ("system's memory", if cold { "cold" } else { "warm" }.into()),
@@ -68,13 +68,13 @@ pub(super) fn run() -> Result<bool> {
         ]);
     }
     print_table(&rows);
-    println!("medians of {ROUNDS} rounds [least-most]; the first two ratios must be at most {WANTED}");
+    println!("medians of {ROUNDS} rounds [least-most]; the first two ratios must be at most {MAX_RATIO}");
     Ok(enough)
 }
 
 /// Recovers a log in a process of its own. Prints the time in milliseconds, and the bytes that came from the
 /// disk.
-pub(super) fn child(data: &Path, keeps: bool) -> Result<End> {
+pub(crate) fn child(data: &Path, keeps: bool) -> Result<End> {
     let begin = Instant::now();
     let mut storage = FileStorage::open(Box::new(FolderDisk::open(data)?), FileOptions::default())?;
     let mut entries = 0_usize;
@@ -83,7 +83,9 @@ pub(super) fn child(data: &Path, keeps: bool) -> Result<End> {
     let found = storage.recover(&mut |entry| {
         entries += 1;
         bytes += entry.payload.len();
-        kept.extend(keeps.then_some(entry));
+        if keeps {
+            kept.push(entry);
+        }
     })?;
     let time = begin.elapsed();
     ensure!(!keeps || kept.len() == entries, "of {entries} entries {} were kept", kept.len());
@@ -96,8 +98,12 @@ pub(super) fn child(data: &Path, keeps: bool) -> Result<End> {
 
 /// Returns the time in milliseconds, and the bytes that came from the disk.
 fn recover_in_a_process(data: &Path, keeps: bool) -> Result<(f64, u64)> {
-    let task = if keeps { "recover-and-keep" } else { "recover" };
-    let text = output(Command::new(std::env::current_exe()?).args(["bench", task]).arg(data))?;
+    let mut child = Command::new(std::env::current_exe()?);
+    child.arg("recover").arg(data);
+    if keeps {
+        child.arg("--keep");
+    }
+    let text = output(&mut child)?;
     let (time, read) = text.trim().split_once(' ').ok_or("the recovery has printed no figures")?;
     Ok((time.parse()?, read.parse()?))
 }

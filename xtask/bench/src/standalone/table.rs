@@ -7,6 +7,8 @@ pub(super) type Row = Vec<(&'static str, String)>;
 
 pub(super) fn print_table(rows: &[Row]) {
     let mut table = Table::new(rows.iter().take(1).flatten().map(|(head, _)| *head));
-    rows.iter().for_each(|row| table.row(row.iter().map(|(_, cell)| cell)));
+    for row in rows {
+        table.row(row.iter().map(|(_, cell)| cell));
+    }
     println!("{table}");
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use atomix::tls::{Authority, TlsTransport, Validity};
 use atomix_cli::cluster::{Cluster, free_addresses};
 use atomix_transport_tcp::TcpTransport;
-use measure::rounds::{median, ratios, spread};
+use harness::load::{Clients, Load, VALUE, Writes};
+use harness::server;
+use harness::task::Result;
 
-use crate::load::{Clients, Load, VALUE, Writes};
-use crate::server;
-use crate::task::Result;
+use crate::measure::rounds::{median, ratios, spread};
 
 const OUTSTANDING: u64 = 64;
 /// Keys that are overwritten.
@@ -39,7 +39,9 @@ pub(super) async fn run(plain: &Cluster, executable: &Path) -> Result<bool> {
     let certificate = option("cert", issued.certificate_pem())?;
     let key = option("key", issued.key_pem())?;
     let mut cluster = Cluster::prepare_at(executable, servers.clone(), &[&ca, &certificate, &key])?;
-    (0..cluster.size()).try_for_each(|server| cluster.start_server(server))?;
+    for server in 0..cluster.size() {
+        cluster.start_server(server)?;
+    }
     let files = authority.client("bench", validity)?.files();
     let transport = TlsTransport::new(Arc::new(TcpTransport::default()), files)?;
     let plain = Clients::new(plain.addresses(), "/bench/tls");

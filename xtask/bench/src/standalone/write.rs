@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use atomix::Counters;
 use atomix_cli::cluster::Cluster;
 use atomix_cli::status::ratio;
-use measure::machine::{RawFile, cpu_micros, switches};
+use harness::load::{Load, VALUE, WAIT, Writes};
+use harness::task::Result;
 
 use super::table::{Row, print_table};
-use crate::load::{Load, VALUE, WAIT, Writes};
-use crate::task::Result;
+use crate::measure::machine::{RawFile, cpu_micros, switches};
 
 /// Numbers of writes in flight that are measured.
 const OUTSTANDING: [u64; 3] = [1, 64, 256];

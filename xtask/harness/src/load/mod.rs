@@ -1,7 +1,5 @@
 //! Writers that record what a cluster acknowledged. A check finds each write that is lost, and each value
 //! that was never written.
-//!
-//! The fault tasks and the benchmarks share them.
 
 mod record;
 
@@ -9,41 +7,44 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::figures::Figures;
 use atomix::{Atomix, Consistency, DistributedMap, Transport};
 use atomix_cli::cluster::Cluster;
-use measure::figures::Figures;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::task::{Context as _, Result};
-pub(crate) use record::{Counts, Record, VALUE, Writes, value};
+pub use record::{Counts, Record, VALUE, Writes, value};
 
 /// Longest wait for a connection, an operation or progress.
-pub(crate) const WAIT: Duration = Duration::from_secs(60);
+pub const WAIT: Duration = Duration::from_secs(60);
 /// Pause of a writer after servers refused its write because their disks are full.
 const PAUSE: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(2);
 
-pub(crate) type Map = DistributedMap<String, Vec<u8>>;
+/// The map that writers write to.
+pub type Map = DistributedMap<String, Vec<u8>>;
 type Entries = Vec<(String, Vec<u8>)>;
 
 /// How clients reach the map that writers write to.
 #[derive(Clone)]
-pub(crate) struct Clients {
-    pub(crate) servers: Vec<String>,
+pub struct Clients {
+    /// Addresses of the servers.
+    pub servers: Vec<String>,
     /// `None` for TCP.
-    pub(crate) transport: Option<Arc<dyn Transport>>,
-    pub(crate) path: &'static str,
+    pub transport: Option<Arc<dyn Transport>>,
+    /// Path of the map.
+    pub path: &'static str,
 }
 
 impl Clients {
     /// Clients that use TCP.
-    pub(crate) fn new(servers: Vec<String>, path: &'static str) -> Self {
+    pub fn new(servers: Vec<String>, path: &'static str) -> Self {
         Clients { servers, transport: None, path }
     }
 
     /// Opens a session of its own. If a server is named, that server answers the sequential reads.
-    pub(crate) async fn open(&self, read_from: Option<&str>) -> Result<(Atomix, Map)> {
+    pub async fn open(&self, read_from: Option<&str>) -> Result<(Atomix, Map)> {
         let mut builder = Atomix::builder().connect_timeout(WAIT).operation_timeout(WAIT);
         if let Some(transport) = &self.transport {
             builder = builder.transport(transport.clone());
@@ -59,18 +60,20 @@ impl Clients {
 
 /// Writers that write until they are stopped or dropped. After a lost session they use a new one, and other
 /// keys.
-pub(crate) struct Load {
+pub struct Load {
     /// Also for tasks that read while the writers write.
-    pub(crate) shared: Arc<Shared>,
+    pub shared: Arc<Shared>,
     writers: JoinSet<()>,
 }
 
 /// What the writers share.
-pub(crate) struct Shared {
-    pub(crate) clients: Clients,
+pub struct Shared {
+    /// How the writers reach the cluster.
+    pub clients: Clients,
     writes: Writes,
     stop: AtomicBool,
-    pub(crate) record: Mutex<Record>,
+    /// All writes so far.
+    pub record: Mutex<Record>,
     session: tokio::sync::Mutex<Option<Session>>,
 }
 
@@ -83,7 +86,7 @@ struct Session {
 
 impl Load {
     /// Starts the writers. The servers need not run yet.
-    pub(crate) fn start(clients: Clients, writes: Writes) -> Self {
+    pub fn start(clients: Clients, writes: Writes) -> Self {
         let record = Mutex::new(Record::new(&writes));
         let stop = AtomicBool::new(false);
         let session = tokio::sync::Mutex::default();
@@ -93,35 +96,35 @@ impl Load {
     }
 
     /// Starts writers that reach the server processes of a cluster over TCP.
-    pub(crate) fn on(cluster: &Cluster, path: &'static str, writes: Writes) -> Self {
+    pub fn on(cluster: &Cluster, path: &'static str, writes: Writes) -> Self {
         Load::start(Clients::new(cluster.addresses(), path), writes)
     }
 
     /// Counts since the start.
-    pub(crate) fn counts(&self) -> Counts {
+    pub fn counts(&self) -> Counts {
         self.shared.record.lock().counts
     }
 
     /// Number of acknowledged writes.
-    pub(crate) fn acknowledged(&self) -> u64 {
+    pub fn acknowledged(&self) -> u64 {
         self.counts().acknowledged
     }
 
     /// Waits until that many further writes are acknowledged.
-    pub(crate) async fn progress(&self, writes: u64) -> Result<()> {
+    pub async fn progress(&self, writes: u64) -> Result<()> {
         let goal = self.acknowledged() + writes;
         wait_for("writes to be acknowledged", || (self.acknowledged() >= goal).then_some(())).await
     }
 
     /// Returns the figures since the last call. A pause that still lasts is counted too: the call waits for
     /// its end.
-    pub(crate) async fn figures(&self) -> Result<Figures> {
+    pub async fn figures(&self) -> Result<Figures> {
         self.progress(1).await?;
         Ok(self.shared.record.lock().figures.take())
     }
 
     /// Waits for the length of a warm-up, and returns the figures of the time after it.
-    pub(crate) async fn measure(&self, warm_up: Duration, length: Duration) -> Result<Figures> {
+    pub async fn measure(&self, warm_up: Duration, length: Duration) -> Result<Figures> {
         tokio::time::sleep(warm_up).await;
         self.figures().await?;
         tokio::time::sleep(length).await;
@@ -129,12 +132,12 @@ impl Load {
     }
 
     /// Number of writes that were refused, or whose outcome is unknown.
-    pub(crate) fn failed(&self) -> u64 {
+    pub fn failed(&self) -> u64 {
         self.counts().refused + self.counts().unknown
     }
 
     /// Lets each writer finish its write, and closes the session.
-    pub(crate) async fn stop(&mut self) {
+    pub async fn stop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         while self.writers.join_next().await.is_some() {}
         if let Some(session) = self.shared.session.lock().await.take() {
@@ -144,14 +147,14 @@ impl Load {
     }
 
     /// Checks that the cluster has every acknowledged write.
-    pub(crate) async fn check(&self) -> Result<()> {
+    pub async fn check(&self) -> Result<()> {
         let before = self.shared.record.lock().acknowledged();
         let found = tokio::time::timeout(WAIT, self.shared.read()).await.context("no answer to a read")??;
         self.shared.record.lock().check(&before, &found)
     }
 
     /// Checks that one server has every write that was acknowledged before the call.
-    pub(crate) async fn check_at(&self, server: &str) -> Result<()> {
+    pub async fn check_at(&self, server: &str) -> Result<()> {
         let before = self.shared.record.lock().acknowledged();
         let (atomix, map) = self.shared.clients.open(Some(server)).await?;
         let found = map.with_consistency(Consistency::Sequential).entries().await;
@@ -161,7 +164,7 @@ impl Load {
 }
 
 /// Waits until `look` finds something. Unlike `until` of the command line, it can run in a spawned task.
-pub(crate) async fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> Result<T> {
+pub async fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> Result<T> {
     let begin = Instant::now();
     loop {
         if let Some(found) = look() {

@@ -4,53 +4,54 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use crate::figures::Figures;
 use atomix::{MapError, NotDone, ResourceError};
-use measure::figures::Figures;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::task::Result;
 
 /// Length of the values that the benchmarks write.
-pub(crate) const VALUE: Range<u64> = 256..257;
+pub const VALUE: Range<u64> = 256..257;
 
 /// What a load writes.
 #[derive(Clone, Debug)]
-pub(crate) struct Writes {
+pub struct Writes {
     /// Number of writers. Each sends a write after the last one was answered.
-    pub(crate) writers: u64,
+    pub writers: u64,
     /// Keys of each writer, which it writes in turn.
-    pub(crate) keys: u64,
+    pub keys: u64,
     /// Length of a value.
-    pub(crate) bytes: Range<u64>,
+    pub bytes: Range<u64>,
     /// Least time between two writes of one writer.
-    pub(crate) pace: Duration,
+    pub pace: Duration,
 }
 
 impl Writes {
     /// Writers that never pause.
-    pub(crate) fn new(writers: u64, keys: u64, bytes: Range<u64>) -> Self {
+    pub fn new(writers: u64, keys: u64, bytes: Range<u64>) -> Self {
         Writes { writers, keys, bytes, pace: Duration::ZERO }
     }
 }
 
 /// How many writes ended in which way.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
-    pub(crate) acknowledged: u64,
+pub struct Counts {
+    /// Writes that were done.
+    pub acknowledged: u64,
     /// Writes that were certainly not done.
-    pub(crate) refused: u64,
+    pub refused: u64,
     /// Those of them that lacked room on full disks.
-    pub(crate) full: u64,
+    pub full: u64,
     /// Writes that may have been done.
-    pub(crate) unknown: u64,
+    pub unknown: u64,
     /// Sessions that the writers have opened, or tried to open.
-    pub(crate) sessions: u64,
+    pub sessions: u64,
 }
 
 /// The record of all writers.
-pub(crate) struct Record {
-    keys: BTreeMap<String, Written>,
+pub struct Record {
+    keys: BTreeMap<String, KeyHistory>,
     bytes: Range<u64>,
     pub(super) counts: Counts,
     pub(super) figures: Figures,
@@ -58,7 +59,7 @@ pub(crate) struct Record {
 
 /// What was written under one key. Each write has a greater number than the one before.
 #[derive(Clone, Debug, Default)]
-struct Written {
+struct KeyHistory {
     sent: u64,
     acknowledged: u64,
     refused: BTreeSet<u64>,
@@ -95,12 +96,12 @@ impl Record {
     }
 
     /// Returns the last acknowledged write of each key.
-    pub(crate) fn acknowledged(&self) -> BTreeMap<String, u64> {
+    pub fn acknowledged(&self) -> BTreeMap<String, u64> {
         self.keys.iter().map(|(key, written)| (key.clone(), written.acknowledged)).collect()
     }
 
     /// Returns a key that was written, chosen by a number.
-    pub(crate) fn some_key(&self, number: usize) -> Option<String> {
+    pub fn some_key(&self, number: usize) -> Option<String> {
         self.keys.keys().nth(number % self.keys.len().max(1)).cloned()
     }
 
@@ -108,9 +109,11 @@ impl Record {
     ///
     /// # Errors
     /// If no write wrote it, or the cluster had answered that the write was not done.
-    pub(crate) fn number(&self, key: &str, bytes: &[u8]) -> Result<u64, String> {
+    pub fn number(&self, key: &str, bytes: &[u8]) -> Result<u64, String> {
         let number = bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        let Some(Written { sent, refused, .. }) = self.keys.get(key) else { bail!("SERVED: unknown {key}") };
+        let Some(KeyHistory { sent, refused, .. }) = self.keys.get(key) else {
+            bail!("SERVED: unknown {key}")
+        };
         ensure!(!refused.contains(&number), "SERVED: {key} has write {number}, answered as not done");
         let written = (1..=*sent).contains(&number) && *bytes == value(key, number, &self.bytes);
         ensure!(written, "SERVED: {key} has {} bytes that were never written", bytes.len());
@@ -119,7 +122,7 @@ impl Record {
 
     /// Checks entries that were read after `before` was taken: none is invented, and no acknowledged write is
     /// missing.
-    pub(crate) fn check(&self, before: &BTreeMap<String, u64>, found: &[(String, Vec<u8>)]) -> Result<()> {
+    pub fn check(&self, before: &BTreeMap<String, u64>, found: &[(String, Vec<u8>)]) -> Result<()> {
         let mut there = BTreeMap::new();
         let mut wrong = Vec::new();
         for (key, bytes) in found {
@@ -145,7 +148,7 @@ pub(super) fn lacks_room(error: &MapError) -> bool {
 }
 
 /// Returns the value that the write of that number has under that key. It begins with the number.
-pub(crate) fn value(key: &str, number: u64, bytes: &Range<u64>) -> Vec<u8> {
+pub fn value(key: &str, number: u64, bytes: &Range<u64>) -> Vec<u8> {
     let seed = u64::from(crc32c::crc32c(key.as_bytes())) << 32 ^ number;
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut value = vec![0; random.random_range(bytes.clone()) as usize];
@@ -164,7 +167,7 @@ mod tests {
     fn check(sent: u64, acknowledged: u64, refused: &[u64], found: Option<Vec<u8>>, expected: &str) {
         let refused = refused.iter().copied().collect();
         let mut record = Record::new(&Writes::new(1, 1, BYTES));
-        record.keys.insert("k".to_owned(), Written { sent, acknowledged, refused });
+        record.keys.insert("k".to_owned(), KeyHistory { sent, acknowledged, refused });
         let found: Vec<_> = found.into_iter().map(|bytes| ("k".to_owned(), bytes)).collect();
         let checked = record.check(&record.acknowledged(), &found).map_err(|error| error.to_string());
         let problem = checked.err().unwrap_or_default();

@@ -287,7 +287,7 @@ pub(super) mod tests {
     }
 
     /// Several segments, a truncation, two snapshots.
-    pub(in crate::flips) fn written() -> Files {
+    pub(in crate::faults::flips) fn written() -> Files {
         let folder = tempfile::tempdir().expect("a directory");
         let disk = FolderDisk::open(folder.path()).expect("opened");
         let mut storage =

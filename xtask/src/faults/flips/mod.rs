@@ -58,7 +58,7 @@ const PRINTED: usize = 12;
 const LINE: u64 = 250;
 
 #[derive(Clone, Debug, clap::Parser)]
-pub(crate) struct Asked {
+pub(crate) struct Arguments {
     /// Number of flips that a start must detect; flips of other bytes come on top
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(1..))]
     offsets: u64,
@@ -74,9 +74,9 @@ pub(crate) struct Asked {
     mutant: Option<String>,
 }
 
-impl Asked {
+impl Arguments {
     fn command(&self) -> String {
-        let Asked { offsets, seed, clusters, mutant } = self;
+        let Arguments { offsets, seed, clusters, mutant } = self;
         let mutant = mutant.as_ref().map_or(String::new(), |mutant| format!(" --mutant {mutant}"));
         format!("cargo xtask flips --offsets {offsets} --seed {seed} --clusters {clusters}{mutant}")
     }
@@ -87,33 +87,40 @@ impl Asked {
     }
 }
 
-pub(crate) fn run(asked: Asked) -> Result<End> {
-    if let Some(mutant) = &asked.mutant
+pub(crate) fn run(arguments: Arguments) -> Result<End> {
+    if let Some(mutant) = &arguments.mutant
         && let Some(ended) = mutants::elsewhere(mutant)?
     {
         return Ok(ended);
     }
-    println!("flips: {} clusters of three, seed {}: {}", asked.clusters, asked.seed, asked.command());
-    let again = asked.command();
-    server::run(all(asked)).map_err(|problem| format!("{problem}\nflips: again: {again}").into())
+    println!(
+        "flips: {} clusters of three, seed {}: {}",
+        arguments.clusters,
+        arguments.seed,
+        arguments.command()
+    );
+    let again = arguments.command();
+    server::run(all(arguments)).map_err(|problem| format!("{problem}\nflips: again: {again}").into())
 }
 
 /// Runs all clusters at once. When one fails, the others stop.
-async fn all(asked: Asked) -> Result<End> {
+async fn all(arguments: Arguments) -> Result<End> {
     let begin = Instant::now();
     let tally = Arc::new(Mutex::new(Tally::default()));
     let mut clusters = JoinSet::new();
-    for number in 0..asked.clusters {
-        clusters.spawn(one(asked.clone(), number, tally.clone()));
+    for number in 0..arguments.clusters {
+        clusters.spawn(one(arguments.clone(), number, tally.clone()));
     }
     while let Some(ended) = clusters.join_next().await {
         ended??;
     }
     let tally = tally.lock();
     tally.print();
-    tally.unnamed.iter().take(PRINTED).for_each(|flip| eprintln!("flips: {flip}"));
+    for flip in tally.unnamed.iter().take(PRINTED) {
+        eprintln!("flips: {flip}");
+    }
     ensure!(tally.unnamed.is_empty(), "{} times the server did not name the file", tally.unnamed.len());
-    if asked.offsets >= VARIED {
+    if arguments.offsets >= VARIED {
         tally.check_variety().context("the flips have not tested everything")?;
     }
     println!("flips: {:.0} s", begin.elapsed().as_secs_f64());
@@ -121,11 +128,11 @@ async fn all(asked: Asked) -> Result<End> {
 }
 
 /// Runs one cluster, with its share of the flips.
-async fn one(asked: Asked, number: u64, tally: Arc<Mutex<Tally>>) -> Result<()> {
+async fn one(arguments: Arguments, number: u64, tally: Arc<Mutex<Tally>>) -> Result<()> {
     let home = TempDir::new()?;
-    let draw = Draw::seed_from_u64(asked.seed ^ number << 32);
+    let draw = Draw::seed_from_u64(arguments.seed ^ number << 32);
     let mut cluster = Cluster::begin(home.path().to_owned(), draw, tally.clone()).await?;
-    let flips = asked.share(number);
+    let flips = arguments.share(number);
     for flip in 0..flips {
         if let Err(problem) = round(&mut cluster, flip, number, flips).await {
             let _ = copy::write(&home.path().join("damaged"), &cluster.evidence);
@@ -134,7 +141,7 @@ async fn one(asked: Asked, number: u64, tally: Arc<Mutex<Tally>>) -> Result<()> 
         let mut tally = tally.lock();
         tally.rounds += 1;
         if tally.rounds.is_multiple_of(LINE) {
-            println!("flips: {} of {}", tally.rounds, asked.offsets);
+            println!("flips: {} of {}", tally.rounds, arguments.offsets);
         }
     }
     cluster.end().await.context(format!("cluster {number}, at the end"))
@@ -164,12 +171,12 @@ mod tests {
 
     #[test]
     fn each_flip_is_of_one_cluster() {
-        let asked = Asked::parse_from("flips --offsets 20 --seed 3 --clusters 6".split(' '));
-        let shares: Vec<u64> = (0..6).map(|cluster| asked.share(cluster)).collect();
+        let arguments = Arguments::parse_from("flips --offsets 20 --seed 3 --clusters 6".split(' '));
+        let shares: Vec<u64> = (0..6).map(|cluster| arguments.share(cluster)).collect();
         assert_eq!(shares, [4, 4, 3, 3, 3, 3]);
-        assert_eq!(asked.command(), "cargo xtask flips --offsets 20 --seed 3 --clusters 6");
+        assert_eq!(arguments.command(), "cargo xtask flips --offsets 20 --seed 3 --clusters 6");
         for wrong in ["--offsets", "--offsets x", "--offsets 0", "--clusters 0", "--what 1"] {
-            assert!(Asked::try_parse_from(format!("flips {wrong}").split(' ')).is_err(), "{wrong}");
+            assert!(Arguments::try_parse_from(format!("flips {wrong}").split(' ')).is_err(), "{wrong}");
         }
     }
 }

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atomix::{Atomix, Consistency, DistributedMap};
+use harness::load::{Load, Map, Shared};
 use tokio::task::JoinHandle;
 
 use super::servers::{Servers, address};
-use crate::load::{Load, Map, Shared};
 use crate::task::{Context as _, Result};
 
 /// Attempts to have one server answer a read by itself.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use atomix::Status;
+use harness::load::{Load, Writes};
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
@@ -18,7 +19,6 @@ use super::servers::{ELECTION, SERVERS, Servers, address};
 use super::tally::Tally;
 use super::verify;
 use crate::copy::{self, Files};
-use crate::load::{Load, Writes};
 use crate::server::{segment_number, used};
 use crate::task::{Context as _, Result};
 
@@ -94,7 +94,8 @@ impl Cluster {
         verify::look(&directory, &layout, meant).await.context("atomix log verify")?;
         self.tally.lock().count("found by `atomix log verify`", u64::from(meant.is_some()));
         // A server that is cut off can't be repaired before its status is checked.
-        self.servers.cut_off((needs_repair || self.draw.random_ratio(1, 3)).then_some(server));
+        let is_cut_off = needs_repair || self.draw.random_ratio(1, 3);
+        self.servers.cut_off(is_cut_off.then_some(server));
         self.servers.start(server, false).await.context("does not start")?;
         self.check_reported(server, &layout, hit.filter(|part| part.effect != Effect::None))?;
         let Status { abstains_until, notice, damage, .. } = self.servers.status(server);
@@ -108,7 +109,9 @@ impl Cluster {
         let well = |status: &Status| status.abstains_until.is_none() && status.leader.is_some();
         let status = self.servers.until(server, "does not recover", well).await?;
         ensure!(status.votes, "has no vote: {}", status.notice);
-        self.tally.lock().without_vote.extend(needs_repair.then(|| begin.elapsed()));
+        if needs_repair {
+            self.tally.lock().without_vote.push(begin.elapsed());
+        }
         self.end_reader(reader).await?;
         self.all_run().await?;
         self.evidence = Files::new();

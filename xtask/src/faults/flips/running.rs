@@ -23,7 +23,7 @@ const FETCHED: u64 = 90;
 /// Attempts to read a directory while the server writes to it.
 const ATTEMPTS: usize = 50;
 /// How long a server runs on with a damaged file.
-const ON: Duration = Duration::from_millis(150);
+const PROOF_OF_PROGRESS: Duration = Duration::from_millis(150);
 /// Part of the reason with which a server stops that has found damage.
 const CORRUPT: &str = "corrupt";
 const POLL: Duration = Duration::from_millis(5);
@@ -44,7 +44,7 @@ impl Cluster {
         let server = self.draw.random_range(0..SERVERS);
         let reader = Reader::begin(&self.load, server).await?;
         let flip = self.flip_live(server, |_| true).await?.ok_or("there is nothing to flip")?;
-        tokio::time::sleep(ON).await;
+        tokio::time::sleep(PROOF_OF_PROGRESS).await;
         self.look_back(flip, reader, "in use, left in the files").await
     }
 

@@ -10,10 +10,10 @@ use atomix_server::{Server, ServerOptions};
 use atomix_storage::StorageError;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use atomix_transport::{Connection, Listener, MemoryNetwork, TransportError};
+use harness::load::{Clients, WAIT, wait_for};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::load::{Clients, WAIT, wait_for};
 use crate::task::{Context as _, Result};
 
 const POLL: Duration = Duration::from_millis(5);

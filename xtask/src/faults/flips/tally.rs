@@ -54,7 +54,9 @@ impl Tally {
         println!("flips: {} more in bytes that a start does not need", self.with(Effect::None, true));
         println!("flips: {} more in bytes without a meaning", self.with(Effect::None, false));
         println!("flips: longest time without a vote, with the other servers in reach: {longest} ms");
-        self.counts.iter().for_each(|(what, times)| println!("flips: {what}: {times}"));
+        for (what, times) in &self.counts {
+            println!("flips: {what}: {times}");
+        }
     }
 
     /// Checks that each effect, repair and class of bytes has occurred.

@@ -9,12 +9,12 @@ use std::time::Instant;
 
 use atomix_cli::cluster::{Cluster, until};
 use atomix_cli::exit::Exit;
+use harness::load::{Load, WAIT};
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use super::WRITERS;
-use crate::faults::{ON, SEGMENT, Site, strace};
-use crate::load::{Load, WAIT};
+use crate::faults::{PROOF_OF_PROGRESS, SEGMENT, Site, strace};
 use crate::server::{files, segment_number};
 use crate::task::{Context as _, End, Result};
 
@@ -79,7 +79,7 @@ async fn rounds(site: &mut Site) -> Result<()> {
 async fn fail(site: &mut Site, victim: usize, call: &str, of: Of, nth: u32) -> Result<(String, u128)> {
     let Site { cluster, load } = site;
     // Without load the server would not make the call.
-    load.progress(ON).await?;
+    load.progress(PROOF_OF_PROGRESS).await?;
     let pid = cluster.pid(victim).ok_or("the server does not run")?;
     let led = cluster.status(victim).await.filter(|status| status.role == "leader");
     let directory = cluster.directory(victim);
@@ -95,7 +95,7 @@ async fn fail(site: &mut Site, victim: usize, call: &str, of: Of, nth: u32) -> R
     let term = cluster.status(leader).await.ok_or("the leader does not answer")?.term;
     let later = led.is_none_or(|led| term > led.term);
     ensure!(leader != victim && later, "server {} leads in term {term}", leader + 1);
-    load.progress(ON).await?;
+    load.progress(PROOF_OF_PROGRESS).await?;
     load.check().await?;
     let file = still_reports(cluster, load, victim, &files).await?;
     cluster.signal(victim, Signal::TERM)?;
@@ -130,7 +130,7 @@ async fn watched(cluster: &Cluster, load: &Load, victim: usize, strace: &mut Chi
         load.figures().await?;
         let failed = async || cluster.status(victim).await.filter(|status| status.role == FAILED);
         until("the server to report its failed disk", WAIT, failed).await?;
-        load.progress(ON).await?;
+        load.progress(PROOF_OF_PROGRESS).await?;
         load.figures().await
     };
     tokio::select! {
@@ -144,7 +144,7 @@ async fn watched(cluster: &Cluster, load: &Load, victim: usize, strace: &mut Chi
 /// leaves its disk as it is. Returns the name of the file.
 async fn still_reports(cluster: &Cluster, load: &Load, victim: usize, failed: &[String]) -> Result<String> {
     let before = files(&cluster.directory(victim))?;
-    load.progress(ON).await?;
+    load.progress(PROOF_OF_PROGRESS).await?;
     let status = cluster.status(victim).await.ok_or("the server does not answer any more")?;
     let mut names = failed.iter().map(|file| if file.is_empty() { DIRECTORY } else { file });
     let file = names.find(|file| status.notice.contains(file));

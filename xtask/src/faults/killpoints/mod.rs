@@ -12,13 +12,13 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use harness::load::WAIT;
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 
 use super::strace::{self, Point};
 use super::{SEGMENT, Site, any_end, load};
-use crate::load::WAIT;
 use crate::server;
 use crate::task::{Context as _, End, Result};
 
@@ -31,7 +31,7 @@ const REACHED: Duration = Duration::from_millis(1500);
 const LOOK: Duration = Duration::from_millis(700);
 
 #[derive(clap::Args)]
-pub(crate) struct Asked {
+pub(crate) struct Arguments {
     /// Number of points at which a server is killed
     #[arg(long, default_value_t = 300)]
     points: u64,
@@ -57,21 +57,26 @@ enum When {
 
 const KINDS: [When; 4] = [When::Start, When::Run, When::Snapshot, When::Again];
 
-pub(crate) async fn run(asked: &Asked) -> Result<End> {
-    if let Err(why) = if asked.eio { strace::probe_attaching() } else { strace::probe() } {
+pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
+    if let Err(why) = if arguments.eio { strace::probe_attaching() } else { strace::probe() } {
         return Ok(End::Skipped(why.to_string()));
     }
-    let executable = asked.options.executable()?;
-    if asked.eio {
+    let executable = arguments.options.executable()?;
+    if arguments.eio {
         return failing::run(&executable).await;
     }
-    println!("killpoints: {} points, seed {}: {}", asked.points, asked.options.seed, executable.display());
+    println!(
+        "killpoints: {} points, seed {}: {}",
+        arguments.points,
+        arguments.options.seed,
+        executable.display()
+    );
     let begin = Instant::now();
     let mut site = Site::prepare(&executable, 1, SEGMENT, 0)?;
     let candidates = candidates(&mut site).await;
     let candidates = site.stop(candidates).await?;
     println!("killpoints: calls seen that change the disk: {}", by_kind(&candidates));
-    let points = RefCell::new(Points::draw(candidates, asked.points, asked.options.seed));
+    let points = RefCell::new(Points::draw(candidates, arguments.points, arguments.options.seed));
     let server = async || {
         let mut site = Site::prepare(&executable, 1, SEGMENT, WRITERS)?;
         let ended = attempts(&mut site, &points).await;
@@ -83,7 +88,11 @@ pub(crate) async fn run(asked: &Asked) -> Result<End> {
     let distinct = reached.iter().flatten().count() as u64;
     println!("{distinct} distinct kill points ({}; {missed} more not reached)", by_kind(&reached));
     println!("  {} acknowledged writes, 0 lost, recovered each time ({:.0?})", one + other, begin.elapsed());
-    ensure!(distinct >= asked.points, "only {distinct} distinct points of {} were reached", asked.points);
+    ensure!(
+        distinct >= arguments.points,
+        "only {distinct} distinct points of {} were reached",
+        arguments.points
+    );
     Ok(End::Passed)
 }
 
@@ -107,7 +116,9 @@ impl Points {
     fn draw(candidates: [BTreeSet<Point>; 4], times: u64, seed: u64) -> Points {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut untried = candidates.map(Vec::from_iter);
-        untried.iter_mut().for_each(|points| points.shuffle(&mut random));
+        for points in &mut untried {
+            points.shuffle(&mut random);
+        }
         let share = times * 3 / 10;
         let again = times / 10;
         Points { untried, wanted: [share, times - 2 * share - again, share, again], ..Points::default() }

@@ -35,7 +35,7 @@ const TORN: u64 = 200;
 const MOUNTS: [&str; 4] = ["data=ordered", "data=writeback", "nodelalloc", "noauto_da_alloc,commit=1"];
 
 #[derive(clap::Args)]
-pub(crate) struct Asked {
+pub(crate) struct Arguments {
     /// Number of power cuts
     #[arg(long, default_value_t = 200)]
     cuts: u64,
@@ -43,21 +43,21 @@ pub(crate) struct Asked {
     options: server::Options,
 }
 
-pub(crate) async fn run(asked: &Asked) -> Result<End> {
+pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     if let Err(why) = Disk::probe() {
         return Ok(End::Skipped(why.to_string()));
     }
     let disk = Disk::make(MEGABYTES)?;
-    let executable = asked.options.executable()?;
+    let executable = arguments.options.executable()?;
     let mut sites = Vec::new();
     for servers in [3, 1] {
         let mut site = Site::prepare(&executable, servers, SEGMENT, WRITERS)?;
         site.cluster.keep_data_in(&disk.mounted().join(format!("of-{servers}")));
         sites.push(site);
     }
-    println!("powercut: {} cuts, seed {}: {}", asked.cuts, asked.options.seed, executable.display());
+    println!("powercut: {} cuts, seed {}: {}", arguments.cuts, arguments.options.seed, executable.display());
     let tears = strace::probe().inspect_err(|why| println!("powercut: no batch is torn: {why}")).is_ok();
-    let mut ended = cuts(asked, &disk, &mut sites, tears).await;
+    let mut ended = cuts(arguments, &disk, &mut sites, tears).await;
     for site in sites {
         ended = site.stop(ended).await;
     }
@@ -75,16 +75,18 @@ async fn kill_with_strace(site: &mut Site) -> Result<()> {
     Ok(site.cluster.kill_all().await?)
 }
 
-async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Result<End> {
-    let mut random = Xoshiro256PlusPlus::seed_from_u64(asked.options.seed);
+async fn cuts(arguments: &Arguments, disk: &Disk, sites: &mut [Site], tears: bool) -> Result<End> {
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(arguments.options.seed);
     let begin = Instant::now();
     let mut in_recovery = 0;
     let mut tearing = 0;
     let mut torn = 0;
-    for number in 1..=asked.cuts {
+    for number in 1..=arguments.cuts {
         let tear = tears && random.random_bool(0.5);
         let under = if tear { strace::delaying(LATE) } else { Vec::new() };
-        sites.iter_mut().try_for_each(|site| site.start(&under))?;
+        for site in sites.iter_mut() {
+            site.start(&under)?;
+        }
         // Some cuts hit servers that have never run, or that still recover from the last cut.
         if random.random_bool(0.25) {
             in_recovery += 1;
@@ -110,7 +112,9 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
             site.cluster.kill_all().await?;
         }
         disk.unmount()?;
-        sectors.iter().try_for_each(|(place, bytes)| disk.put(*place, bytes))?;
+        for (place, bytes) in &sectors {
+            disk.put(*place, bytes)?;
+        }
         disk.mount(MOUNTS[random.random_range(0..MOUNTS.len())])?;
         for Site { cluster, .. } in sites.iter() {
             for server in 0..cluster.size() {
@@ -129,7 +133,7 @@ async fn cuts(asked: &Asked, disk: &Disk, sites: &mut [Site], tears: bool) -> Re
         site.check(true).await.context("at the end")?;
     }
     let sessions: u64 = sites.iter().map(|site| site.load.counts().sessions).sum();
-    let cuts = asked.cuts;
+    let cuts = arguments.cuts;
     let writes = acknowledged(sites);
     let time = begin.elapsed();
     println!("{cuts} power cuts: {writes} acknowledged writes, 0 lost ({sessions} sessions; {time:.0?})");

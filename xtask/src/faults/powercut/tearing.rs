@@ -56,7 +56,8 @@ fn last_batch(directory: &Path) -> Result<Option<(String, u64, u64)>> {
     let Some(newest) = report.segments.iter().rfind(|file| file.part == Part::Log) else { return Ok(None) };
     let mut last = None;
     inspection.records(Index(0), Index(u64::MAX), &mut |record| {
-        if *record.file == *newest.file && last.is_none_or(|(batch, _)| batch < record.batch) {
+        let begins_batch = last.is_none_or(|(batch, _)| batch < record.batch);
+        if *record.file == *newest.file && begins_batch {
             last = Some((record.batch, record.offset));
         }
     })?;

@@ -11,15 +11,15 @@ use atomix_cli::cluster::{Cluster, until};
 use rustix::process::Signal;
 use ruzstd::decoding::StreamingDecoder;
 
-use super::mirror::Mirror;
+use super::binaries::Binaries;
 use super::release::{Release, Version, WAIT};
 use crate::server;
 use crate::task::{Context as _, Result};
 
-pub(super) async fn check(release: &Release, binary: &Path, mirror: &Mirror) -> Result<String> {
+pub(super) async fn check(release: &Release, binary: &Path, binaries: &Binaries) -> Result<String> {
     match release.version {
         Version::First => first::check(release, binary).await,
-        Version::Second => second::check(release, binary, mirror).await,
+        Version::Second => second::check(release, binary, binaries).await,
     }
 }
 
@@ -47,7 +47,9 @@ fn unpack(release: &Release, cluster: &Cluster) -> Result<PathBuf> {
 
 /// Starts all servers. None may report damage.
 async fn start(cluster: &mut Cluster) -> Result<()> {
-    (0..cluster.size()).try_for_each(|server| cluster.start_server(server))?;
+    for server in 0..cluster.size() {
+        cluster.start_server(server)?;
+    }
     for server in 0..cluster.size() {
         cluster.caught_up(server, WAIT).await?;
     }
@@ -56,7 +58,9 @@ async fn start(cluster: &mut Cluster) -> Result<()> {
 
 /// Stops all servers, and starts them again.
 async fn restart(cluster: &mut Cluster) -> Result<()> {
-    (0..cluster.size()).try_for_each(|server| cluster.signal(server, Signal::TERM))?;
+    for server in 0..cluster.size() {
+        cluster.signal(server, Signal::TERM)?;
+    }
     for server in 0..cluster.size() {
         cluster.ended(server, WAIT).await?;
     }

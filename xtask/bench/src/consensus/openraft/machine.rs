@@ -11,7 +11,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
 
 use super::types::Types;
-use crate::load::Applied;
+use crate::consensus::load::AppliedCounter;
 
 pub(super) type Snapshot = SnapshotOf<Types, u64>;
 type Meta = SnapshotMetaOf<Types>;
@@ -23,12 +23,12 @@ pub(crate) struct Machine {
     meta: Meta,
     writes: u64,
     /// Copy of `writes` for the final check, updated once per batch.
-    applied: Applied,
+    applied: AppliedCounter,
     newest: Arc<Mutex<Option<Snapshot>>>,
 }
 
 impl Machine {
-    pub(super) fn new(applied: Applied) -> Self {
+    pub(super) fn new(applied: AppliedCounter) -> Self {
         let meta = Meta { last_log_id: None, last_membership: Membership::default() };
         Machine { meta, writes: 0, applied, newest: Arc::default() }
     }

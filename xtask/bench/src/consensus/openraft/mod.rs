@@ -11,10 +11,10 @@ mod types;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use measure::Result;
+use harness::task::Result;
 use openraft::Config;
 
-use crate::load::{Applied, Cluster, Leader};
+use crate::consensus::load::{AppliedCounter, Cluster, Leader};
 use log::Log;
 use machine::Machine;
 use network::Network;
@@ -42,7 +42,7 @@ pub(crate) async fn start(appends: Appends) -> Result<Cluster<Raft>> {
     };
     let config = Arc::new(config.validate()?);
     let network = Network { members: Arc::new(OnceLock::new()), appends };
-    let applied: [Applied; 3] = Default::default();
+    let applied: [AppliedCounter; 3] = Default::default();
     let mut members = Vec::new();
     for (id, applied) in (0..).zip(applied.clone()) {
         members.push(

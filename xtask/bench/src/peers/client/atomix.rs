@@ -2,7 +2,7 @@
 
 use atomix::{DistributedLock, DistributedMap, DistributedTopic, MapStream, Messages};
 use bytes::Bytes;
-use measure::Result;
+use harness::task::Result;
 use tokio::sync::OnceCell;
 
 use super::Client;

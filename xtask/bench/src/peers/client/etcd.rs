@@ -3,7 +3,7 @@
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
-use measure::Result;
+use harness::task::Result;
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
@@ -115,7 +115,8 @@ impl Client for Etcd {
     async fn cycle_lock(&self) -> Result<()> {
         let grant = || self.call("etcdserverpb.Lease/LeaseGrant", Grant { seconds: LEASE_SECONDS });
         let lease = self.lease.get_or_try_init(grant).await?.id;
-        let Held { key } = self.call("v3lockpb.Lock/Lock", Lock { name: "lock".into(), lease }).await?;
+        let LockResponse { key } =
+            self.call("v3lockpb.Lock/Lock", Lock { name: "lock".into(), lease }).await?;
         self.call("v3lockpb.Lock/Unlock", Key { key }).await
     }
 }
@@ -191,7 +192,7 @@ struct Lock {
 
 /// etcd's `LockResponse`.
 #[derive(Message)]
-struct Held {
+struct LockResponse {
     #[prost(string, tag = "2")]
     key: String,
 }

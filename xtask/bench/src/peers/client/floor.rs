@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{BufMut as _, Bytes};
-use measure::Result;
+use harness::task::Result;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::Client;
-use crate::floor::{GET, Outbox, PUT};
+use crate::peers::floor::{GET, Outbox, PUT};
 
 /// Outstanding requests by their ids. `None` after the connection has ended.
 type Waiting = Mutex<Option<HashMap<u64, oneshot::Sender<usize>>>>;

@@ -8,7 +8,7 @@ pub(crate) mod floor;
 pub(crate) mod zookeeper;
 
 use bytes::Bytes;
-use measure::Result;
+use harness::task::Result;
 
 /// One connection, with any number of outstanding operations.
 pub(crate) trait Client: Sized + Send + Sync + 'static {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use measure::Result;
+use harness::task::Result;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zookeeper_client::{self as zk, Acls, CreateMode, CreateSequence, Error};

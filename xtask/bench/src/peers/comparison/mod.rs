@@ -7,10 +7,11 @@ mod row;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use measure::{Result, text};
+use harness::task::Result;
 
-use crate::system::{Kind, System};
-use crate::{client, machine};
+use crate::measure::text;
+use crate::peers::system::{Kind, System};
+use crate::peers::{client, machine};
 use report::Column;
 use round::Round;
 use row::Row;
@@ -35,8 +36,7 @@ pub(crate) struct Options {
     /// Keys of the row `million`
     #[arg(long, default_value_t = row::MILLION, value_name = "KEYS")]
     million_keys: usize,
-    /// Server binary [default: beside this program]. Repeat it for more columns; ratios and targets refer to
-    /// the last
+    /// Server binary [default: beside this program]. Repeat it for more columns; ratios refer to the last
     #[arg(long, value_name = "PATH")]
     atomix: Vec<PathBuf>,
     /// Binary of etcd. It must be the server itself, because a wrapper would get the signals

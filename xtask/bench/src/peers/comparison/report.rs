@@ -1,12 +1,12 @@
 //! The table of the comparison.
 
 use clap::ValueEnum as _;
-use measure::rounds::median;
-use measure::text::{self, figure};
 
 use super::Options;
-use super::row::{MILLION, Row, Target};
-use crate::system::{Kind, System};
+use super::row::Row;
+use crate::measure::rounds::median;
+use crate::measure::text;
+use crate::peers::system::{Kind, System};
 
 /// The figure of one measurement, or `None` if the measurement failed.
 pub(super) type Sample = (Row, Option<f64>);
@@ -45,28 +45,14 @@ impl Column {
 }
 
 pub(super) fn table(columns: &[Column], options: &Options) -> String {
-    let [atomix, floor, etcd] = [Kind::Atomix, Kind::Floor, Kind::Etcd]
-        .map(|kind| columns.iter().rfind(|column| column.system.kind == kind));
-    let names = columns.iter().map(|column| column.system.name.clone()).collect();
+    let atomix = columns.iter().rfind(|column| column.system.kind == Kind::Atomix);
+    let mut head = vec!["row".to_owned()];
+    head.extend(columns.iter().map(|column| column.system.name.clone()));
     let mut lines = Vec::new();
     for &row in Row::value_variants().iter().chain(&[Row::ColdStart]).filter(|row| options.wants(**row)) {
-        let full_size = options.million_keys == MILLION || !matches!(row, Row::Million | Row::ColdStart);
-        let judged = atomix.filter(|atomix| full_size && atomix.failures(row) == 0);
-        let medians = [judged, floor, etcd].map(|column| column?.median(row));
-        let cells = columns.iter().map(|column| column.cell(row, atomix)).collect();
-        lines.push([vec![row.title(options.million_keys)], cells, vec![verdict(row, medians)]].concat());
+        let mut line = vec![row.title(options.million_keys)];
+        line.extend(columns.iter().map(|column| column.cell(row, atomix)));
+        lines.push(line);
     }
-    text::table(&[vec!["row".into()], names, vec!["to reach".into()]].concat(), &lines)
-}
-
-fn verdict(row: Row, [atomix, floor, etcd]: [Option<f64>; 3]) -> String {
-    let times = |other: Option<f64>| Some(atomix? / other?);
-    let (target, unit, value) = match row.target() {
-        Target::Figure(target) => (target, "", atomix),
-        Target::TimesFloor(target) => (target, " × floor", times(floor)),
-        Target::TimesEtcd(target) => (target, " × etcd", times(etcd)),
-    };
-    let Some(value) = value else { return format!("{target}{unit}: not judged") };
-    let reached = if row.is_rate() { value >= target } else { value <= target };
-    format!("{target}{unit}: {} ({})", if reached { "reached" } else { "short" }, figure(value))
+    text::table(&head, &lines)
 }

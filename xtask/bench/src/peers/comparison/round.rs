@@ -3,19 +3,19 @@
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum as _;
-use measure::Result;
-use measure::machine;
-use measure::text::figure;
+use harness::task::Result;
 use rustix::process::Signal;
 
 use super::Options;
 use super::report::Sample;
-use super::row::{Row, Target};
-use crate::client::Client;
-use crate::cluster::Cluster;
-use crate::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
-use crate::outage::{failover, ready};
-use crate::system::{Kind, System};
+use super::row::Row;
+use crate::measure::machine;
+use crate::measure::text::figure;
+use crate::peers::client::Client;
+use crate::peers::cluster::Cluster;
+use crate::peers::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
+use crate::peers::outage::{failover, ready};
+use crate::peers::system::{Kind, System};
 
 const WATCHERS: Audience = Audience::Watchers(1_000);
 const SUBSCRIBERS: Audience = Audience::Subscribers { subscribers: 1_000, connections: 50 };
@@ -59,7 +59,7 @@ impl<'a> Round<'a> {
 
     fn wants(&self, row: Row) -> bool {
         let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
-        let offered = self.system.kind != Kind::Floor || matches!(row.target(), Target::TimesFloor(_));
+        let offered = self.system.kind != Kind::Floor || row.has_floor();
         offered && self.number <= rounds && self.options.wants(row)
     }
 

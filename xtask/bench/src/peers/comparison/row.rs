@@ -1,6 +1,6 @@
-//! The rows of the comparison, and the targets for Atomix.
+//! The rows of the comparison.
 
-use measure::text::integer;
+use crate::measure::text::integer;
 
 pub(super) const MILLION: usize = 1_000_000;
 
@@ -23,12 +23,6 @@ pub(super) enum Row {
     ColdStart,
 }
 
-pub(super) enum Target {
-    Figure(f64),
-    TimesFloor(f64),
-    TimesEtcd(f64),
-}
-
 impl Row {
     pub(super) fn title(self, keys: usize) -> String {
         let title = match self {
@@ -48,22 +42,13 @@ impl Row {
         title.into()
     }
 
-    pub(super) fn target(self) -> Target {
-        match self {
-            Row::Write1 => Target::TimesFloor(1.2),
-            Row::Write64 | Row::Write256 | Row::Read => Target::TimesFloor(0.6),
-            Row::Lock => Target::Figure(2_000.0),
-            Row::Watch => Target::Figure(10.0),
-            Row::Topic => Target::TimesEtcd(0.5),
-            Row::Kill => Target::Figure(15.0),
-            Row::Freeze | Row::Million => Target::Figure(400.0),
-            Row::Start => Target::Figure(200.0),
-            Row::ColdStart => Target::Figure(0.8),
-        }
-    }
-
-    /// Whether the figure is operations per second. In all other rows, less is better.
+    /// Whether the figure is operations per second.
     pub(super) fn is_rate(self) -> bool {
         matches!(self, Row::Write64 | Row::Write256 | Row::Read | Row::Lock)
+    }
+
+    /// Whether the floor can run this load. It only writes and reads.
+    pub(super) fn has_floor(self) -> bool {
+        matches!(self, Row::Write1 | Row::Write64 | Row::Write256 | Row::Read)
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use atomix_cli::cluster::Cluster;
 
 use super::{check_token, compare, oldest_snapshot, prepare, restart, start, unpack};
+use crate::released::binaries::Binaries;
 use crate::released::client::Client;
-use crate::released::mirror::Mirror;
 use crate::released::programs;
 use crate::released::release::Release;
 use crate::server;
@@ -37,12 +37,12 @@ struct Checks<'a> {
     options: [&'a str; 2],
 }
 
-pub(super) async fn check(release: &Release, binary: &Path, mirror: &Mirror) -> Result<String> {
+pub(super) async fn check(release: &Release, binary: &Path, binaries: &Binaries) -> Result<String> {
     let config = release.folder.join("atomix.toml");
     let checks = Checks {
         release,
         binary,
-        calls: &mirror.binary("compat-calls"),
+        calls: &binaries.binary("compat-calls"),
         token_file: &release.folder.join("operator.token"),
         options: ["--config", config.to_str().ok_or("the path of this tree is no UTF-8")?],
     };

@@ -1,33 +1,24 @@
-//! A second root of this workspace, with the programs of all releases as further members.
-//!
-//! The mirror links to the folders of this tree. Cargo identifies a member by its path below the root, so it
-//! uses the crates that it has compiled for the tests. Only the programs themselves are compiled. A workspace
-//! of their own would compile all crates again.
+//! The programs of all releases, built as further members of a [`Mirror`] of this workspace.
 
-use std::fs;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use super::release::Release;
 use crate::command::{cargo, output, pass, words};
 use crate::copy::{self, Files};
 use crate::metadata::Metadata;
-use crate::task::{Context as _, Result, root};
+use crate::mirror::Mirror;
+use crate::task::{Context as _, Result};
 
-/// Folders with the members of this workspace.
-const LINKED: [&str; 3] = ["crates", "tests", "xtask"];
 /// Outside crates that the programs get as this workspace declares them. With other features, cargo would
 /// compile their users again.
 const SHARED: [&str; 4] = ["bytes", "serde", "thiserror", "tokio"];
 /// Default features of the crate `atomix` in all releases.
 const DEFAULT_FEATURES: [&str; 6] = ["collections", "coordination", "file", "messaging", "tcp", "variables"];
 
-/// The mirror, with all programs built.
-pub(super) struct Mirror {
-    folder: PathBuf,
-    /// The target folder of this tree, which has the compiled crates.
-    shared: PathBuf,
+/// All programs, built.
+pub(super) struct Binaries {
+    mirror: Mirror,
     programs: Vec<Program>,
 }
 
@@ -39,18 +30,20 @@ pub(super) struct Program {
     pub(super) has_tests: bool,
 }
 
-impl Mirror {
+impl Binaries {
     /// Updates the mirror, and builds all programs.
-    pub(super) fn build(releases: &[Release]) -> Result<Mirror> {
-        let shared = Metadata::load()?.target_directory;
-        let mut mirror = Mirror { folder: shared.join("released/mirror"), shared, programs: Vec::new() };
+    pub(super) fn build(releases: &[Release]) -> Result<Binaries> {
+        let mirror = Mirror::new(&Metadata::load()?.target_directory, "released/mirror");
+        let mut binaries = Binaries { mirror, programs: Vec::new() };
         for release in releases {
-            mirror.add(release).context(release.name)?;
+            binaries.add(release).context(release.name)?;
         }
-        mirror.write_root()?;
-        let mut build = mirror.cargo("build --quiet", &mirror.programs);
-        pass(build.args(mirror.programs.iter().flat_map(|program| ["--bin", &program.name])))?;
-        Ok(mirror)
+        binaries
+            .mirror
+            .write_root("programs/*/*", binaries.programs.iter().map(|program| program.name.as_str()))?;
+        let mut build = binaries.cargo("build --quiet", &binaries.programs);
+        pass(build.args(binaries.programs.iter().flat_map(|program| ["--bin", &program.name])))?;
+        Ok(binaries)
     }
 
     /// Returns the programs of a release.
@@ -60,7 +53,7 @@ impl Mirror {
 
     /// Returns the binary of a program.
     pub(super) fn binary(&self, program: &str) -> PathBuf {
-        self.folder.join("target/debug").join(program)
+        self.mirror.binary(program)
     }
 
     /// Builds and runs the tests of programs.
@@ -73,7 +66,7 @@ impl Mirror {
     pub(super) fn check_features(&self, program: &Program) -> Result<()> {
         let mut tree =
             cargo(&words("tree --edges normal --depth 1 --prefix none --format {p},{f} --package"));
-        let tree = output(tree.arg(&program.name).current_dir(&self.folder))?;
+        let tree = output(tree.arg(&program.name).current_dir(self.mirror.folder()))?;
         let line = tree.lines().find(|line| line.starts_with("atomix ")).ok_or("it does not use `atomix`")?;
         for feature in DEFAULT_FEATURES {
             ensure!(line.split(',').any(|named| named == feature), "`{feature}` is no default feature");
@@ -84,12 +77,9 @@ impl Mirror {
     /// Returns a call of cargo for some programs. This tool is selected too, because it gives all crates the
     /// features of the tests.
     fn cargo<'a>(&self, arguments: &str, programs: impl IntoIterator<Item = &'a Program>) -> Command {
-        let mut command = cargo(&words(arguments));
-        command.args(["--package", "xtask"]).current_dir(&self.folder);
+        let mut command = self.mirror.cargo(arguments);
+        command.args(["--package", "xtask"]);
         command.args(programs.into_iter().flat_map(|program| ["--package", &program.name]));
-        command
-            .env("CARGO_BUILD_BUILD_DIR", &self.shared)
-            .env("CARGO_TARGET_DIR", self.folder.join("target"));
         command
     }
 
@@ -109,29 +99,8 @@ impl Mirror {
             self.programs.push(Program { release: release.name, name: name.replace('"', ""), has_tests });
             files.insert(path, manifest.into_bytes());
         }
-        Ok(copy::write(&self.folder.join("programs").join(release.name), &files)?)
+        Ok(copy::write(&self.mirror.folder().join("programs").join(release.name), &files)?)
     }
-
-    /// Writes the manifest, the lock file and the links.
-    fn write_root(&self) -> Result<()> {
-        let ours = fs::read_to_string(root().join("Cargo.toml"))?;
-        let mut manifest = ours.replace("\nmembers = [", "\nmembers = [\"programs/*/*\", ");
-        for Program { name, .. } in &self.programs {
-            // Optimising a program takes longer than running it.
-            manifest += &format!("\n[profile.dev.package.{name}]\nopt-level = 0\n");
-        }
-        fs::write(self.folder.join("Cargo.toml"), manifest)?;
-        fs::copy(root().join("Cargo.lock"), self.folder.join("Cargo.lock"))?;
-        LINKED.iter().try_for_each(|folder| link(&root().join(folder), &self.folder.join(folder)))
-    }
-}
-
-/// Makes a symbolic link. It replaces an earlier link, since this tree may have moved.
-fn link(original: &Path, link: &Path) -> Result<()> {
-    if link.is_symlink() {
-        fs::remove_file(link)?;
-    }
-    symlink(original, link).context(link.display())
 }
 
 /// Replaces each line `NAME.workspace = true` of a manifest by the declaration of that name in `workspace`.

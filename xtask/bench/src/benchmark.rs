@@ -1,0 +1,35 @@
+//! The list of benchmarks. `cargo xtask bench` includes this file, to refuse a wrong name before it builds.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Benchmark {
+    /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus
+    Peers,
+    /// Cost per write against members, sessions, keys, watchers and value size
+    Scaling,
+    /// Consensus alone, in memory, beside openraft
+    Consensus,
+    /// Pause of writes when the leader dies or freezes
+    Failover,
+    /// Durable writes, beside the disk alone
+    Write,
+    /// One lock, handed from one client to the next
+    Lock,
+    /// Requests over a message bus, beside bare requests
+    Bus,
+    /// A map with a million keys
+    Keys,
+    /// Writes while members are added and removed
+    Members,
+    /// Servers that join a cluster with much state
+    CatchUp,
+    /// Appends to the log, beside a raw loop of writes
+    Log,
+    /// Recovery of a log, beside `cat`
+    Recovery,
+    /// Memory of a server during ten million writes
+    Memory,
+    /// Writes while the leader has idle connections and slow writers
+    Crowd,
+    /// Durable writes with TLS, beside those without
+    Tls,
+}

@@ -1,0 +1,91 @@
+//! All benchmarks. `cargo xtask bench NAME` builds this program and the server in the release profile, and
+//! runs it. It needs Linux.
+
+#[macro_use]
+extern crate harness;
+
+mod benchmark;
+mod consensus;
+mod measure;
+mod peers;
+mod standalone;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+use harness::task::{End, Result};
+
+use benchmark::Benchmark;
+
+/// Runs a benchmark
+#[derive(Parser)]
+#[command(
+    bin_name = "cargo xtask bench",
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true
+)]
+struct Arguments {
+    /// A benchmark without options
+    #[arg(required = true)]
+    benchmark: Option<Benchmark>,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+// Benchmarks with options, and processes that benchmarks start.
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus (the floor)
+    Peers(peers::comparison::Options),
+    /// Cost per write against members, sessions, keys, watchers and value size
+    Scaling(peers::scaling::Options),
+    /// Consensus alone, in memory, beside openraft
+    Consensus(consensus::Options),
+    /// One member of the floor
+    #[command(hide = true)]
+    Floor(peers::floor::Options),
+    /// One recovery of a log
+    #[command(hide = true)]
+    Recover {
+        data: PathBuf,
+        /// Keep all entries in memory
+        #[arg(long)]
+        keep: bool,
+    },
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    if cfg!(debug_assertions) {
+        eprintln!("bench: this is a debug build, so its figures mean nothing");
+    }
+    match run(arguments) {
+        Ok(End::Passed | End::Skipped(_)) => ExitCode::SUCCESS,
+        Ok(End::Failed) => ExitCode::FAILURE,
+        Ok(End::Code(code)) => code,
+        Err(problem) => {
+            eprintln!("bench: FAILED: {problem}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(arguments: Arguments) -> Result<End> {
+    let Some(command) = arguments.command else {
+        return standalone::run(arguments.benchmark.ok_or("name a benchmark")?);
+    };
+    match command {
+        Command::Peers(options) => peers::drive(peers::comparison::run(&options))?,
+        Command::Scaling(options) => peers::drive(peers::scaling::run(&options))?,
+        Command::Consensus(options) => consensus::run(&options)?,
+        Command::Floor(options) => peers::floor::run(&options)?,
+        Command::Recover { data, keep } => return standalone::recovery::child(&data, keep),
+    }
+    Ok(End::Passed)
+}
+
+/// Returns the binary `atomix`, which cargo builds beside this program.
+fn server_binary() -> Result<PathBuf> {
+    Ok(std::env::current_exe()?.with_file_name("atomix"))
+}

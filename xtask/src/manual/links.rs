@@ -1,0 +1,96 @@
+//! Checks that relative links lead to files, and that their anchors name headings.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::page::Page;
+use crate::task::Result;
+
+/// Returns the broken links of a page.
+pub(super) fn check(root: &Path, page: &Page) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (number, line) in &page.prose {
+        for target in targets(line) {
+            let is_absolute = target.contains("://") || target.starts_with("mailto:");
+            if !is_absolute && let Err(problem) = follow(root, page, &target) {
+                problems.push(format!("{}:{number}: the link to {target} is broken: {problem}", page.path));
+            }
+        }
+    }
+    problems
+}
+
+/// Returns the targets of the links in a line: `[text](target)` and `[name]: target`.
+fn targets(line: &str) -> Vec<String> {
+    if let Some((_, target)) = line.strip_prefix('[').and_then(|rest| rest.split_once("]: ")) {
+        return vec![target.trim().into()];
+    }
+    // Code may look like a link. Code that spans two lines leaves an odd number of backticks, and stays.
+    let backticks = line.matches('`').count();
+    let outside_code: String =
+        if backticks.is_multiple_of(2) { line.split('`').step_by(2).collect() } else { line.into() };
+    outside_code
+        .split("](")
+        .skip(1)
+        .filter_map(|rest| rest.split([')', ' ']).next())
+        .map(Into::into)
+        .collect()
+}
+
+fn follow(root: &Path, page: &Page, target: &str) -> Result<()> {
+    let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
+    let mut file = root.join(&page.path);
+    if !path.is_empty() {
+        file.pop();
+        file.push(path);
+    }
+    ensure!(file.exists(), "there is no such file");
+    if !anchor.is_empty() {
+        ensure!(anchors(&std::fs::read_to_string(file)?).contains(anchor), "there is no such heading");
+    }
+    Ok(())
+}
+
+/// Returns the anchors that GitHub gives to the headings of a page.
+fn anchors(text: &str) -> BTreeSet<String> {
+    let mut anchors = BTreeSet::new();
+    let mut in_block = false;
+    for line in text.lines() {
+        in_block ^= line.trim_start().starts_with("```");
+        if in_block || !line.starts_with('#') {
+            continue;
+        }
+        let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        let plain: String = title.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect();
+        // Later headings with the same title get numbers.
+        let mut anchor = plain.clone();
+        let mut repeats = 0;
+        while !anchors.insert(anchor) {
+            repeats += 1;
+            anchor = format!("{plain}-{repeats}");
+        }
+    }
+    anchors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_file_and_a_missing_heading_are_found() {
+        let root = tempfile::tempdir().expect("a folder");
+        let text = "# R — `Can't` vote\n## Limits\n## Limits\n```sh\n# comment\n```\n\
+                    [a](#r--cant-vote) [b](a.md#limits-1) [c](https://example.org) `[d](code)`\n\
+                    [`e`](b.md) [f](#comment)\n[g]: a.md#limits-2\n";
+        std::fs::write(root.path().join("a.md"), text).expect("writable");
+        assert_eq!(
+            check(root.path(), &Page::parse("a.md", text).expect("a page")),
+            [
+                "a.md:8: the link to b.md is broken: there is no such file",
+                "a.md:8: the link to #comment is broken: there is no such heading",
+                "a.md:9: the link to a.md#limits-2 is broken: there is no such heading",
+            ]
+        );
+    }
+}
