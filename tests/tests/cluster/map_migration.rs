@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use atomix::collections::map::MapState;
+use atomix::collections::legacy::map::MapState;
 use atomix::resource::{Handle, ResourceHandle, Sharing};
 use atomix::{Atomix, DistributedMap};
 use atomix_tests::Cluster;

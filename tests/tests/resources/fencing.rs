@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use atomix::coordination::lock::LockState;
+use atomix::coordination::legacy::lock::LockState;
 use atomix::resource::fencing::{Fenced, Fences, Guarded};
 use atomix::resource::grant::{GrantEvent, Granting, Grants, Permits, Requests, Verdict, Wait};
 use atomix::resource::prelude::*;
@@ -284,7 +284,9 @@ fn a_lock_that_was_created_again_refuses_the_tokens_of_the_one_before() {
 fn resources_that_have_granted_nothing_have_no_tokens() {
     let session = Loopback::new(registry()).session();
     let unused = handle::<coordination::lock::Lock>(&session, "/unused");
-    for lock in [unused.resource(), handle::<collections::map::MapState>(&session, "/other").resource()] {
+    for lock in
+        [unused.resource(), handle::<collections::legacy::map::MapState>(&session, "/other").resource()]
+    {
         check(&session, FencingToken { lock, token: Index(lock.0 + 1) }, Err(FenceRefusal::NotAToken));
     }
 }

@@ -36,6 +36,7 @@ const STEPS: &[(&str, &str, Reads)] = &[
     ("docs", DOCS, Nothing),
     ("packages", "xtask packages", Skips),
     ("examples", "xtask examples", Nothing),
+    ("manual", "xtask manual", Nothing),
     ("old data", "xtask released data", Nothing),
     ("old users", "xtask released programs", Nothing),
     ("upgrade", "xtask released upgrade", Skips),
@@ -50,9 +51,9 @@ const STEPS: &[(&str, &str, Reads)] = &[
 
 /// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
 const CLIPPY: &str = "clippy --workspace --all-targets --locked \
-    --features peer-bench/others,consensus-bench/openraft -- -D warnings";
+    --features bench/others,bench/openraft -- -D warnings";
 /// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
-const DOCS: &str = "doc --no-deps --workspace --locked --features peer-bench/others,consensus-bench/openraft";
+const DOCS: &str = "doc --no-deps --workspace --locked --features bench/others,bench/openraft";
 /// What `xtask` stands for. Cargo runs the tasks of this tool, because building the workspace may replace the
 /// running binary.
 const XTASK: &str = "run --quiet --locked --package xtask --";

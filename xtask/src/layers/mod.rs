@@ -46,8 +46,7 @@ const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-
 const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
-const XTASK: &str =
-    "atomix cli macros measure protocol server storage storage-file testkit transport transport-tcp";
+const XTASK: &str = "atomix cli harness macros protocol server storage storage-file testkit transport";
 
 /// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our
 /// crates lack the prefix `atomix-`.
@@ -79,9 +78,8 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("testkit", AllBut("atomix cli sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
     ("xtask", Only(XTASK), Any),
-    ("measure", Only(""), Any),
-    ("peer-bench", Only("atomix measure"), Any),
-    ("consensus-bench", Only("measure protocol raft"), Any),
+    ("harness", Only("atomix cli"), Any),
+    ("bench", Only("atomix cli harness protocol raft storage storage-file transport transport-tcp"), Any),
     (
         "fuzz-targets",
         Only("atomix collections coordination messaging protocol session testkit variables"),

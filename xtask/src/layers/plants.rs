@@ -34,7 +34,7 @@ const PLANTS: &[Plant] = &[
     (Rule::BanList, "crates/raft", |it| erase(it, "crates/raft/src/lib.rs", BAN_LIST)),
     (Rule::BanList, "crates/session", |it| erase(it, "crates/session/src/lib.rs", BAN_LIST)),
     (Rule::BanList, "crates/engine", |it| erase(it, "crates/engine/src/lib.rs", BAN_LIST)),
-    (Rule::BanList, "resource/src/state.rs", |it| erase(it, "crates/resource/src/lib.rs", BAN_LIST)),
+    (Rule::BanList, "resource/src/registry/state.rs", |it| erase(it, "crates/resource/src/lib.rs", BAN_LIST)),
     (Rule::BanList, "latch/state.rs", |it| erase(it, "crates/coordination/src/latch/state.rs", BAN_LIST)),
     (Rule::BanList, "recovery/scan.rs", |it| erase(it, "crates/storage-file/src/recovery/mod.rs", BAN_LIST)),
     (Rule::Length, "351 lines", |it| add(it, "crates/raft/src/long.rs", "", 351)),

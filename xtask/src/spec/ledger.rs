@@ -104,12 +104,6 @@ pub(super) fn rules(page: &str) -> Vec<String> {
     names.map(|(name, _)| name.into()).collect()
 }
 
-/// Returns the names in the first cells of a page's tables.
-pub(super) fn first_cells(page: &str) -> Vec<String> {
-    let cells = page.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));
-    cells.flat_map(|(cell, _)| cell.split(", ")).map(|name| name.trim_matches('`').into()).collect()
-}
-
 /// Returns the threats in the table of a page's section "Threats".
 pub(super) fn threats(page: &str) -> Vec<String> {
     let section = page.lines().skip_while(|line| *line != "## Threats").skip(1);
@@ -155,6 +149,5 @@ mod tests {
     #[test]
     fn pages_are_read() {
         assert_eq!(rules("text\n- **R1** Always on.\n- **E2** Only\n- no rule\n"), ["R1", "E2"]);
-        assert_eq!(first_cells("| I1 | a |\n|---|---|\n| `stop`, `spin` | b |\n"), ["I1", "stop", "spin"]);
     }
 }

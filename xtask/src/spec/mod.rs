@@ -45,7 +45,6 @@ impl Ledger {
 }
 
 const RULES: &str = "docs/internals/protocol.md";
-const CHECKERS: &str = "docs/internals/testing.md";
 /// Has a table of threats.
 const THREATS: &str = "docs/operations/security.md";
 
@@ -63,7 +62,7 @@ struct Spec {
     rows: Vec<(Ledger, Vec<Row>)>,
     /// Names of the rules of docs/internals/protocol.md.
     rules: Vec<String>,
-    /// Names of the rows of docs/internals/testing.md.
+    /// Names of the simulator's invariants.
     checkers: Vec<String>,
     mutants: Vec<String>,
     bugs: Vec<bugs::Bug>,
@@ -80,7 +79,7 @@ impl Spec {
         }
         Ok(Spec {
             rules: ledger::rules(tree.text(RULES)?),
-            checkers: ledger::first_cells(tree.text(CHECKERS)?),
+            checkers: atomix_testkit::sim::Invariant::ALL.map(|one| one.name().into()).into(),
             mutants: Mutant::all(root)?.into_iter().map(|mutant| mutant.name).collect(),
             bugs: bugs::parse(tree.text(bugs::PAGE)?),
             threats: ledger::threats(tree.text(THREATS)?),
@@ -94,7 +93,6 @@ impl Spec {
     fn check_read(&self) -> Result<()> {
         let pages = [
             (RULES, self.rules.len()),
-            (CHECKERS, self.checkers.len()),
             (THREATS, self.threats.len()),
             (bugs::PAGE, self.bugs.len()),
             (bugs::TESTS, self.tree.tests_below(bugs::TESTS).len()),
@@ -256,8 +254,8 @@ mod tests {
 
     #[test]
     fn a_page_that_yields_nothing_is_found() {
-        let problem = spec(GOOD).check_read().expect_err("it has no checkers").to_string();
-        assert!(problem.starts_with("nothing was found in docs/internals/testing.md"), "{problem}");
+        let problem = spec(GOOD).check_read().expect_err("it has no threats").to_string();
+        assert!(problem.starts_with("nothing was found in docs/operations/security.md"), "{problem}");
     }
 
     #[test]

@@ -116,7 +116,7 @@ impl Atomix {
         let Some(client) = session.client() else { return Ok(session) };
         let is_open = || !client.state().is_final();
         // A client whose calls do not wait for a recovery gives its guards the whole time.
-        let is_decided = || is_open() || client.is_patient() && client.is_overdue();
+        let is_decided = || is_open() || client.lets_calls_wait() && client.is_overdue();
         match timeout(*connect_timeout, client.recovered(is_decided)).await {
             Ok(true) if !client.is_overdue() => Ok(session),
             Ok(false) => Err(match self.session_end() {
@@ -184,7 +184,7 @@ impl Atomix {
         let begun = Instant::now();
         loop {
             let session = self.session().await?;
-            let present = session.client().map(|client| client.present());
+            let present = session.client().map(|client| client.current());
             let opened = open(&session).await;
             let has_ended = present.is_some_and(|present| present.state().is_final());
             if opened.is_ok() || !has_ended || begun.elapsed() >= self.inner.options.connect_timeout {

@@ -6,12 +6,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use atomix_resource::{NotDone, Registry, ResourceError, Session};
-use atomix_session::Sessions;
+use atomix_session::RecoveringSession;
 use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::{DistributedLeaderElection, DistributedLock, DistributedSemaphore, LockError, register};
 
-fn client() -> (Loopback, Arc<Sessions>, Arc<dyn Session>) {
+fn client() -> (Loopback, Arc<RecoveringSession>, Arc<dyn Session>) {
     let loopback = Loopback::new(register(Registry::new()));
     let client = loopback.recovering();
     (loopback, client.clone(), client)

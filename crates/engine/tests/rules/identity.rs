@@ -1,4 +1,4 @@
-//! Handshakes while the cluster changes (I5, I14), and two clusters at one address (fault N12).
+//! Handshakes while the cluster changes (I5), and two clusters at one address.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_protocol::envelope::{self, Envelope, OpenReply};
 use atomix_protocol::{InstanceId, ResourceId};
-use atomix_session::{NotDone, Renewal, Renewing, Session, Sessions};
+use atomix_session::{NotDone, RecoveringSession, Renewal, Renewing, Session};
 use bytes::Bytes;
 
 use super::management::exists;
@@ -197,7 +197,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 impl RecoveringInstance {
     /// Returns `None` if the client has a later session than that of `instance`.
     pub(crate) fn new(
-        client: Arc<Sessions>,
+        client: Arc<RecoveringSession>,
         instance: Arc<OpenInstance>,
         request: ReopenRequest,
     ) -> Option<Arc<Self>> {

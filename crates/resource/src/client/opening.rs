@@ -52,7 +52,7 @@ impl<R: Resource> Opening<R> {
     ) -> Self {
         let client = session.client();
         let path = Arc::<str>::from(full_path(path));
-        let session = client.as_ref().map_or_else(|| session.clone(), |client| client.present());
+        let session = client.as_ref().map_or_else(|| session.clone(), |client| client.current());
         let submitted = encode_opening::<R>(&path, configuration, sharing, session.command_bytes())
             .map(|open| (session.submit(open.clone(), &mut |_| ()), open));
         let give_up = session.now() + timeout;

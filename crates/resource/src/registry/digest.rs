@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use atomix_protocol::trace::{AGREEMENT, Part, Stop, Trace, TraceKey};
+use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, Part, Stop};
 use atomix_protocol::{ClusterTime, Index, ResourceId, Term};
 use atomix_session::{Context as EntryContext, Traced};
 use imbl::OrdMap;
@@ -29,7 +29,7 @@ const KEPT: usize = 16_384;
 /// Computed hashes, and states that need one. This is not part of the replicated state.
 #[derive(Clone, Default)]
 pub(crate) struct Digester {
-    made: BTreeMap<TraceKey, u32>,
+    made: BTreeMap<DigestKey, u32>,
     /// Resources that were used since their state was hashed, with the entry and its time.
     used: OrdMap<ResourceId, (Index, ClusterTime)>,
     /// Sizes of large states, as far as they are known.
@@ -50,11 +50,11 @@ impl Digester {
 
     /// Hashes the effects of an entry on a resource.
     pub(crate) fn note_effects(&mut self, index: Index, resource: ResourceId, effects: &[u8]) {
-        self.note(TraceKey { index, resource, part: Part::Effects }, crc32c::crc32c(effects));
+        self.note(DigestKey { index, resource, part: Part::Effects }, crc32c::crc32c(effects));
     }
 
     /// Adds a hash. Several calls in one entry share one hash.
-    fn note(&mut self, key: TraceKey, hash: u32) {
+    fn note(&mut self, key: DigestKey, hash: u32) {
         self.made.entry(key).and_modify(|all| *all = all.rotate_left(1) ^ hash).or_insert(hash);
         // Drops all hashes of an entry together.
         while self.made.len() > KEPT
@@ -88,7 +88,7 @@ impl Digester {
         }
         self.used.remove(&resource);
         if is_whole {
-            self.note(TraceKey { index, resource, part: Part::State }, hash.value);
+            self.note(DigestKey { index, resource, part: Part::State }, hash.value);
         }
     }
 
@@ -99,7 +99,7 @@ impl Digester {
 }
 
 impl Traced for Registry {
-    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Trace>, bool) {
+    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool) {
         let State { digester, resources, .. } = &mut self.state;
         let used: Vec<_> = digester.used.keys().copied().collect();
         for id in used {
@@ -156,7 +156,7 @@ impl Traced for Registry {
 
 /// Whether servers compare a kind.
 pub(crate) fn has_digests(cx: &EntryContext<'_>, kind: &str) -> bool {
-    is_guarded(kind) && cx.level(AGREEMENT) > 0
+    is_guarded(kind) && cx.level(DIGESTS) > 0
 }
 
 #[derive(Default)]
@@ -203,7 +203,7 @@ mod tests {
     }
 
     /// Uses a resource every 100 ms, and returns the entries behind which its state was hashed.
-    fn hashed(size: usize, uses: std::ops::Range<u64>) -> Vec<Trace> {
+    fn hashed(size: usize, uses: std::ops::Range<u64>) -> Vec<Digest> {
         let mut digester = Digester::default();
         let mut blob = Blob(vec![0; size]);
         for index in uses.clone() {

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::List;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
-use atomix_protocol::trace::AGREEMENT;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext, RestoreError,
@@ -415,7 +415,7 @@ impl StateMachine for Registry {
         let has_event_room = !self.is_before_event_room && !self.kinds.is_empty();
         let features = [
             (EVENT_ROOM, has_event_room),
-            (AGREEMENT, has_revisions),
+            (DIGESTS, has_revisions),
             (OVERSIZE, has_revisions),
             (wire::LEVEL, self.can_ask_locks()),
             (unwritten::LEVEL, self.can_remove_unwritten()),

@@ -53,7 +53,7 @@ use atomix_protocol::{
 };
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{
-    Levels, Locals, NotDone, Outcome, QueryContext, Session, SessionError, SessionState, Sessions,
+    Levels, Locals, NotDone, Outcome, QueryContext, RecoveringSession, Session, SessionError, SessionState,
     StateMachine,
 };
 use bytes::Bytes;
@@ -115,15 +115,15 @@ impl Loopback {
 
     /// Creates a client that recovers. Its next session opens when the test calls [`Loopback::recover`].
     #[must_use]
-    pub fn recovering(&self) -> Arc<Sessions> {
-        Sessions::new(self.session())
+    pub fn recovering(&self) -> Arc<RecoveringSession> {
+        RecoveringSession::new(self.session())
     }
 
     /// Opens the next session of a client.
     ///
     /// # Panics
     /// If the last session has not ended, or if the program still holds a guard of it.
-    pub fn recover(&self, client: &Sessions) {
+    pub fn recover(&self, client: &RecoveringSession) {
         assert!(client.state().is_final(), "the session goes on");
         let guards = *client.guards().borrow();
         assert_eq!(guards, 0, "guards of the ended session keep the client from recovering");

@@ -128,7 +128,7 @@ impl Client {
     /// Returns the present session. Unlike the result of `Atomix::session`, it ends at a recovery.
     pub(crate) async fn session(&self) -> Result<Arc<dyn Session>> {
         let session = self.atomix.session().await?;
-        Ok(session.client().map_or(session, |client| client.present()))
+        Ok(session.client().map_or(session, |client| client.current()))
     }
 
     /// Waits for a call, but sometimes drops it at a drawn moment.

@@ -340,7 +340,7 @@ fn a_consumer_that_is_added_between_two_sessions_is_known_to_its_own_client() {
             let client = process.client().recover().wait_for_recovery().connect(process.servers()).await?;
             let bus = client.bus("/bus").await?;
             bus.open("one:9000").await?;
-            let mut states = client.session().await?.client().ok_or("it recovers")?.present().states();
+            let mut states = client.session().await?.client().ok_or("it recovers")?.current().states();
             states.wait_for(|state| state.is_final()).await?;
             serve(bus.consumer("price").await.unwrap(), Duration::ZERO);
             assert_eq!(bus.producer("price").send(&7).await, Ok(7));

@@ -181,7 +181,7 @@ fn a_call_waits_for_the_next_session_only_within_its_time_limit() {
             let map = atomix.map::<u8, u32>("/map").await?;
             // A recovery that never completes.
             let client = atomix.session().await?.client().expect("it recovers");
-            let _recovery = client.follow(client.present());
+            let _recovery = client.follow(client.current());
             let begun = Instant::now();
             let write = map.put(&0, &1);
             assert_eq!(write.await, Err(not_done(NotDone::Recovering)));

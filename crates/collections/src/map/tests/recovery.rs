@@ -2,12 +2,12 @@
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::management::{self, Deleted};
-use atomix_session::Sessions;
+use atomix_session::RecoveringSession;
 
 use super::*;
 
 /// A map that its client opened, and the client.
-fn opened(loopback: &Loopback) -> (Arc<Sessions>, DistributedMap<String, u64>) {
+fn opened(loopback: &Loopback) -> (Arc<RecoveringSession>, DistributedMap<String, u64>) {
     let client = loopback.recovering();
     let session: Arc<dyn Session> = client.clone();
     let map = ready(DistributedMap::open(&session, "/map")).unwrap();

@@ -254,7 +254,7 @@ fn a_recovery_does_not_undo_a_change_of_the_settings() {
     let tasks = ready(Numbers::open(&(client.clone() as _), "/q", defaults().attempts(3))).unwrap();
     for settings in [defaults().attempts(5).time_limit(SECOND), defaults()] {
         ready(tasks.configure(settings)).unwrap();
-        loopback.expire(client.present().id());
+        loopback.expire(client.current().id());
         loopback.settle();
         loopback.recover(&client);
         assert_eq!(ready(tasks.inspect()).unwrap().settings, settings);

@@ -124,7 +124,7 @@ impl GroupClient {
         if let Some(client) = group.handle().session().client() {
             let renewal: Weak<dyn Renewal> = Arc::downgrade(&(group.clone() as Arc<dyn Renewal>));
             // The client can open its next session in between.
-            while !client.renew(&client.present(), renewal.clone()) {}
+            while !client.renew(&client.current(), renewal.clone()) {}
         }
         group
     }

@@ -70,7 +70,7 @@ impl BusInner {
         if let Some(client) = self.handle.session().client() {
             let renewal: Weak<dyn Renewal> = Arc::downgrade(&(self.clone() as Arc<dyn Renewal>));
             // The client can open its next session in between.
-            while !client.renew(&client.present(), renewal.clone()) {}
+            while !client.renew(&client.current(), renewal.clone()) {}
         }
     }
 }

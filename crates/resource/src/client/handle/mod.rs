@@ -16,7 +16,9 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
-use atomix_session::{CallKind, Guard, GuardOrigin, NotDone, Session, SessionError, Sessions, Subscription};
+use atomix_session::{
+    CallKind, Guard, GuardOrigin, NotDone, RecoveringSession, Session, SessionError, Subscription,
+};
 use bytes::Bytes;
 
 pub(crate) use self::sending::is_between_sessions;
@@ -79,7 +81,7 @@ pub fn open<H: ResourceHandle>(
 pub struct Handle<R> {
     instance_ref: InstanceRef,
     /// The client, if it recovers. With it, errors distinguish whether a retry can help.
-    client: Option<Arc<Sessions>>,
+    client: Option<Arc<RecoveringSession>>,
     path: Arc<str>,
     encoder: Encoder,
     /// The token that commands carry.
@@ -112,7 +114,7 @@ impl<R: Resource> Handle<R> {
 
     pub(crate) fn new(
         instance_ref: InstanceRef,
-        client: Option<Arc<Sessions>>,
+        client: Option<Arc<RecoveringSession>>,
         path: Arc<str>,
         sharing: Sharing,
     ) -> Self {

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use atomix_protocol::envelope::{self, Envelope};
 use atomix_protocol::{Index, InstanceId, Sequence};
-use atomix_session::{CallKind, Completion, NotDone, Outcome, Session, SessionError, Sessions, Subscription};
+use atomix_session::{
+    CallKind, Completion, NotDone, Outcome, RecoveringSession, Session, SessionError, Subscription,
+};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
@@ -61,7 +63,7 @@ impl<R: Resource> Handle<R> {
         let (attached, subscription) = oneshot::channel();
         let handle = self.clone();
         let pending = Mutex::new(Some((attach, attached)));
-        let waiting = client.submit_patiently(CallKind::Query, 0, move || {
+        let waiting = client.submit_across_sessions(CallKind::Query, 0, move || {
             let present = handle.present();
             if present.session().state().is_final() {
                 return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
@@ -89,10 +91,10 @@ impl<R: Resource> Handle<R> {
     }
 
     /// Returns the client, if the calls of this handle wait for its next session.
-    pub(crate) fn patient_client(&self) -> Option<&Arc<Sessions>> {
-        self.client
-            .as_ref()
-            .filter(|client| client.is_patient() && matches!(self.instance_ref, InstanceRef::Recovering(_)))
+    pub(crate) fn patient_client(&self) -> Option<&Arc<RecoveringSession>> {
+        self.client.as_ref().filter(|client| {
+            client.lets_calls_wait() && matches!(self.instance_ref, InstanceRef::Recovering(_))
+        })
     }
 
     pub(super) fn encode<O: Operation>(
@@ -131,7 +133,7 @@ impl<R: Resource> Handle<R> {
         let first = instance.id;
         let head_of = head::<O> as fn(InstanceId) -> Bytes;
         let completion = self.encode(first, operation).map(|encoded| {
-            client.submit_patiently(kind, encoded.len(), move || {
+            client.submit_across_sessions(kind, encoded.len(), move || {
                 let instance = instance_ref.current();
                 let request = if instance.id == first {
                     encoded.clone()

@@ -56,7 +56,7 @@ impl<R: Content> Keeper<R> {
         let session = keeper.handle.session();
         if let Some(client) = session.client() {
             let renewal: Arc<dyn Renewal> = keeper.clone();
-            client.renew(&client.present(), Arc::downgrade(&renewal));
+            client.renew(&client.current(), Arc::downgrade(&renewal));
         }
         let task = session.spawn(Box::pin(Self::run(Arc::downgrade(&keeper), keeper.status.clone(), alive)));
         Ok((keeper, task))

@@ -449,22 +449,3 @@ impl fmt::Debug for RecoveringSession {
             .finish_non_exhaustive()
     }
 }
-
-/// Temporary aliases.
-impl RecoveringSession {
-    /// See [`RecoveringSession::lets_calls_wait`].
-    #[must_use]
-    pub fn is_patient(&self) -> bool {
-        self.lets_calls_wait()
-    }
-
-    /// See [`RecoveringSession::submit_across_sessions`].
-    pub fn submit_patiently(
-        self: &Arc<Self>,
-        kind: CallKind,
-        bytes: usize,
-        submit: impl Fn() -> Completion + Send + Sync + 'static,
-    ) -> Completion {
-        self.submit_across_sessions(kind, bytes, submit)
-    }
-}

@@ -156,10 +156,10 @@ impl World {
         let of = &self.clients[client];
         let session = of.session.expect("events come behind the opening");
         let expected = self.published.get(&session).and_then(|events| events.get(of.events));
-        assert_eq!(Some(&reported), expected, "I11: event {} of session {session}", of.events);
+        assert_eq!(Some(&reported), expected, "EventDelivery: event {} of session {session}", of.events);
         assert!(
             index > of.reported,
-            "I11, E5: an event of {index} after a reply or an answer at {}",
+            "EventDelivery, E5: an event of {index} after a reply or an answer at {}",
             of.reported
         );
         self.clients[client].events += 1;
@@ -173,7 +173,7 @@ impl World {
         let next = self.next_event(client);
         assert!(
             of.core.state().is_final() || next.is_none_or(|next| next.index > index),
-            "I11, Q2: {next:?} comes after a result at {index}"
+            "EventDelivery, Q2: {next:?} comes after a result at {index}"
         );
     }
 
