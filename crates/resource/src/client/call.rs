@@ -1,7 +1,6 @@
 //! An operation that was submitted, and the decoding of its reply.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,7 +13,7 @@ use atomix_session::{Completion, Outcome};
 use serde::de::DeserializeOwned;
 
 use super::instance::OpenInstance;
-use crate::encoding::{Encoding, EncodingError};
+use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::fencing::wire;
 
@@ -40,10 +39,10 @@ pub struct Call<T> {
     pub(crate) completion: Result<Completion, EncodingError>,
     pub(crate) kind: &'static str,
     pub(crate) operation: u16,
-    pub(crate) encoding: Encoding,
+    /// Decoder of the reply, in the encoding of the kind.
+    pub(crate) decode: fn(&[u8]) -> Result<T, EncodingError>,
     /// Keeps the instance open: a query could arrive behind the operation that closes it.
     pub(crate) _instance: Option<Arc<OpenInstance>>,
-    pub(crate) reply: PhantomData<fn() -> T>,
 }
 
 impl<T: DeserializeOwned> Call<T> {
@@ -65,7 +64,7 @@ impl<T: DeserializeOwned> Future for Call<T> {
         let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
         Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
             Ok((OperationStatus::Ok, reply)) => {
-                Ok((outcome.index, self.encoding.decode(&reply).map_err(unreadable)?))
+                Ok((outcome.index, (self.decode)(&reply).map_err(unreadable)?))
             }
             Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
             Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),

@@ -18,7 +18,7 @@ use crate::error::ResourceError;
 use crate::path::full_path;
 
 use crate::state::operation::Operations;
-use crate::state::resource::{Resource, encoding_of};
+use crate::state::resource::{CodecOf, Resource};
 use crate::unwritten;
 
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
@@ -115,7 +115,7 @@ fn encode_opening<R: Resource>(
     sharing: Sharing,
     most: usize,
 ) -> Result<Bytes, EncodingError> {
-    let configuration = encoding_of::<R>().encode_request(&[], configuration, most)?;
+    let configuration = CodecOf::<R>::encode_request(&[], configuration, most)?;
     let open = OpenResource { path: path.into(), kind: R::KIND.into(), configuration, sharing };
     Ok(if R::IS_REMOVED_UNWRITTEN { unwritten::marked(open) } else { Envelope::Open(open).encode() })
 }

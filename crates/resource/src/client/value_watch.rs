@@ -18,7 +18,7 @@ use super::stream::{EventStream, Interruption, Resubscribing, StreamEnd};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::state::operation::{Apply, Operation};
-use crate::state::resource::{Resource, encoding_of};
+use crate::state::resource::{CodecOf, Resource};
 
 /// The meaning of an event for a client that follows a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -229,9 +229,9 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recip
         U: Operation + From<Sequence> + 'static,
     {
         let command =
-            encoding_of::<R>().encode_request(&[], watch, usize::MAX).map_err(EncodingError::of_operation);
+            CodecOf::<R>::encode_request(&[], watch, usize::MAX).map_err(EncodingError::of_operation);
         let register: Register<R, P> = |handle, command, events| {
-            Ok(Watch::begin::<R, W, U>(handle, &encoding_of::<R>().decode(command)?, events))
+            Ok(Watch::begin::<R, W, U>(handle, &CodecOf::<R>::decode(command)?, events))
         };
         Recipe { command, register, read, first }
     }

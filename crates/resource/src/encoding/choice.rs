@@ -1,5 +1,7 @@
 //! The encoding of a kind of resource.
 
+use std::marker::PhantomData;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -7,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::compact::{self, Bounds};
 use super::error::EncodingError;
 use super::{decode_value, deserializer, encode_state, encode_value, serializer, token, value};
+use crate::Operations;
 
 /// Most levels of lists and maps in what a client sends. A reply that contains it stays below the limit of
 /// values.
@@ -39,42 +42,51 @@ impl Encoding {
             Encoding::SelfDescribing => encode_value(value),
         }
     }
+}
+
+/// The encoding of the operations `O` of the state `S`, as a type.
+///
+/// Its methods branch on a constant, so the compiler generates code for one encoding only. A `match` on an
+/// [`Encoding`] would compile both decoders for each type, in each program.
+pub(crate) struct Codec<O, S>(PhantomData<(O, S)>);
+
+impl<O: Operations<S>, S> Codec<O, S> {
+    pub(crate) const IS_POSTCARD: bool = match O::ENCODING {
+        Encoding::Postcard => true,
+        Encoding::SelfDescribing => false,
+    };
 
     /// Decodes a reply or an event.
-    pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, EncodingError> {
-        match self {
-            Encoding::Postcard => compact::decode(bytes, Bounds::REPLY),
-            Encoding::SelfDescribing => decode_value(bytes),
-        }
+    pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+        if Self::IS_POSTCARD { compact::decode(bytes, Bounds::REPLY) } else { decode_value(bytes) }
     }
 
     /// Encodes what a client sends, behind `head`. Stops at `most` bytes.
     pub(crate) fn encode_request<T: Serialize>(
-        self,
         head: &[u8],
         value: &T,
         most: usize,
     ) -> Result<Bytes, EncodingError> {
-        let bytes = match self {
-            Encoding::Postcard => compact::encode(head, value, most, Bounds::REQUEST)?,
-            Encoding::SelfDescribing => {
-                [head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, most)?].concat()
-            }
+        let bytes = if Self::IS_POSTCARD {
+            compact::encode(head, value, most, Bounds::REQUEST)?
+        } else {
+            [head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, most)?].concat()
         };
         Ok(bytes.into())
     }
 
     /// Decodes what a client has sent. `bounds` are those of postcard.
     pub(crate) fn decode_request<T: DeserializeOwned>(
-        self,
         bytes: &[u8],
         bounds: Bounds,
     ) -> Result<T, EncodingError> {
-        match self {
-            Encoding::Postcard => compact::decode(bytes, bounds),
-            Encoding::SelfDescribing => deserializer::decode_request::<value::Value, T>(bytes, CLIENT_DEPTH),
-        }
+        if Self::IS_POSTCARD { compact::decode(bytes, bounds) } else { decode_self_describing_request(bytes) }
     }
+}
+
+/// Decodes what a client has sent to a kind with [`Encoding::SelfDescribing`].
+pub(crate) fn decode_self_describing_request<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    deserializer::decode_request::<value::Value, T>(bytes, CLIENT_DEPTH)
 }
 
 /// Returns whether postcard from a client exceeds a limit, so that a leader must not log it. Other malformed

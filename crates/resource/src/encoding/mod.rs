@@ -56,7 +56,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::any::Any;
 pub use self::choice::Encoding;
-pub(crate) use self::choice::exceeds_limits;
+pub(crate) use self::choice::{Codec, decode_self_describing_request, exceeds_limits};
 pub use self::encoder::Encoder;
 pub use self::error::EncodingError;
 pub(crate) use self::losses::{decode_all, encode_state};

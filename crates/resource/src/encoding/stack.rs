@@ -31,12 +31,20 @@ thread_local! {
 pub(crate) struct Room {
     floor: usize,
     is_used_up: Cell<bool>,
+    /// Whether no larger room is allowed.
+    is_largest: bool,
 }
 
 impl Room {
-    fn below_here(bytes: usize) -> Self {
+    fn below_here(bytes: usize, is_largest: bool) -> Self {
         let floor = if CAN_SWITCH { position().saturating_sub(bytes) } else { 0 };
-        Room { floor, is_used_up: Cell::new(false) }
+        Room { floor, is_used_up: Cell::new(false), is_largest }
+    }
+
+    /// Returns whether the attempt that has just ended counts: it had enough room, or can't get more.
+    #[inline]
+    fn is_last_attempt(&self) -> bool {
+        !self.is_used_up.get() || self.is_largest
     }
 
     /// Returns whether the attempt must fail now. Call this at each level of a value.
@@ -55,35 +63,52 @@ impl Room {
 /// If the system has no memory for a stack. An error could give a command another result on this server than
 /// on the others.
 pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> T {
-    let mut try_with = |bytes| {
-        let room = Room::below_here(bytes);
-        let result = attempt(&room);
-        (!room.is_used_up.get() || bytes >= most).then_some(result)
+    let mut result = None;
+    repeat_until_it_fits(most, &mut |room| {
+        // A discarded result can be as deep as the stack that built it. Only that stack can drop it.
+        let value = attempt(room);
+        if room.is_last_attempt() {
+            result = Some(value);
+        }
+    });
+    result.expect("the last attempt keeps its result")
+}
+
+/// The loop of [`with_room`]. It has no type parameter, so that it is compiled once and not for each value.
+fn repeat_until_it_fits(most: usize, attempt: &mut dyn FnMut(&Room)) {
+    let mut is_done_with = |bytes| {
+        let room = Room::below_here(bytes, bytes >= most);
+        attempt(&room);
+        room.is_last_attempt()
     };
     let mut bytes = FIRST_ROOM;
-    let mut result = try_with(FIRST_ROOM);
-    loop {
-        if let Some(result) = result {
-            return result;
-        }
+    let mut is_done = is_done_with(bytes);
+    while !is_done {
         bytes = bytes.saturating_mul(4).min(most);
         let mut stack = Stack::new(bytes + RESERVE).expect("no memory for the stack that a deep value needs");
-        result = run(&mut stack, || try_with(bytes));
+        run(&mut stack, &mut || is_done = is_done_with(bytes));
     }
 }
 
 /// Runs code on a stack that holds millions of levels. This is for code that can't be interrupted or
 /// repeated, such as `Drop`.
 pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
+    let mut call = Some(call);
+    let mut result = None;
+    call_on_large_stack(&mut || result = call.take().map(|call| call()));
+    result.expect("the code has run")
+}
+
+/// The body of [`on_large_stack`]. It has no type parameter, so that it is compiled once.
+fn call_on_large_stack(call: &mut dyn FnMut()) {
     let unused = || UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
     if !CAN_SWITCH || FLOOR.get() != 0 {
         return call();
     }
     let kept = unused().pop();
     let Some(mut stack) = kept.or_else(large_stack) else { return call() };
-    let result = run(&mut stack, call);
+    run(&mut stack, call);
     unused().push(stack);
-    result
 }
 
 /// Returns whether code that [`on_large_stack`] runs must stop descending.
@@ -99,7 +124,7 @@ fn large_stack() -> Option<Stack> {
     LARGE_SIZES.into_iter().find(is_modest).and_then(Stack::new)
 }
 
-fn run<T>(stack: &mut Stack, call: impl FnOnce() -> T) -> T {
+fn run(stack: &mut Stack, call: &mut dyn FnMut()) {
     /// Restores the floor of the outer stack, also after a panic.
     struct Outer(usize);
 
@@ -110,7 +135,7 @@ fn run<T>(stack: &mut Stack, call: impl FnOnce() -> T) -> T {
     }
 
     let _outer = Outer(FLOOR.replace(stack.end() + RESERVE));
-    stack.run(call)
+    stack.run(call);
 }
 
 /// Returns an address in the caller's frame. Stacks grow toward lower addresses.

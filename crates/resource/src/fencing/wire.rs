@@ -16,8 +16,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{FenceRefusal, FencingToken};
-use crate::encoding::Encoding;
-use crate::encoding::compact::Bounds;
+use crate::encoding::{Encoding, decode_self_describing_request};
 
 /// Pseudo kind by which servers announce that they can ask locks.
 pub(crate) const LEVEL: &str = "(fencing)";
@@ -54,9 +53,7 @@ pub(super) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken>
     }
     match encoding {
         Encoding::Postcard => codec::take_from_bytes(body).ok().map(|(token, _)| token),
-        Encoding::SelfDescribing => {
-            encoding.decode_request(body, Bounds::STORED).ok().map(|Head { token }| token)
-        }
+        Encoding::SelfDescribing => decode_self_describing_request(body).ok().map(|Head { token }| token),
     }
 }
 

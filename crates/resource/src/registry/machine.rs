@@ -17,7 +17,7 @@ use crate::encoding::{Encoding, exceeds_limits};
 use crate::fencing::FenceRefusal;
 use crate::state::context::{CommandContext, Context, QueryContext};
 use crate::state::operation::{Operations, Reply};
-use crate::state::resource::{BadConfiguration, Deletion, Resource, encoding_of};
+use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource};
 use crate::state::snapshot;
 
 /// A resource of any kind. Snapshots that are still being written share it.
@@ -129,11 +129,11 @@ impl<R: Resource> Machine for R {
     }
 
     fn encoding(&self) -> Encoding {
-        encoding_of::<R>()
+        <R::Operations as Operations<R>>::ENCODING
     }
 
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        run::<R, _>(|| snapshot::write_state(encoding_of::<R>(), self, out))
+        run::<R, _>(|| snapshot::write_state(self, out))
     }
 
     fn copied(&self) -> AnyMachine {
@@ -216,7 +216,7 @@ impl Kind {
 fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
     // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged
     // entries too.
-    if !is_guarded(R::KIND) || encoding_of::<R>() != Encoding::Postcard {
+    if !is_guarded(R::KIND) || !CodecOf::<R>::IS_POSTCARD {
         return true;
     }
     let exceeds = || match number {
@@ -235,7 +235,7 @@ fn read_configuration<R: Resource>(configuration: &Bytes) -> Result<R::Configura
     if configuration.is_empty() {
         return Ok(R::Configuration::default());
     }
-    encoding_of::<R>().decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)
+    CodecOf::<R>::decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)
 }
 
 fn restore<R: Resource>(version: u16, state: &Bytes) -> Result<AnyMachine, RestoreError> {

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::context::{CommandContext, QueryContext};
 use crate::encoding::compact::Bounds;
-use crate::encoding::{self, Encoding};
+use crate::encoding::{self, Codec, Encoding};
 
 /// A command or a query. [`operations!`](crate::operations) implements this trait.
 ///
@@ -88,14 +88,12 @@ impl Reply {
     }
 
     /// As [`Reply::ok`], in the encoding of a kind.
-    fn encoded<T: Serialize>(encoding: Encoding, reply: &T, has_any_depth: bool) -> Self {
-        match encoding {
-            Encoding::Postcard => Reply::ok(reply),
-            Encoding::SelfDescribing => {
-                let reply =
-                    encoding.encode(reply, has_any_depth).expect("the type of a reply can be encoded");
-                Reply([codec::to_bytes(&OperationStatus::Ok), reply].concat().into())
-            }
+    fn encoded<L: Operations<S>, S>(reply: &impl Serialize, has_any_depth: bool) -> Self {
+        if Codec::<L, S>::IS_POSTCARD {
+            Reply::ok(reply)
+        } else {
+            let reply = L::ENCODING.encode(reply, has_any_depth).expect("the type of a reply can be encoded");
+            Reply([codec::to_bytes(&OperationStatus::Ok), reply].concat().into())
         }
     }
 
@@ -130,10 +128,13 @@ impl fmt::Debug for Reply {
 /// Decodes a command and applies it to the state. The code that [`operations!`](crate::operations) generates
 /// calls this.
 #[doc(hidden)]
-pub fn apply<S: Apply<O>, O: Operation>(state: &mut S, cx: &mut CommandContext<'_>, body: &Bytes) -> Reply {
-    let encoding = cx.encoding;
-    match encoding.decode_request(body, Bounds::STORED) {
-        Ok(command) => Reply::encoded(encoding, &state.apply(cx, command), cx.allows_oversize),
+pub fn apply<L: Operations<S>, S: Apply<O>, O: Operation>(
+    state: &mut S,
+    cx: &mut CommandContext<'_>,
+    body: &Bytes,
+) -> Reply {
+    match Codec::<L, S>::decode_request(body, Bounds::STORED) {
+        Ok(command) => Reply::encoded::<L, S>(&state.apply(cx, command), cx.allows_oversize),
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
 }
@@ -141,14 +142,13 @@ pub fn apply<S: Apply<O>, O: Operation>(state: &mut S, cx: &mut CommandContext<'
 /// Decodes a query and answers it from the state. The code that [`operations!`](crate::operations) generates
 /// calls this.
 #[doc(hidden)]
-pub fn answer<S: Answer<O>, O: Operation>(
-    encoding: Encoding,
+pub fn answer<L: Operations<S>, S: Answer<O>, O: Operation>(
     state: &S,
     cx: &QueryContext,
     body: &Bytes,
 ) -> Reply {
-    match encoding.decode_request(body, Bounds::REQUEST) {
-        Ok(query) => Reply::encoded(encoding, &state.answer(cx, query), true),
+    match Codec::<L, S>::decode_request(body, Bounds::REQUEST) {
+        Ok(query) => Reply::encoded::<L, S>(&state.answer(cx, query), true),
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
 }
@@ -307,9 +307,9 @@ macro_rules! operations {
                 body: &$crate::Bytes,
             ) -> $crate::Reply {
                 match number {
-                    $($command_number => $crate::operation::apply::<S, $command>(state, cx, body),)*
+                    $($command_number => $crate::operation::apply::<Self, S, $command>(state, cx, body),)*
                     $($($fenced_number => {
-                        $crate::operation::apply::<S, $crate::fencing::Fenced<$fenced>>(state, cx, body)
+                        $crate::operation::apply::<Self, S, $crate::fencing::Fenced<$fenced>>(state, cx, body)
                     })*)?
                     _ => $crate::Reply::refused($crate::OperationStatus::UnknownOperation),
                 }
@@ -332,10 +332,7 @@ macro_rules! operations {
                 body: &$crate::Bytes,
             ) -> $crate::Reply {
                 match number {
-                    $($query_number => {
-                        let encoding = <Self as $crate::Operations<S>>::ENCODING;
-                        $crate::operation::answer::<S, $query>(encoding, state, cx, body)
-                    })*
+                    $($query_number => $crate::operation::answer::<Self, S, $query>(state, cx, body),)*
                     _ => $crate::Reply::refused($crate::OperationStatus::UnknownOperation),
                 }
             }

@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::context::Context;
 use super::operation::Operations;
 use super::snapshot;
-use crate::encoding::Encoding;
+use crate::encoding::Codec;
 use crate::fencing::FenceRefusal;
 
 /// The replicated state of a resource: a deterministic state machine.
@@ -178,15 +178,13 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
                 Self::VERSION
             )));
         }
-        snapshot::read_state(encoding_of::<Self>(), state)
+        snapshot::read_state::<Self>(state)
             .map_err(|reason| RestoreError(format!("{}: {reason}", Self::KIND)))
     }
 }
 
-/// Encoding of a kind.
-pub(crate) const fn encoding_of<R: Resource>() -> Encoding {
-    <R::Operations as Operations<R>>::ENCODING
-}
+/// Encoder and decoder of a kind.
+pub(crate) type CodecOf<R> = Codec<<R as Resource>::Operations, R>;
 
 /// Returns the name of a kind as users see it. The prefix `std/` only keeps Atomix' own kinds apart from
 /// those of programs, so it is removed.

@@ -12,8 +12,9 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::resource::{CodecOf, Resource};
 use crate::encoding::compact::{self, Bounds};
-use crate::encoding::{self, Encoding, EncodingError, stack};
+use crate::encoding::{self, EncodingError, stack};
 
 /// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
 /// same bytes both times.
@@ -63,26 +64,21 @@ pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Resu
 }
 
 /// Writes the state of a resource.
-pub(crate) fn write_state<T: Serialize>(
-    encoding: Encoding,
-    state: &T,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    match encoding {
-        Encoding::Postcard => write_value(state, out),
-        Encoding::SelfDescribing => out.write_all(&encoding::encode_state(state).map_err(io::Error::other)?),
+pub(crate) fn write_state<R: Resource>(state: &R, out: &mut dyn Write) -> io::Result<()> {
+    if CodecOf::<R>::IS_POSTCARD {
+        write_value(state, out)
+    } else {
+        out.write_all(&encoding::encode_state(state).map_err(io::Error::other)?)
     }
 }
 
 /// Reads the state of a resource. In the self-describing form, fields that have a default may be missing.
 /// Nothing that the bytes hold may be missing in the state.
-pub(crate) fn read_state<T: Serialize + DeserializeOwned>(
-    encoding: Encoding,
-    bytes: &Bytes,
-) -> Result<T, EncodingError> {
-    match encoding {
-        Encoding::Postcard => read_exact(bytes).map_err(EncodingError::new),
-        Encoding::SelfDescribing => encoding::decode_all(bytes),
+pub(crate) fn read_state<R: Resource>(bytes: &Bytes) -> Result<R, EncodingError> {
+    if CodecOf::<R>::IS_POSTCARD {
+        read_exact(bytes).map_err(EncodingError::new)
+    } else {
+        encoding::decode_all(bytes)
     }
 }
 

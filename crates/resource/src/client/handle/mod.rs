@@ -30,7 +30,7 @@ use crate::encoding::Encoder;
 use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
 use crate::state::operation::{Answer, Apply, Operation};
-use crate::state::resource::{Resource, encoding_of};
+use crate::state::resource::{CodecOf, Resource};
 
 /// Pause before a query is sent again that was refused.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -402,7 +402,7 @@ impl<R: Resource> Handle<R> {
         let decode = move |index: Index, body: &Bytes| {
             // The servers send empty bytes in place of events that are missing.
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
-            sink(index, encoding_of::<R>().decode(body).map_err(error));
+            sink(index, CodecOf::<R>::decode(body).map_err(error));
         };
         let instance = self.instance_ref.current();
         instance.session.events(instance.id, Box::new(decode))

@@ -1,6 +1,5 @@
 //! How an operation gets to a session: at once, or in the next session if calls wait for a recovery.
 
-use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use atomix_protocol::envelope::{self, Envelope};
@@ -17,7 +16,7 @@ use crate::client::instance::{Absence, InstanceRef, OpenInstance};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::state::operation::Operation;
-use crate::state::resource::{Resource, encoding_of};
+use crate::state::resource::{CodecOf, Resource};
 
 impl<R: Resource> Handle<R> {
     /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties
@@ -102,7 +101,7 @@ impl<R: Resource> Handle<R> {
         instance: InstanceId,
         operation: &O,
     ) -> Result<Bytes, EncodingError> {
-        encoding_of::<R>().encode_request(&head::<O>(instance), operation, self.encoder.most)
+        CodecOf::<R>::encode_request(&head::<O>(instance), operation, self.encoder.most)
     }
 
     /// Encodes an operation, and lets `send` submit it in the present session.
@@ -156,9 +155,8 @@ impl<R: Resource> Handle<R> {
             completion: completion.map(|completion| completion.of(self.client.clone())),
             kind: R::KIND,
             operation: O::NUMBER,
-            encoding: encoding_of::<R>(),
+            decode: CodecOf::<R>::decode,
             _instance: Some(instance).filter(|instance| instance.can_be_closed()),
-            reply: PhantomData,
         }
     }
 }

@@ -12,7 +12,7 @@ use futures_core::Stream;
 use super::{EventStream, Interruption, Resubscribing, StreamEnd, stream};
 use crate::client::handle::Handle;
 use crate::error::ResourceError;
-use crate::state::resource::{Resource, encoding_of};
+use crate::state::resource::{CodecOf, Resource};
 
 /// The events that a resource publishes to this client. Dropping this ends the stream.
 ///
@@ -95,7 +95,7 @@ impl<R: Resource> Handle<R> {
         let decode = move |index: Index, body: &Bytes| {
             // The servers send empty bytes in place of events that are missing.
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
-            sink(index, encoding_of::<R>().decode(body).map_err(error), body.len());
+            sink(index, CodecOf::<R>::decode(body).map_err(error), body.len());
         };
         let instance = self.open_instance();
         instance.session.events(instance.id, Box::new(decode))

@@ -90,12 +90,12 @@ fn numbers() {
 
 #[test]
 fn the_integer_zero_is_a_float_except_in_a_request() {
-    use crate::encoding::{Encoding, compact::Bounds, decode_key, encode_key};
+    use crate::encoding::{decode_key, encode_key};
 
     reads(0u8, 0f64);
     reads(vec![0i64, 1], vec![0f32, 1.0]);
     assert_eq!(decode_key::<f64>(&encode_key(&0u8).unwrap()), Ok(0.0));
-    let request = |byte| Encoding::SelfDescribing.decode_request::<f64>(&[byte], Bounds::REQUEST).ok();
+    let request = |byte| crate::encoding::decode_self_describing_request::<f64>(&[byte]).ok();
     assert_eq!((request(0), request(1)), (None, Some(1.0)), "as released servers decide");
 }
 

@@ -21,7 +21,7 @@ use crate::error::ResourceError;
 use crate::grant::wire::{GrantEvent, Refusal, Verdict};
 use crate::registry::stopped::is_guarded;
 use crate::state::operation::{Apply, Operation};
-use crate::state::resource::{Resource, encoding_of};
+use crate::state::resource::{CodecOf, Resource};
 
 /// Pause after a refusal that passes by itself.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
@@ -195,7 +195,7 @@ impl<S: Granting> Requests<S> {
         let may_repeat = |_: &_| repetition == Repetition::Always || !self.handle.is_guarded();
         let patient = self.handle.patient_client().filter(may_repeat).and_then(|client| {
             // An operation need not be `Clone`, but it can be encoded.
-            let encoded = encoding_of::<S>().encode_request(&[], command, usize::MAX).ok()?;
+            let encoded = CodecOf::<S>::encode_request(&[], command, usize::MAX).ok()?;
             Some((self.clone(), client.clone(), self.handle.present(), encoded))
         });
         let first = attempt(self, command);
@@ -215,8 +215,7 @@ impl<S: Granting> Requests<S> {
                     Some(false) => break,
                     None => return Err(Denied::Refused(Refusal::TimedOut)),
                 }
-                let Ok(next) =
-                    encoding_of::<S>().decode(&encoded).map(|command| attempt(&requests, &command))
+                let Ok(next) = CodecOf::<S>::decode(&encoded).map(|command| attempt(&requests, &command))
                 else {
                     break;
                 };
