@@ -12,17 +12,20 @@ pub(super) const BAN_LIST: &str = "#![deny(clippy::disallowed_methods, clippy::d
 pub(super) const NO_STD: &str = "#![no_std]";
 
 /// Files that decide. They need the ban list: no I/O, clocks or threads. `*` stands for any text.
-const DECIDERS: [&str; 6] = [
+const DECIDERS: [&str; 9] = [
     "crates/protocol/src/*",
     "crates/raft/src/*",
     "crates/session/src/*",
     "crates/engine/src/*",
     "crates/*/state.rs",
+    "crates/*/state/*",
+    "crates/resource/src/registry/*",
+    "crates/resource/src/*/registry.rs",
     "crates/storage-file/src/recovery/*",
 ];
 /// Roots of the crates that decide without an operating system.
 const WITHOUT_STD: [&str; 2] = ["crates/protocol/src/lib.rs", "crates/raft/src/lib.rs"];
-/// Most lines of a file, without its tests. The first pattern that matches counts.
+/// Most lines of a file, without its tests and comments. The first pattern that matches counts.
 const LENGTHS: [(&str, usize); 2] = [("crates/raft/src/*", 350), ("*", 500)];
 /// Files that hold only tests, by their paths below `src`. They may have any length.
 const TESTS: [&str; 2] = ["*/tests.rs", "*/tests/*"];
@@ -64,8 +67,10 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
         }
         let (lines, (_, most)) = (lines_without_tests(text), length_of(path));
         if lines > most && !holds_only_tests(path) {
-            violations
-                .push((Rule::Length, format!("{path} has {lines} lines without its tests; at most {most}")));
+            violations.push((
+                Rule::Length,
+                format!("{path} has {lines} lines without tests and comments; at most {most}"),
+            ));
         }
     }
     violations
@@ -116,7 +121,7 @@ fn is_under_ban(workspace: &Workspace, path: &str) -> bool {
     modules.chain([path.to_owned()]).any(has_ban)
 }
 
-/// Counts all lines but those of items that only tests compile. It relies on rustfmt: an item ends at the
+/// Counts all lines but comments and the lines of items that only tests compile. It relies on rustfmt: an item ends at the
 /// indentation of its attribute.
 fn lines_without_tests(text: &str) -> usize {
     let indentation = |line: &str| line.len() - line.trim_start().len();
@@ -127,7 +132,7 @@ fn lines_without_tests(text: &str) -> usize {
             let code = |line: &str| line.split("//").next().unwrap_or_default().trim_end().to_owned();
             lines
                 .find(|last| indentation(last) <= indentation(line) && code(last).ends_with([';', '}', ',']));
-        } else {
+        } else if !line.trim_start().starts_with("//") {
             count += 1;
         }
     }
@@ -160,6 +165,7 @@ mod tests {
         ] {
             assert_eq!(lines_without_tests(&format!("a;\n{item}\nb;\n{item}\nc;\n")), 3, "{item}");
         }
+        assert_eq!(lines_without_tests("//! A module.\n    /// An item.\na; // A reason.\n"), 1);
         assert_eq!(lines_without_tests("#[cfg(any(test, feature = \"a\"))]\nmod shipped;\n"), 2);
     }
 
