@@ -62,7 +62,7 @@ pub(crate) fn assemble(input: &[u8]) -> Bytes {
     }
     snapshot.extend_from_slice(MACHINE);
     let begin = snapshot.len();
-    for part in &of_machine {
+    for part in of_machine {
         codec::put_part(&mut snapshot, part);
     }
     let length = (snapshot.len() - begin) as u64;
