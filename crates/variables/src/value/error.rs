@@ -6,9 +6,6 @@ use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
-#[cfg(doc)]
-use super::DistributedValue;
-
 /// Why an operation of a value failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -17,7 +14,7 @@ pub enum ValueError {
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
     /// The value does not decode as the type of this handle. [`HasEffect::effect`] tells whether the call has
-    /// written: only [`DistributedValue::get_and_set`] has.
+    /// written: only [`DistributedValue::get_and_set`](crate::DistributedValue::get_and_set) has.
     #[error("the value can't be read: {0}")]
     Unreadable(EncodingError),
     /// The stream of values has ended.

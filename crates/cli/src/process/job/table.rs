@@ -13,7 +13,7 @@ pub(super) struct Process {
     pub(super) parent: i32,
     pub(super) group: i32,
     /// Time of its start. It differs from that of a later process with the same id.
-    descendants: u64,
+    start_time: u64,
     /// Any bytes. The kernel cuts a long name, even within a letter.
     name: Vec<u8>,
     /// Whether all its threads have ended.
@@ -35,7 +35,7 @@ impl Process {
             pid,
             parent: fields.get(1)?.parse().ok()?,
             group: fields.get(2)?.parse().ok()?,
-            descendants: fields.get(19)?.parse().ok()?,
+            start_time: fields.get(19)?.parse().ok()?,
             name: stat.get(open + 1..close)?.into(),
             // The state is that of the main thread, which may end before the others.
             has_ended: matches!(*fields.first()?, "Z" | "X") && threads <= 1,
@@ -44,10 +44,10 @@ impl Process {
 
     /// Sends a signal to the process, but never to a later process with the same id.
     pub(super) fn signal(&self, signal: Signal) {
-        let descendants = || Self::read(self.pid).map(|now| now.descendants);
+        let start_time = || Self::read(self.pid).map(|now| now.start_time);
         // Fails if the process has ended, or runs as another user.
         let _ = match pidfd_open(self.pid, PidfdFlags::empty()) {
-            Ok(_) if descendants() != Some(self.descendants) => Ok(()),
+            Ok(_) if start_time() != Some(self.start_time) => Ok(()),
             Ok(process) => pidfd_send_signal(process, signal),
             Err(Errno::SRCH) => Ok(()),
             Err(_) => kill_process(self.pid, signal),
@@ -103,7 +103,7 @@ mod tests {
         for (name, shown) in names {
             let process = parse(name, 'S', 1);
             assert_eq!(
-                (process.parent, process.group, process.descendants, process.has_ended),
+                (process.parent, process.group, process.start_time, process.has_ended),
                 (7, 8, 4711, false)
             );
             assert_eq!(process.label(), format!("{shown} (12)"));

@@ -13,8 +13,6 @@ use bytes::Bytes;
 use futures_core::Stream;
 use serde::de::DeserializeOwned;
 
-#[cfg(doc)]
-use super::DistributedMap;
 use super::backend::MapBackend;
 use super::dispatch::IndexedEvent;
 use super::encoding::Encoding;
@@ -68,8 +66,9 @@ pub enum MapChange<K, V> {
     },
 }
 
-/// The changes of a map or of one key, in the order of the log. [`DistributedMap::watch`] and
-/// [`DistributedMap::watch_key`] return it.
+/// The changes of a map or of one key, in the order of the log.
+/// [`DistributedMap::watch`](crate::DistributedMap::watch) and
+/// [`DistributedMap::watch_key`](crate::DistributedMap::watch_key) return it.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it. To end the watch, drop the stream.
 /// [`MapStream::resubscribing`] makes it outlast a recovery.

@@ -32,8 +32,6 @@ use serde::de::DeserializeOwned;
 use self::backend::{MapBackend, PendingWrite};
 use self::dispatch::SessionWatches;
 use self::range::{KeyRange, Read};
-#[cfg(doc)]
-use super::MapRefusal;
 use super::Version;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
@@ -179,7 +177,7 @@ assert_eq!(map.put("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::KeyTooLong`]; *not done*; *unknown*.
+    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); *not done*; *unknown*.
     pub fn put<Q, W>(
         &self,
         key: &Q,
@@ -240,7 +238,8 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::KeyTooLong`]; [`MapError::Occupied`]; *not done*; *unknown*.
+    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); [`MapError::Occupied`]; *not done*;
+    /// *unknown*.
     pub fn put_if_absent<Q, W>(
         &self,
         key: &Q,

@@ -17,8 +17,6 @@ use super::range::KeyRange;
 use super::{DistributedMap, example};
 use crate::map::error::MapError;
 use crate::map::table::Span;
-#[cfg(doc)]
-use crate::map::table::op::MapRefusal;
 use crate::map::table::op::{Entry, Page, Range, Scope};
 
 /// Watching for changes.
@@ -43,7 +41,8 @@ assert_eq!((old, new.value), (entry, 2));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::TooManyWatches`]; *not done*; *unknown*. After an error, nothing is watched.
+    /// [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches); *not done*; *unknown*. After
+    /// an error, nothing is watched.
     pub fn watch(&self) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
         self.watch_scope(Ok(Scope::All))
     }
@@ -63,7 +62,8 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::TooManyWatches`], [`MapRefusal::KeyTooLong`]; *not done*; *unknown*. After an error,
+    /// [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches),
+    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); *not done*; *unknown*. After an error,
     /// nothing is watched.
     pub fn watch_key<Q>(
         &self,

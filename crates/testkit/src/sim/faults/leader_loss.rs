@@ -6,7 +6,7 @@ use atomix_protocol::session::SessionEntry;
 use crate::sim::checks::Check;
 use crate::sim::devices::network::Node;
 use crate::sim::devices::power_loss::CrashKind;
-use crate::sim::faults::state::ActiveFault;
+use crate::sim::faults::fault_state::ActiveFault;
 use crate::sim::faults::{Class, DiskFault, Fault};
 use crate::sim::history::session_model::session_entry;
 use crate::sim::run::random::{Random, mix};

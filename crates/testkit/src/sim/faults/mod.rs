@@ -15,6 +15,7 @@ pub(crate) mod crashes;
 pub(crate) mod damage_limit;
 pub(crate) mod disk_damage;
 pub(crate) mod divergence;
+pub(crate) mod fault_state;
 pub(crate) mod flood;
 pub(crate) mod foreign_directory;
 pub(crate) mod frame_damage;
@@ -28,7 +29,6 @@ pub(crate) mod restarts;
 pub(crate) mod server_state;
 pub(crate) mod stale_mark;
 pub(crate) mod standstill;
-pub(crate) mod state;
 
 pub use class::Class;
 pub(crate) use fault::{ClientFault, Damage, DiskFault, Fault, PlannedFault, Restart, Shape, Target};

@@ -6,7 +6,7 @@ use crate::sim::checks::checkers::Checkers;
 use crate::sim::devices::clock::Clock;
 use crate::sim::devices::network::{Network, Node};
 use crate::sim::faults::Class;
-use crate::sim::faults::state::FaultState;
+use crate::sim::faults::fault_state::FaultState;
 use crate::sim::history::History;
 use crate::sim::history::session_model::Model;
 use crate::sim::nodes::client::{Client, ClientContext};

@@ -3,7 +3,7 @@
 use crate::sim::devices::corruption::{DamageTime, FileKind};
 use crate::sim::devices::network::Node;
 use crate::sim::devices::power_loss::CrashKind;
-use crate::sim::faults::state::ActiveFault;
+use crate::sim::faults::fault_state::ActiveFault;
 use crate::sim::faults::{ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target};
 use crate::sim::nodes::storage_threads::{LANES, LOG, SNAPSHOTS, WriteKind};
 use crate::sim::run::world::World;
