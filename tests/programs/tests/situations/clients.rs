@@ -255,7 +255,7 @@ async fn names_its_guard(atomix: Atomix) -> Result {
     let map = atomix.map::<u8, u32>("/map").await?;
     let downloads = atomix.semaphore("/downloads", 9).await?;
     let permit = downloads.acquire(1).await?;
-    let line = line!();
+    let line = line!() - 1;
     recovering(&atomix).await?;
     let name = format!("\"/downloads\", taken at {}:{line}", file!());
     let read = timeout(2 * SECOND, map.get(&0)).await?.expect_err("a guard is held");

@@ -213,11 +213,11 @@ fn errors_name_the_line_that_took_a_kept_guard() {
             let mut elections = atomix.election("/scheduler").await?.on_election().await?;
             drop(elections.next().await?);
             let guard = lock.try_lock_for(PATIENCE).await?;
-            let first = line!();
+            let first = line!() - 1;
             let permit = slots.acquire(1).await?;
-            let second = line!();
+            let second = line!() - 1;
             let leadership = elections.next().await?;
-            let third = line!();
+            let third = line!() - 1;
             counted.set(1);
             atomix.states().wait_for(|state| matches!(state, ClientState::Recovering { .. })).await?;
             sleep(Duration::from_secs(2)).await;
