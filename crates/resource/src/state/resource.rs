@@ -169,7 +169,8 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     ///
     /// # Errors
     /// If the bytes are not exactly those that a state of this version gives. With
-    /// [`Encoding::SelfDescribing`], fields that have a default may be missing, but nothing may get lost.
+    /// [`Encoding::SelfDescribing`](crate::Encoding::SelfDescribing), fields that have a default may be
+    /// missing, but nothing may get lost.
     fn restore(version: u16, state: &Bytes) -> Result<Self, RestoreError> {
         if version != Self::VERSION {
             return Err(RestoreError(format!(

@@ -92,7 +92,7 @@ impl Guards {
 }
 
 /// A guard, for example of a held lock. As long as it exists, the client opens no later session, unless it
-/// [ignores guards](super::Patience::ignores_guards).
+/// [ignores guards](super::RecoveryPolicy::ignores_guards).
 #[derive(Debug)]
 pub struct Guard(pub(super) Option<(Arc<Guards>, u64)>);
 
