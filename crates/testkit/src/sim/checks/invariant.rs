@@ -44,9 +44,9 @@ invariants! {
     /// some indexes.
     StateMachineSafety
         "Servers that have applied the same index are in the same state.";
-    /// A term or a vote is durable before a reply depends on it.
     Monotonicity
-        "Term, commit index, applied index and cluster time never go back, and a vote never changes.";
+        "Term, commit index, applied index and cluster time never go back, a vote never changes, and a term \
+         or a vote is durable before a reply depends on it.";
     AtMostOnce
         "A command takes effect at most once, with the reply of the reference copy at its index.";
     NotDoneIsFinal
@@ -92,9 +92,9 @@ invariants! {
     /// It needs all committed entries that it has ever acknowledged.
     NoVoteDuringRepair
         "A server that has lost data takes no part in elections until it has that data again.";
-    /// It must also have applied what was committed then.
     FollowerFreshness
-        "A follower answers reads only if it has heard its leader within two heartbeats.";
+        "A follower answers reads only if it has heard its leader within two heartbeats, and has applied \
+         what was committed then.";
     /// An earlier leader's lease has ended before the next election. An answer that only the lease confirms
     /// leaves before the lease ends.
     LeaseSafety
