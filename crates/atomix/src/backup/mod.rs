@@ -22,13 +22,13 @@
 //! [`Atomix::save_backup`]: crate::Atomix::save_backup
 //! [`Atomix::back_up_to`]: crate::Atomix::back_up_to
 
+mod destination;
 mod error;
 mod format;
 mod locked_file;
 mod restoring;
-mod target;
 mod writing;
 
+pub use self::destination::Saved;
 pub use self::error::BackupError;
 pub use self::restoring::{Summary, restore, restore_from, verify};
-pub use self::target::Saved;

@@ -11,9 +11,9 @@ use atomix_protocol::peer::SnapshotMeta;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use super::destination::{Saved, Target};
 use super::format;
 use super::locked_file::LockedFile;
-use super::target::{Saved, Target};
 use crate::{Address, Atomix, Consistency, Error, Index, ResourceError};
 
 /// Most parts of a snapshot that wait for the disk.
