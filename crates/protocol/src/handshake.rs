@@ -14,7 +14,11 @@ pub const MAGIC: u32 = 0x4154_4d58;
 pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// Set of frames that this code understands. Each level includes the lower ones.
-pub const FEATURE_LEVEL: u32 = NON_MEMBERS;
+pub const FEATURE_LEVEL: u32 = OPERATORS;
+
+/// The first feature level at which clients have names, servers relay for clients, and servers report their
+/// versions and settings.
+pub const OPERATORS: u32 = 5;
 
 /// The first feature level with [`Denial::NotAMember`](crate::access::Denial::NotAMember).
 pub const NON_MEMBERS: u32 = 4;
