@@ -10,10 +10,10 @@ use clap::{ArgMatches, FromArgMatches};
 use crate::args::{Command, command_line};
 use crate::demo;
 use crate::exit::{Exit, Failure, Result, complain, failure};
-use crate::operations::{backup, cert, log, member, permit, status};
+use crate::operations::{backup, cert, log, member, permit, session, status};
 use crate::output::stderr;
 use crate::process::{cluster, job, signals};
-use crate::resources::{coordination, group, management, map, queue, set, tasks, topic, variable};
+use crate::resources::{coordination, group, holders, management, map, queue, set, tasks, topic, variable};
 use crate::server::{config, dev, serve};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
@@ -136,6 +136,8 @@ async fn execute(
         Command::Resume(at) => management::resume(&at).await?,
         Command::Exists(at) => management::exists(&at).await?,
         Command::List { under, cluster } => management::list(&under, &cluster).await?,
+        Command::Holders(args) => holders::run(&args).await?,
+        Command::Session(args) => session::run(args).await?,
         Command::Log(args) => return log::run(&args),
         Command::Backup { file, verified, cluster } => {
             backup::run(&file, verified.as_deref(), &cluster, register).await?

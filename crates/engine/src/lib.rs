@@ -28,6 +28,7 @@
 //! | `access`, `limits` | what a client may do, and how much |
 //! | `sessions` | checks before a link is attached to a session |
 //! | `disk` | damaged, full and failed disks |
+//! | `overview` | sessions, holders and waiters for operators |
 //! | `status` | the status for operators |
 //!
 //! The rules behind the decisions are in docs/internals/protocol.md.
@@ -49,6 +50,7 @@ mod node;
 mod options;
 mod origin;
 mod output;
+mod overview;
 mod readiness;
 mod reads;
 mod restore;

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use atomix_protocol::access::Denial;
+use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
@@ -219,8 +220,8 @@ pub enum Notice {
         /// The reason.
         detail: String,
     },
-    /// A session has expired.
-    Expired(SessionId),
+    /// The session of this client has expired.
+    Expired(SessionId, Box<ClientInfo>),
     /// A received snapshot is in use.
     SnapshotInstalled(Index),
     /// An own snapshot is published.

@@ -17,6 +17,7 @@ pub(crate) struct Definition {
     pub(crate) operations: Vec<Operation>,
     pub(crate) timer_fired: Option<Ident>,
     pub(crate) session_ended: Option<Ident>,
+    pub(crate) participants: Option<Ident>,
     pub(crate) create: Option<Create>,
 }
 
@@ -49,6 +50,7 @@ impl Definition {
         let mut operations = Vec::new();
         let mut timer_fired = None;
         let mut session_ended = None;
+        let mut participants = None;
         let mut create = None;
         let next = next_number(&block);
         for item in &mut block.items {
@@ -62,6 +64,7 @@ impl Definition {
                 }
                 Role::TimerFired(name) => timer_fired.replace(name).is_none(),
                 Role::SessionEnded(name) => session_ended.replace(name).is_none(),
+                Role::Participants(name) => participants.replace(name).is_none(),
                 Role::Create(constructor) => create.replace(constructor).is_none(),
             };
             if !is_first {
@@ -72,9 +75,15 @@ impl Definition {
             problems.take(check_numbers(&mut operations, &block.self_ty));
         }
         match (problems.0, arguments) {
-            (None, Some(arguments)) => {
-                Ok(Definition { arguments, block, operations, timer_fired, session_ended, create })
-            }
+            (None, Some(arguments)) => Ok(Definition {
+                arguments,
+                block,
+                operations,
+                timer_fired,
+                session_ended,
+                participants,
+                create,
+            }),
             (problems, _) => Err(problems.unwrap_or_else(|| Error::new_spanned(&block, "invalid arguments"))),
         }
     }

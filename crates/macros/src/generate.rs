@@ -177,6 +177,7 @@ impl Writer<'_> {
                 }
             }
         });
+        let participants = self.participants();
         quote! {
             impl #atomix::Resource for #state {
                 const KIND: &'static str = #kind;
@@ -194,8 +195,20 @@ impl Writer<'_> {
 
                 #timer_fired
                 #session_ended
+                #participants
             }
         }
+    }
+
+    fn participants(&self) -> Option<TokenStream> {
+        let atomix = &self.atomix;
+        let method = self.definition.participants.as_ref()?;
+        let call = quote_spanned!(at(method)=> Self::#method(self, list));
+        Some(quote! {
+            fn participants(&self, list: &mut #atomix::Participants) {
+                #call
+            }
+        })
     }
 
     fn configuration(&self) -> Option<&Type> {

@@ -36,6 +36,7 @@ use crate::definition::Definition;
 /// | `#[query(2)]` | on one server, for a call that only reads |
 /// | `#[timer_fired]` | when a timer of this resource fires |
 /// | `#[session_ended]` | when a session has ended that had the resource open |
+/// | `#[participants]` | on the leader, when an operator asks which sessions hold, wait for or watch the resource |
 /// | `#[create]` | when the resource is created; without it, the type needs `Default` |
 ///
 /// Commands and queries share one sequence of numbers, from 1 without gaps. All other methods stay what they

@@ -9,7 +9,7 @@ use syn::{
 };
 
 /// The attributes that mark a method.
-const MARKERS: [&str; 5] = ["command", "query", "timer_fired", "session_ended", "create"];
+const MARKERS: [&str; 6] = ["command", "query", "timer_fired", "session_ended", "participants", "create"];
 /// Methods that every handle has.
 const OF_THE_HANDLE: [&str; 7] =
     ["operations", "open", "path", "events", "with_consistency", "clone", "from_handle"];
@@ -20,6 +20,7 @@ pub(crate) enum Role {
     Operation(Operation),
     TimerFired(Ident),
     SessionEnded(Ident),
+    Participants(Ident),
     Create(Create),
 }
 
@@ -83,6 +84,13 @@ impl Role {
         let name = signature.ident.clone();
         if is("create") {
             return Create::parse(signature).map(Role::Create);
+        }
+        if is("participants") {
+            if !takes_self(signature, false) || signature.inputs.len() != 2 {
+                let form = "fn list(&self, list: &mut Participants)";
+                return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+            }
+            return Ok(Role::Participants(name));
         }
         let form = if is("timer_fired") {
             "fn expire(&mut self, cx: &mut Context<'_>, timer: TimerId)"

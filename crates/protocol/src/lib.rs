@@ -19,6 +19,8 @@
 //! | [`session`] | log entries of the session layer |
 //! | [`envelope`] | how a command names its resource |
 //! | [`question`] | queries that the session layer or the registry answers |
+//! | [`introduction`] | what a client reports of itself |
+//! | [`overview`] | queries for sessions, holders and waiters |
 //! | [`client`] | frames between clients and servers |
 //! | [`status`] | the status report of a server |
 //! | [`stop`] | replies of a resource that has stopped after a panic |
@@ -48,10 +50,12 @@ pub mod entry;
 pub mod envelope;
 pub mod handshake;
 pub mod ids;
+pub mod introduction;
 mod kinds;
 pub mod limits;
 pub mod member;
 pub mod oversize;
+pub mod overview;
 mod parts;
 pub mod peer;
 pub mod question;

@@ -84,6 +84,7 @@
 //! | host or open a resource | [`Registry`] | [`open`], [`open_configured`], [`ResourceHandle`] |
 //! | report changes | [`parts::Watchers`], [`Content`] | [`ValueWatch`], [`View`], [`stream`] |
 //! | grant locks, permits or tasks | [`grant::Grants`] | [`grant::Requests`], [`grant::Hold`] |
+//! | show holders and waiters to operators | [`Resource::participants`], [`Participants`] | |
 //! | let entries expire | [`parts::Deadlines`] | [`Ttl`] |
 //! | refuse a former holder's writes | [`fencing`] | [`Handle::fenced`] |
 //! | store a program's values | [`Opaque`], [`ordered`] | [`encoding`] |
@@ -131,8 +132,8 @@ pub use atomix_protocol::{
     ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
 };
 pub use atomix_session::{
-    NotDone, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState, Slice, StateMachine,
-    Subscription, TimerId,
+    NotDone, Participants, Participation, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState,
+    Slice, StateMachine, Subscription, TimerId,
 };
 pub use bytes::Bytes;
 pub use imbl::{OrdMap, OrdSet, Vector};
@@ -153,6 +154,8 @@ pub use crate::error::{CallError, ResourceError};
 #[expect(deprecated, reason = "programs of earlier releases use these names")]
 pub use crate::legacy::{Following, News, Renewed, Replaced};
 pub use crate::opaque::Opaque;
+#[doc(hidden)]
+pub use crate::path::full_path;
 pub use crate::path::is_valid_path;
 pub use crate::registry::Registry;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};

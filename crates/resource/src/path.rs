@@ -8,7 +8,8 @@ use atomix_protocol::limits;
 pub(crate) const KEPT_PATH_BYTES: usize = 2 * limits::PATH_BYTES;
 
 /// Returns the path with a slash at its beginning: `jobs` means the same as `/jobs`.
-pub(crate) fn full_path(path: &str) -> Cow<'_, str> {
+#[must_use]
+pub fn full_path(path: &str) -> Cow<'_, str> {
     let path = &path[..path.ceil_char_boundary(path.len().min(KEPT_PATH_BYTES + 1))];
     if path.is_empty() || path.starts_with('/') { path.into() } else { format!("/{path}").into() }
 }

@@ -93,7 +93,9 @@ fn log(server: u64, term: u64, notice: &Notice) {
             warn!(server, term, address = %brief(address), detail, "another server refuses this one")
         }
         Notice::RestoredWaits(reason) => warn!(server, term, "{reason}"),
-        Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
+        Notice::Expired(session, client) => {
+            info!(server, term, session = session.0, client = client.to_string(), "session expired")
+        }
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),
         other => log_membership(server, term, other),

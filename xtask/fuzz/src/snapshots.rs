@@ -15,6 +15,7 @@ const SEPARATOR: &[u8] = b"\xfePART";
 /// Beginnings of the outer parts: length of the name, name, and version.
 const SESSIONS: &[u8] = b"\x08sessions\x02\x00";
 const LEADERSHIPS: &[u8] = b"\x0bleaderships\x01\x00";
+const CLIENTS: &[u8] = b"\x07clients\x01\x00";
 const MACHINE: &[u8] = b"\x07machine\x01\x00\xff\xff\xff\xff\xff\xff\xff\xff";
 
 pub(crate) fn run(input: &[u8]) -> bool {
@@ -49,8 +50,8 @@ pub(crate) fn check_written(table: &Table, registry: &Registry) {
     assert_eq!(write(&table, &registry), snapshot);
 }
 
-/// Returns the snapshot of an input. Its first two parts are sessions and leaderships. All others belong to
-/// the state machine.
+/// Returns the snapshot of an input. Its first two parts are sessions and leaderships. The next one may begin with
+/// the name of the part of the clients. All others belong to the state machine.
 pub(crate) fn assemble(input: &[u8]) -> Bytes {
     let parts = split(input);
     let [sessions, leaderships, of_machine @ ..] = &parts[..] else { return Bytes::copy_from_slice(input) };
@@ -60,6 +61,12 @@ pub(crate) fn assemble(input: &[u8]) -> Bytes {
         snapshot.extend_from_slice(LEADERSHIPS);
         codec::put_part(&mut snapshot, leaderships);
     }
+    let clients = of_machine.first().and_then(|part| part.strip_prefix(CLIENTS));
+    if let Some(clients) = clients {
+        snapshot.extend_from_slice(CLIENTS);
+        codec::put_part(&mut snapshot, clients);
+    }
+    let of_machine = &of_machine[usize::from(clients.is_some())..];
     snapshot.extend_from_slice(MACHINE);
     let begin = snapshot.len();
     for part in of_machine {
@@ -80,6 +87,11 @@ pub(crate) fn take_apart(mut snapshot: Bytes) -> Vec<u8> {
         } else {
             parts.push(Bytes::new());
         }
+    }
+    if snapshot.starts_with(CLIENTS) {
+        snapshot.advance(CLIENTS.len());
+        let clients = codec::take_part(&mut snapshot).expect("a valid snapshot");
+        parts.push([CLIENTS, &clients[..]].concat().into());
     }
     snapshot.advance(MACHINE.len());
     snapshot.truncate(snapshot.len() - size_of::<u64>());

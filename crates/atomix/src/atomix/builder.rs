@@ -87,6 +87,17 @@ impl AtomixBuilder {
         self
     }
 
+    /// Sets a text that [operators see](crate::overview) with this client's sessions, beside its program, host
+    /// and process id. They see the first 200 bytes. The label gives no rights.
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().label("invoices, shard 3");
+    /// ```
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.options.label = label.into();
+        self
+    }
+
     /// Sends sequential and causal reads to this server instead of the leader.
     pub fn read_from(mut self, server: impl Into<Address>) -> Self {
         self.options.read_from = Some(server.into());

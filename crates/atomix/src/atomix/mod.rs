@@ -29,6 +29,7 @@ use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 /// | open a resource of any kind, also your own | [`get`](Atomix::get), [`create`](Atomix::create), [`open`](Atomix::open) |
 /// | find or delete resources | [`exists`](Atomix::exists), [`keys`](Atomix::keys), [`delete`](Atomix::delete) |
 /// | follow the [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
+/// | see other clients, holders and waiters | [`sessions`](Atomix::sessions), [`participants`](Atomix::participants) |
 /// | operate the cluster | [`permissions`](Atomix::permissions), [`back_up`](Atomix::back_up) |
 ///
 /// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the
@@ -93,7 +94,7 @@ impl Atomix {
         (&self.inner.options, self.inner.transport.clone())
     }
 
-    async fn client(&self) -> Result<&Client, Error> {
+    pub(crate) async fn client(&self) -> Result<&Client, Error> {
         let Inner { options, transport, client, states } = &*self.inner;
         let connect = || {
             let mut options = options.clone();

@@ -123,6 +123,10 @@ impl Host for ServerSide {
         self.host.program()
     }
 
+    fn introduction(&self) -> atomix_host::Introduction {
+        self.host.introduction()
+    }
+
     fn spawn(&self, name: &str, work: Box<dyn Blocking>) -> io::Result<Waker> {
         let work = BehindGate { inner: work, door: self.door(), _user: Some(self.users.subscribe()) };
         self.host.spawn(name, Box::new(work))

@@ -56,6 +56,10 @@ impl Host for PausedHost {
         1
     }
 
+    fn introduction(&self) -> atomix_host::Introduction {
+        System.introduction()
+    }
+
     fn spawn(&self, _name: &str, mut work: Box<dyn Blocking>) -> io::Result<Waker> {
         let alarm = Arc::new(Alarm(Notify::new()));
         let waker = Waker::from(alarm.clone());

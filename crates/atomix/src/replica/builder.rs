@@ -68,6 +68,12 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Sets the [label](crate::AtomixBuilder::label) of this replica's own client.
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.client.label = label.into();
+        self
+    }
+
     /// Sets the time between two heartbeats of a leader.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.server.heartbeat = heartbeat;

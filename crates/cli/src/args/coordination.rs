@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::values::duration;
-use super::{At, ResourceQuery};
+use super::{At, ResourceQuery, StatusQuery};
 
 /// A command that runs while this process holds a lock, a permit, a leadership or a membership.
 #[derive(Debug, Args)]
@@ -87,7 +87,7 @@ smaller than an earlier one.")]
         #[command(flatten)]
         job: Job,
     },
-    /// Prints the holder of the lock, and the number of waiting clients
+    /// Prints the holders of the lock and the waiting clients, each with its duration
     #[command(after_help = "\
 Examples:
   atomix lock status /jobs/nightly --cluster 127.0.0.1:8701
@@ -143,13 +143,13 @@ semaphore. Until then, the --permits of `atomix semaphore run` has no effect.")]
         #[arg(long, value_name = "NUMBER")]
         permits: u32,
     },
-    /// Prints the number of free permits, and the sessions that hold the others
+    /// Prints the number of free permits, and the clients that hold the others or wait
     #[command(after_help = "\
 Examples:
   atomix semaphore status /downloads --cluster 127.0.0.1:8701
   atomix semaphore status /downloads --json --cluster 127.0.0.1:8701
 
-Prints `unused` (with --json: null) if no program has the semaphore open, and its number was never set. Names at most 100 holders.")]
+Prints `unused` (with --json: null) if no program has the semaphore open, and its number was never set.")]
     Status(ResourceQuery),
 }
 
@@ -177,7 +177,7 @@ here, run `election run` under a service manager. All else is as with `atomix lo
         #[command(flatten)]
         job: Job,
     },
-    /// Prints the leader, and the number of waiting candidates
+    /// Prints the leader and the waiting candidates, each with its duration
     #[command(after_help = "\
 Examples:
   atomix election status /services/scheduler --cluster 127.0.0.1:8701
@@ -254,6 +254,13 @@ if another party leaves before all have arrived. Then all parties must arrive ag
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait: Option<Duration>,
     },
+    /// Prints the parties that have arrived, each with its client and its wait
+    #[command(after_help = "\
+Example:
+  atomix barrier status /upgrade --cluster 127.0.0.1:8701
+
+Prints `unused` (with --json: null) if no program has the barrier open.")]
+    Status(ResourceQuery),
 }
 
 /// A latch with its initial count.
@@ -291,5 +298,5 @@ pub(crate) enum Latch {
         wait: Option<Duration>,
     },
     /// Prints the remaining count
-    Status(ResourceQuery),
+    Status(StatusQuery),
 }

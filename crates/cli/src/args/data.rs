@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::values::duration;
-use super::{At, ResourceQuery};
+use super::{At, ResourceQuery, StatusQuery};
 
 /// A key of a map or multimap.
 #[derive(Debug, Args)]
@@ -281,7 +281,7 @@ pub(crate) enum Queue {
     /// Prints the first item; exits with 1 if there is none
     Peek(ResourceQuery),
     /// Prints the number of items
-    Status(ResourceQuery),
+    Status(StatusQuery),
     /// Removes all items, except dead tasks and those that a client has taken and not finished
     Clear(ResourceQuery),
     /// Prints every change from now on, one a line: its kind (added, removed), a tab, and the item

@@ -8,9 +8,9 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Data", &["map", "set", "multimap", "value", "long", "ids"]),
     ("Coordination", &["lock", "election", "group", "semaphore", "barrier", "latch"]),
     ("Tasks and messages", &["tasks", "queue", "topic"]),
-    ("Resources of any kind", &["list", "exists", "delete", "resume"]),
+    ("Resources of any kind", &["list", "holders", "exists", "delete", "resume"]),
     ("Running a server", &["serve", "config"]),
-    ("Operating a cluster", &["status", "member", "backup", "restore", "log"]),
+    ("Operating a cluster", &["status", "session", "member", "backup", "restore", "log"]),
     ("Security", &["permit", "cert"]),
 ];
 

@@ -7,6 +7,7 @@ mod help;
 mod log;
 mod member;
 mod serve;
+mod session;
 pub(crate) mod sources;
 mod tasks;
 mod values;
@@ -17,7 +18,9 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
-pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*, tasks::*};
+pub(crate) use self::{
+    access::*, coordination::*, data::*, log::*, member::*, serve::*, session::*, tasks::*,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,7 +103,7 @@ Exits with 0 only if every check held.")]
     /// Runs a command while a permit is held, or prints how many are free
     #[command(subcommand)]
     Semaphore(Semaphore),
-    /// Waits until a number of parties have arrived
+    /// Waits until a number of parties have arrived, or prints those that wait
     #[command(subcommand)]
     Barrier(Barrier),
     /// Counts a latch down, or waits until it is open
@@ -153,6 +156,11 @@ A line is the path, a tab, and the kind.")]
         #[command(flatten)]
         cluster: Cluster,
     },
+    /// Prints the holders and waiters of all resources, with their clients and durations
+    Holders(Holders),
+    /// Lists the sessions of clients, or prints what one holds, waits for and watches
+    #[command(subcommand)]
+    Session(Session),
     /// Writes the state of a running cluster to a file, or checks such a backup
     #[command(override_usage = "\
 atomix backup [OPTIONS] --cluster <HOST:PORT,...> <FILE>
@@ -244,6 +252,9 @@ pub(crate) struct Cluster {
     /// Longest wait for the cluster
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) timeout: Duration,
+    /// Text that operators see with the session of this command, such as the name of a job
+    #[arg(long, env = "ATOMIX_LABEL", hide_env_values = true, value_name = "TEXT")]
+    pub(crate) label: Option<std::ffi::OsString>,
     #[command(flatten)]
     pub(crate) identity: Identity,
     /// End when standard input closes
@@ -256,7 +267,7 @@ impl Cluster {
     pub(crate) fn at(servers: Vec<String>) -> Self {
         let timeout = Duration::from_secs(10);
         let identity = Identity::default();
-        Cluster { cluster: servers, timeout, identity, exit_with_stdin: false }
+        Cluster { cluster: servers, timeout, label: None, identity, exit_with_stdin: false }
     }
 }
 

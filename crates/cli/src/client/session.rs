@@ -83,6 +83,7 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
         .transport(cluster.identity.transport()?)
         .connect_timeout(cluster.timeout)
         .operation_timeout(cluster.timeout)
+        .label(cluster.label.as_deref().unwrap_or_default().to_string_lossy())
         .session_timeout(session_timeout);
     let builder = if recovers { builder.recover() } else { builder };
     let atomix = builder.connect(cluster.cluster.iter().map(String::as_str)).await?;

@@ -4,7 +4,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
-    Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Semaphore, Set, Tasks, Topic, Value,
+    Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Semaphore, Session, Set,
+    Tasks, Topic, Value,
 };
 
 /// Whether the command of this process changes something. It is global, because each line of output needs it.
@@ -39,8 +40,9 @@ fn changes(command: &Command) -> bool {
         Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
         Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),
+        Command::Session(session) => !matches!(session, Session::List { .. } | Session::Show { .. }),
+        Command::Barrier(barrier) => !matches!(barrier, Barrier::Status(_)),
         Command::Ids(_)
-        | Command::Barrier(_)
         | Command::Delete { .. }
         | Command::Resume(_)
         | Command::Restore { .. }
@@ -49,6 +51,7 @@ fn changes(command: &Command) -> bool {
         Command::Lock(_) | Command::Election(_) => false,
         Command::Exists(_)
         | Command::List { .. }
+        | Command::Holders(_)
         | Command::Backup { .. }
         | Command::Status(_)
         | Command::Log(_)

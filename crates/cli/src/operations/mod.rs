@@ -6,4 +6,5 @@ pub(crate) mod cert;
 pub(crate) mod log;
 pub(crate) mod member;
 pub(crate) mod permit;
+pub(crate) mod session;
 pub mod status;

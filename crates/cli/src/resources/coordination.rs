@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-use atomix::coordination::barrier::Passage;
+use atomix::coordination::barrier::{self, DistributedBarrier, Passage};
 use atomix::coordination::latch::{self, DistributedCountDownLatch};
 use atomix::coordination::semaphore::{self, DistributedSemaphore};
-use atomix::coordination::{Holder, ReadGuard, election};
+use atomix::coordination::{DistributedLeaderElection, Holder, ReadGuard, election};
 use atomix::{Atomix, Error, ResourceError, SessionEnd};
 use serde_json::{Value, json};
 
-use crate::args::{self, At, Barrier, Election, Latch, Lock, ResourceQuery, Semaphore, WaitLimit};
+use crate::args::{
+    self, At, Barrier, Election, Latch, Lock, ResourceQuery, Semaphore, StatusQuery, WaitLimit,
+};
 use crate::client::session;
 use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
 use crate::output::stderr;
 use crate::process::job;
 use crate::process::signals::{Signals, unless_interrupted};
+use crate::resources::holders::{Named, announced, holders_in_words};
 
 /// Time between two attempts to reach the cluster again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -38,17 +41,21 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
             let request = async |atomix: &Atomix| {
                 let lock = atomix.lock(&at.path).await?;
                 let guard = match wait.limit() {
-                    Some(limit) => granted(lock.try_lock_for(limit).await?, "lock", &at, &wait)?,
-                    None => lock.lock().await?,
+                    Some(limit) => announced(atomix, &at.path, lock.try_lock_for(limit)).await?,
+                    None => Some(announced(atomix, &at.path, lock.lock()).await?),
                 };
+                let guard = granted(atomix, guard, "lock", &at, &wait).await?;
                 let token = guard.token().to_string();
                 Ok((guard, environment(&at, Some(token))))
             };
             job::run(&at, &job, request).await
         }
         Lock::Status(ResourceQuery { at, json }) => {
-            let found = session::with(&at.cluster, async |atomix| inspect(atomix, &at.path).await);
-            print_form(json, lock_forms(found.await?));
+            let found = session::with(&at.cluster, async |atomix| {
+                Ok((inspect(atomix, &at.path).await?, Named::at(atomix, &at.path).await?))
+            });
+            let (found, named) = found.await?;
+            named.print(json, lock_forms(found));
             Ok(Exit::Ok as u8)
         }
     }
@@ -65,18 +72,29 @@ async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> 
         }
         lock => lock?,
     };
-    let Some(limit) = wait.limit() else { return Ok(lock.read().await?) };
-    granted(lock.try_read_for(limit).await?, "lock", at, wait)
+    let Some(limit) = wait.limit() else { return Ok(announced(atomix, &at.path, lock.read()).await?) };
+    let share = announced(atomix, &at.path, lock.try_read_for(limit)).await?;
+    granted(atomix, share, "lock", at, wait).await
 }
 
 /// Fails if a request with a time limit got no grant. `kind` is the command that shows the holders.
-fn granted<G>(grant: Option<G>, kind: &str, At { path, .. }: &At, wait: &WaitLimit) -> Result<G> {
+async fn granted<G>(
+    atomix: &Atomix,
+    grant: Option<G>,
+    kind: &str,
+    At { path, .. }: &At,
+    wait: &WaitLimit,
+) -> Result<G> {
+    if let Some(grant) = grant {
+        return Ok(grant);
+    }
     let waited = match wait {
         WaitLimit { wait: Some(limit), .. } => format!(" after {} ms", limit.as_millis()),
         _ => String::new(),
     };
     let advice = format!("see `atomix {kind} status {path}`, or wait longer");
-    grant.ok_or_else(|| failure!("{path} is held by another client{waited}; {advice}"))
+    let holders = holders_in_words(atomix, path).await.map(|words| format!(": {words}")).unwrap_or_default();
+    bail!("{path} is held by another client{waited}{holders}; {advice}")
 }
 
 /// Returns the holder of a lock, the number of clients that share it, and the number of waiting clients.
@@ -112,11 +130,13 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
             let request = async |atomix: &Atomix| {
                 let semaphore = atomix.semaphore(&at.path, permits).await?;
                 let permit = match wait.limit() {
-                    Some(limit) => semaphore.try_acquire_for(take, limit).await?,
-                    None => Some(semaphore.acquire(take).await?),
+                    Some(limit) => {
+                        announced(atomix, &at.path, semaphore.try_acquire_for(take, limit)).await?
+                    }
+                    None => Some(announced(atomix, &at.path, semaphore.acquire(take)).await?),
                 };
                 let environment = vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))];
-                Ok((granted(permit, "semaphore", &at, &wait)?, environment))
+                Ok((granted(atomix, permit, "semaphore", &at, &wait).await?, environment))
             };
             job::run(&at, &job, request).await
         }
@@ -129,8 +149,9 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
             Ok(Exit::Ok as u8)
         }
         Semaphore::Status(ResourceQuery { at, json }) => {
-            let found = at.find(async |semaphore: DistributedSemaphore| Ok(Some(semaphore.inspect().await?)));
-            print_form(json, semaphore_forms(found.await?));
+            let found = at.status(async |semaphore: DistributedSemaphore| Ok(semaphore.inspect().await?));
+            let (found, named) = found.await?;
+            named.print(json, semaphore_forms(found));
             Ok(Exit::Ok as u8)
         }
     }
@@ -153,12 +174,11 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
 pub(crate) async fn run_election(args: Election) -> Result<u8> {
     match args {
         Election::Run { at, job } => stand(&at, &job).await,
-        Election::Status(ResourceQuery { at: At { path, cluster }, json }) => {
-            let found = session::with(&cluster, async |atomix| match atomix.exists(&path).await? {
-                Some(_) => Ok(atomix.election(&path).await?.inspect().await?),
-                None => Ok(election::Inspection { leader: None, candidates: Vec::new() }),
-            });
-            print_form(json, election_forms(&found.await?));
+        Election::Status(ResourceQuery { at, json }) => {
+            let found = at.status(async |election: DistributedLeaderElection| Ok(election.inspect().await?));
+            let (found, named) = found.await?;
+            let vacant = election::Inspection { leader: None, candidates: Vec::new() };
+            named.print(json, election_forms(&found.unwrap_or(vacant)));
             Ok(Exit::Ok as u8)
         }
     }
@@ -173,7 +193,8 @@ async fn stand(at: &At, job: &args::Job) -> Result<u8> {
         let mut client: Option<Atomix> = None;
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());
-            let leadership = atomix.election(&at.path).await?.on_election().await?.next().await?;
+            let mut elections = atomix.election(&at.path).await?.on_election().await?;
+            let leadership = announced(atomix, &at.path, elections.next()).await?;
             let epoch = leadership.epoch().to_string();
             let path = at.path.clone();
             Ok((leadership, vec![("ATOMIX_EPOCH", Some(epoch)), ("ATOMIX_ELECTION_PATH", Some(path))]))
@@ -204,7 +225,25 @@ fn election_forms(found: &election::Inspection) -> (String, Value) {
 
 /// Runs `atomix barrier`.
 pub(crate) async fn run_barrier(args: Barrier) -> Result {
-    let Barrier::Wait { look: ResourceQuery { at: At { path, cluster }, json }, parties, wait } = args;
+    match args {
+        Barrier::Wait { look, parties, wait } => arrive(look, parties, wait).await,
+        Barrier::Status(ResourceQuery { at, json }) => {
+            let (found, named) =
+                at.status(async |barrier: DistributedBarrier| Ok(barrier.inspect().await?)).await?;
+            let forms = found.map(|barrier::Inspection { parties, waiting }| {
+                (
+                    format!("{waiting} of {parties} parties waiting"),
+                    json!({ "parties": parties, "waiting": waiting }),
+                )
+            });
+            named.print(json, forms.unwrap_or(("unused".into(), Value::Null)));
+            Ok(())
+        }
+    }
+}
+
+async fn arrive(look: ResourceQuery, parties: u32, wait: Option<Duration>) -> Result {
+    let ResourceQuery { at: At { path, cluster }, json } = look;
     session::with(&cluster, async |atomix| {
         let barrier = atomix.barrier(&path, parties).await?;
         let arrival = async {
@@ -214,7 +253,7 @@ pub(crate) async fn run_barrier(args: Barrier) -> Result {
             barrier.wait_for(limit).await?.ok_or(late)
         };
         // An interrupted party leaves at once.
-        let Passage { round, is_last } = unless_interrupted(arrival).await?;
+        let Passage { round, is_last } = unless_interrupted(announced(atomix, &path, arrival)).await?;
         let text = format!("round {}{}", round.0, if is_last { ", last to arrive" } else { "" });
         print_form(json, (text, json!({ "round": round.0, "last": is_last })));
         Ok(())
@@ -231,20 +270,27 @@ pub(crate) async fn run_latch(args: Latch) -> Result {
             };
             session::with(&at.cluster, count_down).await
         }
-        Latch::Status(ResourceQuery { at, json }) => {
-            let found = at.find(async |latch: DistributedCountDownLatch| Ok(Some(latch.inspect().await?)));
-            let forms = found.await?.map(|latch::Inspection { count, left, waiting }| {
+        Latch::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
+            let found = at.status(async |latch: DistributedCountDownLatch| Ok(latch.inspect().await?));
+            let (found, named) = found.await?;
+            let forms = found.map(|latch::Inspection { count, left, waiting }| {
                 let text = format!("{left} of {count} left, {waiting} waiting");
                 (text, json!({ "count": count, "left": left, "waiting": waiting }))
             });
-            print_form(json, forms.unwrap_or(("unused".into(), Value::Null)));
+            let forms = forms.unwrap_or(("unused".into(), Value::Null));
+            if long {
+                named.print(json, forms)
+            } else {
+                print_form(json, forms)
+            }
             Ok(())
         }
         Latch::Wait { latch: args::LatchAt { at, count }, wait } => {
             session::with(&at.cluster, async |atomix| {
                 let latch = atomix.latch(&at.path, count).await?;
-                let Some(limit) = wait else { return Ok(latch.wait().await?) };
-                ensure(latch.wait_for(limit).await?, format!("{} did not open in time", at.path))
+                let Some(limit) = wait else { return Ok(announced(atomix, &at.path, latch.wait()).await?) };
+                let is_open = announced(atomix, &at.path, latch.wait_for(limit)).await?;
+                ensure(is_open, format!("{} did not open in time", at.path))
             })
             .await
         }

@@ -3,8 +3,9 @@
 use atomix::collections::DistributedQueue;
 use atomix::collections::queue::{QueueChange, QueueStream};
 use atomix::resource::encoding::Any;
+use serde_json::json;
 
-use crate::args::{Queue, ResourceQuery, ValueAt};
+use crate::args::{Queue, ResourceQuery, StatusQuery, ValueAt};
 use crate::exit::{Result, ensure, say};
 use crate::output::text::{field, print_values, read};
 
@@ -19,15 +20,18 @@ pub(crate) async fn run(args: Queue) -> Result {
         }
         Queue::Pop(look) => item(&look, async |queue| Ok(queue.pop().await?)).await,
         Queue::Peek(look) => item(&look, async |queue| Ok(queue.peek().await?)).await,
-        Queue::Status(ResourceQuery { at, json }) => {
-            match at.find(async |queue: AnyQueue| Ok(Some(queue.inspect().await?))).await? {
-                found if json => {
-                    let [ready, in_hand, dead] =
-                        found.map_or([0; 3], |found| [found.ready, found.in_hand, found.dead]);
-                    say!(r#"{{"ready":{ready},"in_hand":{in_hand},"dead":{dead}}}"#);
-                }
-                Some(found) => say!("{} ready, {} in hand, {} dead", found.ready, found.in_hand, found.dead),
-                None => say!("unused"),
+        Queue::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
+            let (found, named) = at.status(async |queue: AnyQueue| Ok(queue.inspect().await?)).await?;
+            let counts = found.map(|found| [found.ready, found.in_hand, found.dead]);
+            let [ready, in_hand, dead] = counts.unwrap_or_default();
+            let text =
+                counts.map_or("unused".into(), |_| format!("{ready} ready, {in_hand} in hand, {dead} dead"));
+            if long {
+                named.print(json, (text, json!({ "ready": ready, "in_hand": in_hand, "dead": dead })));
+            } else if json {
+                say!(r#"{{"ready":{ready},"in_hand":{in_hand},"dead":{dead}}}"#);
+            } else {
+                say!("{text}");
             }
             Ok(())
         }

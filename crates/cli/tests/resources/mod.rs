@@ -3,6 +3,7 @@
 mod collections;
 mod election;
 mod group;
+mod holders;
 mod lock;
 mod management;
 mod shared_grants;

@@ -11,6 +11,7 @@ use atomix_protocol::client::{
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Role;
+use atomix_protocol::introduction::Introduction;
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{ClusterId, GroupId, Index, InstanceId, Sequence, ServerId, SessionId};
 use atomix_transport::{LinkEvent, LinkLimits, Links, MemoryNetwork, Transport};
@@ -125,7 +126,7 @@ impl State {
                     self.links.adopt(last_link, connection);
                 }
                 LinkEvent::Frames(link, frames) => {
-                    for frame in frames {
+                    for frame in frames.into_iter().filter(|frame| Introduction::decode(frame).is_none()) {
                         match Frame::decode(&frame).expect("clients speak the protocol") {
                             Frame::Hello(mut hello) => {
                                 hello.role = Role::Server;

@@ -4,8 +4,8 @@
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Refusal, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, SessionId, Slice, TimerId,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    QueryContext, Resource, SessionId, Slice, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +83,10 @@ impl Resource for Barrier {
 
     fn is_idle(&self) -> bool {
         self.arrived.is_idle()
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.arrived.list_in(list, |()| "the other parties");
     }
 }
 

@@ -6,7 +6,7 @@ use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Verdict, W
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
-    QueryContext, Resource, Right, SessionId, Slice, TimerId,
+    Participants, QueryContext, Resource, Right, SessionId, Slice, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +80,11 @@ impl Resource for Election {
 
     fn is_idle(&self) -> bool {
         self.candidates.is_idle()
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.candidates.list_in(list, |()| "the leadership");
+        self.watchers.list_in(list);
     }
 }
 

@@ -44,7 +44,7 @@ impl Resource for Latch {
         Ok(Latch { count, waiting: Grants::new(RemainingCount(count)) })
     }
 
-    serve_grants!(waiting);
+    serve_grants!(waiting, |()| "the opening");
 }
 
 impl Apply<CountDown> for Latch {

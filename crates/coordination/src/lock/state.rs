@@ -31,7 +31,7 @@ impl Resource for Lock {
         Ok(Lock(Grants::new(Permits::new(ALL))))
     }
 
-    serve_grants!(0);
+    serve_grants!(0, |shares| if *shares == ALL { "the lock" } else { "a share" });
 
     fn is_idle(&self) -> bool {
         self.0.is_idle()

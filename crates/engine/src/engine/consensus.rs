@@ -107,7 +107,8 @@ impl Engine {
             Effect::Reply { kept: false, .. } => self.node.stats.commands_applied += 1,
             Effect::Ended { session, reason: EndReason::Expired, new: true } => {
                 self.node.stats.sessions_expired += 1;
-                self.node.notice(Notice::Expired(session));
+                let client = self.node.table.client(session).unwrap_or_default();
+                self.node.notice(Notice::Expired(session, Box::new(client)));
             }
             _ => {}
         }

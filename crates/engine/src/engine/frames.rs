@@ -4,6 +4,7 @@ use atomix_protocol::LinkId;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_raft::Role;
 use bytes::Bytes;
 
@@ -16,7 +17,7 @@ use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
 use crate::reads::waiting::Read;
-use crate::{access, sessions};
+use crate::{access, overview, sessions};
 
 impl Engine {
     /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
@@ -30,6 +31,18 @@ impl Engine {
         }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
+            Err(_)
+                if matches!(link.stage, LinkStage::Client(_))
+                    && let Some(introduction) = Introduction::decode(bytes) =>
+            {
+                return overview::on_introduction(node, id, introduction);
+            }
+            Err(_)
+                if matches!(link.stage, LinkStage::Peer(_))
+                    && let Some(count) = QueryCount::decode(bytes) =>
+            {
+                return overview::on_query_count(node, self.leader.as_ref(), count);
+            }
             Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
         };
         if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {
@@ -90,6 +103,9 @@ impl Engine {
         let session = client.session;
         let reads_as = client.reads_as;
         let detached = client.detached;
+        if let Some(count) = client.count(node.now, &request) {
+            overview::report_queries(node, self.leader.as_ref(), count);
+        }
         if let Err(denial) = access::authorize(node, id, access::action_of(&request)) {
             return access::deny(node, id, denial);
         }

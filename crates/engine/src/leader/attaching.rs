@@ -51,6 +51,7 @@ impl Leader {
             Ok(index) => {
                 self.opening.insert((client, attempt), (id, key));
                 self.charge(node, id, index, Amounts { sessions: 1, ..Amounts::default() });
+                self.describe_opening(node, id, index);
             }
             Err(Refused::NotLeader { .. }) => node.respond(id, node.not_leader()),
             // The request is handled again as soon as the transfer of leadership has ended.
@@ -130,6 +131,7 @@ impl Leader {
             }
         }
         sessions::tell_history(node, id);
+        self.duties.undescribed.entry(session).or_default();
         let attachment = self.attachments.entry(session).or_default();
         attachment.logged = attachment.logged.max(info.last_sequence);
         attachment.since_gap = None;
@@ -167,6 +169,7 @@ impl Leader {
 
     /// Reports the end of a session to its client.
     pub(super) fn on_ended(&mut self, node: &mut Node, session: SessionId, reason: EndReason) {
+        self.duties.undescribed.remove(&session);
         let Some(id) = self.attachments.remove(&session).and_then(|attachment| attachment.link) else {
             return;
         };

@@ -13,7 +13,7 @@ use crate::node::Node;
 
 /// Longest time between two entries while a timer of a resource is pending. Each entry carries the cluster
 /// time.
-const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
+pub(super) const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
 
 impl Leader {
     pub(crate) fn keep_alive(&mut self, node: &mut Node, session: SessionId, alive: KeepAlive) {
@@ -64,7 +64,8 @@ impl Leader {
         self.give_up_readers(node)?;
         self.log_stops(node)?;
         self.fold_if_wanted(node)?;
-        self.log_time(node)
+        self.log_time(node)?;
+        self.describe_clients(node)
     }
 
     /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged
@@ -93,7 +94,7 @@ impl Leader {
 
     /// Returns when a timer of a resource needs an entry.
     fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
-        let deadline = node.table.next_deadline()?;
+        let Some(deadline) = node.table.next_deadline() else { return self.next_idle_entry(node) };
         let raft = node.raft.as_ref()?;
         if self.duties.time_entry.is_some() || !node.is_established() {
             return None;

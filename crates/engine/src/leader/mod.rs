@@ -2,6 +2,7 @@
 //! ends.
 
 mod attaching;
+mod clients;
 mod commands;
 mod divergence;
 mod duties;
@@ -69,6 +70,7 @@ struct Duties {
     /// Stops of resources that are in the log, each with its entry. A resource that was resumed can stop
     /// again.
     stops: BTreeSet<(ResourceId, Option<Index>)>,
+    undescribed: clients::Undescribed,
     /// The unapplied `Acknowledge` entry, at most one at a time.
     fold: Option<Index>,
     /// The last of the unapplied `Time` entries. Further ones follow only after it is applied.

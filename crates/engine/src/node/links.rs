@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, Seen};
 use atomix_protocol::handshake::{ACCESS, Hello};
+use atomix_protocol::introduction::Introduction;
 use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
 
 use super::pacing::Pacing;
+use super::traffic::Traffic;
 use crate::origin::Origin;
 
 /// Time between two probes of a dialled link.
@@ -84,6 +86,9 @@ pub(crate) struct ClientLink {
     pub(crate) read_bytes: usize,
     /// Results that the client has not taken yet.
     pub(crate) pacing: Pacing,
+    /// What the client reports of itself. `None` if its version does not send that.
+    pub(crate) introduction: Option<Box<Introduction>>,
+    pub(crate) traffic: Traffic,
     /// Whether a backup was allowed under rules that were up to date.
     pub(crate) backs_up: bool,
     /// The latest state that the client had seen when it connected. `None` if its version does not send that.

@@ -11,6 +11,7 @@ pub(crate) mod membership;
 mod pacing;
 mod peers;
 mod sending;
+pub(crate) mod traffic;
 
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::ClientResponse;

@@ -19,7 +19,7 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 use crate::output::Output;
-use crate::{access, limits};
+use crate::{access, limits, overview};
 
 /// Most waiting reads of one link.
 const READS: usize = 4_096;
@@ -214,6 +214,10 @@ impl Reads {
                     return;
                 }
                 Delivered::answer()
+            }
+            None if let Some(query) = overview::Query::decode(&query) => {
+                let Some(leader) = leader else { return self.fail(node, &[read]) };
+                query.answer(node, leader, link, session)
             }
             None => {
                 let cx = QueryContext { index, time, session, levels: node.table.levels() };

@@ -23,6 +23,7 @@ mod levels;
 mod limits;
 mod members;
 mod moved_members;
+mod overview;
 mod reader_openings;
 mod readers;
 mod readiness;

@@ -133,7 +133,7 @@ fn s7_a_silent_session_is_expired_by_a_committed_entry_and_cleaned_up_s9() {
     assert!(world.now.since(start) >= Duration::from_secs(4), "{:?}", world.now.since(start));
     assert!(world.now.since(start) <= Duration::from_secs(6), "{:?}", world.now.since(start));
     let leader = world.leader().expect("one");
-    assert!(matches!(world.servers[leader].notices.last(), Some(Notice::Expired(_))));
+    assert!(matches!(world.servers[leader].notices.last(), Some(Notice::Expired(..))));
     assert_eq!(world.engine(leader).stats().sessions_expired, 1);
     assert!(world.engine(leader).stats().time_entries >= 1, "the second slice needs an entry");
     assert!(!world.engine(leader).table().is_cleaning());

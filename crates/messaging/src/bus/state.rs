@@ -3,7 +3,7 @@
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
-    Operation, QueryContext, Resource, SessionId, Slice,
+    Operation, Participants, QueryContext, Resource, SessionId, Slice,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -69,6 +69,10 @@ impl Resource for Bus {
 
     fn is_idle(&self) -> bool {
         self.places.is_empty()
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.watchers.list_in(list);
     }
 }
 

@@ -2,8 +2,8 @@
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, SessionId, Slice,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    QueryContext, Resource, SessionId, Slice,
 };
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,10 @@ impl Resource for Topic {
 
     fn is_idle(&self) -> bool {
         true
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.subscriptions.list_in(list);
     }
 }
 

@@ -4,6 +4,7 @@ use std::any::Any;
 
 use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::overview::{ListParticipants, ListSessions};
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::stop::Resume;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
@@ -116,6 +117,11 @@ impl Registry {
                 let Some(kind) = self.kinds.get(slot.kind) else { return false };
                 let reads = is_query || kind.is_for_readers(operation.number);
                 may(if reads { Right::Read } else { kind.right }, &slot.path)
+            }
+            // The leader leaves out the sessions that the client may not see.
+            Err(_) if is_query && ListSessions::decode(body).is_some() => true,
+            Err(_) if is_query && let Some(list) = ListParticipants::decode(body) => {
+                list.selection.path().is_none_or(|path| may(Right::Read, path))
             }
             Err(_) => {
                 Delivered::decode(body).is_some_and(|_| is_query)

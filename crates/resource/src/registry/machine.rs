@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{RestoreError, Slice};
+use atomix_session::{Participants, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::stopped::{Notification, guarded, is_guarded};
@@ -62,6 +62,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
     fn is_idle(&self) -> bool;
+    fn participants(&self, list: &mut Participants);
     fn has_written(&self, command: u16) -> bool;
     fn held_tokens(&self) -> Option<Vec<crate::Index>>;
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
@@ -100,6 +101,10 @@ impl<R: Resource> Machine for R {
 
     fn is_idle(&self) -> bool {
         run::<R, _>(|| Resource::is_idle(self))
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        run::<R, _>(|| Resource::participants(self, list));
     }
 
     fn has_written(&self, command: u16) -> bool {

@@ -4,6 +4,7 @@
 mod access;
 mod digest;
 mod machine;
+mod participants;
 mod reconfiguration;
 mod snapshot;
 pub(crate) mod state;
@@ -18,12 +19,13 @@ use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
 use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
-    Access, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext, RestoreError,
-    Slice, SnapshotSource, StateMachine, TimerId, Traced,
+    Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext,
+    ResourceParticipants, RestoreError, Slice, SnapshotSource, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
@@ -63,6 +65,8 @@ pub struct Registry {
     keeps_unwritten: bool,
     /// Whether this registry stands for a version without the level [`EVENT_ROOM`].
     is_before_event_room: bool,
+    /// Whether this registry stands for a version without the level [`CLIENTS`].
+    is_before_clients: bool,
 }
 
 impl Registry {
@@ -94,6 +98,7 @@ impl Registry {
             self.is_before_fencing |= kind == wire::LEVEL;
             self.keeps_unwritten |= kind == unwritten::LEVEL;
             self.is_before_event_room |= kind == EVENT_ROOM;
+            self.is_before_clients |= kind == CLIENTS;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -415,6 +420,7 @@ impl StateMachine for Registry {
         let has_event_room = !self.is_before_event_room && !self.kinds.is_empty();
         let features = [
             (EVENT_ROOM, has_event_room),
+            (CLIENTS, !self.is_before_clients && !self.kinds.is_empty()),
             (DIGESTS, has_revisions),
             (OVERSIZE, has_revisions),
             (wire::LEVEL, self.can_ask_locks()),
@@ -426,6 +432,13 @@ impl StateMachine for Registry {
             }
         }
         levels
+    }
+
+    fn participants(
+        &self,
+        query: &ListParticipants,
+    ) -> Box<dyn Iterator<Item = ResourceParticipants<'_>> + '_> {
+        self.state.participants(query)
     }
 
     fn access(&self) -> Option<&dyn Access> {

@@ -2,7 +2,7 @@
 
 use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{RestoreError, Slice, TimerId};
+use atomix_session::{Participants, RestoreError, Slice, TimerId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -146,6 +146,16 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// add it to a released kind only while no client uses its tokens.
     fn held_tokens(&self) -> Option<Vec<crate::Index>> {
         None
+    }
+
+    /// Lists the sessions that hold something of this resource, wait for it or watch it. Operators see them in
+    /// `atomix holders` and `atomix session show`, with their clients and durations.
+    ///
+    /// Only the leader calls this, and only when a client asks. So you can add the method to a released kind.
+    /// [`serve_grants!`](crate::serve_grants) writes it. [`WaitQueue`](crate::parts::WaitQueue) and
+    /// [`Watchers`](crate::parts::Watchers) have a method `list_in` for it.
+    fn participants(&self, list: &mut Participants) {
+        let _ = list;
     }
 
     /// Decides about the token of a [fenced](crate::fencing) command, in place of [`Resource::held_tokens`].

@@ -11,6 +11,10 @@ pub const LEADERSHIPS: &str = "(leaderships)";
 /// [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
 pub const EVENT_ROOM: &str = "(event room)";
 
+/// Pseudo kind by which servers announce that they can keep descriptions of clients, and the times of entries.
+/// Replicas keep them once all members can.
+pub const CLIENTS: &str = "(clients)";
+
 /// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind
 /// must not be created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::panic::RefUnwindSafe;
 
+use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, limits};
 use bytes::Bytes;
 use rand::SeedableRng;
@@ -14,6 +15,7 @@ use thiserror::Error;
 use crate::server::access::Access;
 use crate::server::digests::Traced;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
+use crate::server::participants::ResourceParticipants;
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
 
@@ -94,6 +96,15 @@ pub trait StateMachine: Send {
     /// full still logs some of these.
     fn serves_readers(&self, _command: &Bytes) -> bool {
         false
+    }
+
+    /// Returns the resources that a query selects, from its position on, each with its participants. The
+    /// caller takes as many as fit into a page. By default there are none.
+    fn participants(
+        &self,
+        _query: &ListParticipants,
+    ) -> Box<dyn Iterator<Item = ResourceParticipants<'_>> + '_> {
+        Box::new(std::iter::empty())
     }
 
     /// Returns the rules for clients. `None`, the default, if this state machine keeps none.

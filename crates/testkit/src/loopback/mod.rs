@@ -236,7 +236,9 @@ pub fn ready<F: Future>(future: F) -> F::Output {
 
 /// There is only one server, so its state machine decides which operations are allowed.
 fn levels(machine: &dyn StateMachine) -> Levels {
-    machine.kinds().into_iter().chain(machine.further_levels()).collect()
+    // No operator looks at this session. The times of entries would only make its snapshots grow.
+    let further = machine.further_levels().into_iter().filter(|level| level.kind != atomix_session::CLIENTS);
+    machine.kinds().into_iter().chain(further).collect()
 }
 
 fn empty_table(machine: &dyn StateMachine) -> Table {

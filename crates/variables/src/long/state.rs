@@ -2,8 +2,8 @@
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, SessionId, Slice,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    QueryContext, Resource, SessionId, Slice,
 };
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,10 @@ impl Resource for Long {
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &LongEvent::Deleted);
         Deletion::Now
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.watchers.list_in(list);
     }
 }
 

@@ -8,7 +8,7 @@ use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
-    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
+    Participants, QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
 };
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +64,10 @@ impl Resource for Value {
         cx.publish(self.watchers.all(), &ValueEvent::Deleted);
         self.turns.wake_all(cx);
         Deletion::Now
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.watchers.list_in(list);
     }
 }
 

@@ -20,12 +20,12 @@ pub(super) const HEADS: [&str; 9] =
 /// Units of durations with their milliseconds, from the greatest down.
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-pub(super) fn milliseconds(time: Duration) -> u64 {
+pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Formats a duration as a flag takes it: `90s`.
-pub(super) fn exact(time: Duration) -> String {
+pub(crate) fn exact(time: Duration) -> String {
     let time = milliseconds(time);
     let unit = UNITS.into_iter().find(|(_, unit)| time >= *unit && time.is_multiple_of(*unit));
     let (name, unit) = unit.unwrap_or(("s", 1_000));
@@ -33,7 +33,7 @@ pub(super) fn exact(time: Duration) -> String {
 }
 
 /// Formats a duration in at most two units: `1m30s`.
-pub(super) fn rough(time: Duration) -> String {
+pub(crate) fn rough(time: Duration) -> String {
     let time = milliseconds(time);
     match UNITS[UNITS.iter().position(|(_, unit)| time >= *unit).unwrap_or(UNITS.len())..] {
         [(name, unit), (next, part), _, ..] if time % unit >= part => {

@@ -8,7 +8,7 @@ use super::{AnyTasks, manage, schedule, settings};
 use crate::args::{ChosenTask, ListedState, ResourceQuery, TaskList};
 use crate::exit::{Result, note, say};
 use crate::output::table::Table;
-use crate::output::text::{field, name};
+use crate::output::text::field;
 
 /// Default number of tasks of each state in a table.
 const LIMIT: u64 = 100;
@@ -129,12 +129,12 @@ pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool)
 
 /// Runs `atomix tasks status`.
 pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result {
-    let found = at.find(async |tasks: AnyTasks| {
+    let found = at.status(async |tasks: AnyTasks| {
         let (counts, inspection, schedules) =
             tokio::try_join!(tasks.counts(), tasks.inspect(), tasks.schedules())?;
-        Ok(Some((counts, inspection.settings, schedules)))
+        Ok((counts, inspection.settings, schedules))
     });
-    let found = found.await?;
+    let (found, named) = found.await?;
     if found.is_none() && !json {
         say!("unused");
         return Ok(());
@@ -151,7 +151,7 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
             "settings": settings::as_json(&settings),
             "schedules": Vec::from_iter(schedules.iter().map(schedule::as_json)),
         });
-        say!("{}", name(&status.to_string()));
+        say!("{}", named.within(status));
         return Ok(());
     }
     say!("{due} due, {delayed} delayed, {unreadable} unreadable, {in_hand} in hand, {dead} dead");
@@ -160,7 +160,7 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
             "unreadable tasks wait for a worker that can decode them: see `atomix tasks list --state unreadable`"
         );
     }
-    say!("\n{}", settings::as_text(&settings));
+    say!("\n{}", named.below(settings::as_text(&settings)));
     if !schedules.is_empty() {
         say!("\n{}", schedule::as_text(&schedules));
     }

@@ -9,7 +9,7 @@
 //! | `settings` | `configure`, and opening a queue with settings |
 //! | `schedule` | `schedule`, `schedules` and `forget-schedule` |
 
-mod forms;
+pub(crate) mod forms;
 mod input;
 mod list;
 mod manage;

@@ -6,7 +6,7 @@ use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
-    QueryContext, Resource, SessionId, Slice, limits,
+    Participants, QueryContext, Resource, SessionId, Slice, limits,
 };
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -52,6 +52,10 @@ impl Resource for MapState {
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watches.all(), &MapEvent::Deleted);
         Deletion::Now
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.watches.list_in(list);
     }
 }
 

@@ -31,12 +31,16 @@ pub(super) struct Grant {
     pub(super) task: Index,
     /// `None` for a `Take`.
     pub(super) lease: Option<Lease>,
+    /// When the request got the task, for operators. Released snapshots have no room for it, so it is `None`
+    /// after a snapshot was read.
+    #[serde(skip)]
+    pub(super) handed_out: Option<ClusterTime>,
 }
 
 /// The terms on which a worker has a task.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Lease {
-    token: Index,
+    pub(super) token: Index,
     pub(super) since: ClusterTime,
     /// Time at which the lease is revoked.
     limit: Option<ClusterTime>,
@@ -147,7 +151,7 @@ impl Queue {
         task.item.attempts = task.item.attempts.saturating_add(1);
         let limit = self.settings.get_time_limit().map(|limit| now.plus(limit));
         let lease = claim.map(|_| Lease { token: self.next_number(cx), since: now, limit });
-        self.grant(taker, Grant { task: id, lease });
+        self.grant(taker, Grant { task: id, lease, handed_out: Some(now) });
         let limit = lease.and_then(|lease| lease.left(now));
         if let Some(time) = self.settings.get_patience().into_iter().chain(limit).min() {
             self.late.set(cx, taker, time);
@@ -232,7 +236,7 @@ impl Queue {
 
     /// Handles the end of a grant's patience, or its time limit.
     pub(super) fn time_is_up(&mut self, cx: &mut Context<'_>, owner: Caller) {
-        let Some(Grant { task: id, lease: Some(lease) }) = self.grants.get(&owner).copied() else {
+        let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             self.take_back(cx, owner, Returned::TooSlow);
             return;
         };
@@ -250,7 +254,7 @@ impl Queue {
     /// Lets a worker keep its task for at least this long, within its time limit. Returns whether it still
     /// owns the task.
     pub(super) fn prolong(&mut self, cx: &mut Context<'_>, owner: Caller, by: Duration) -> bool {
-        let Some(Grant { task: id, lease: Some(lease) }) = self.grants.get(&owner).copied() else {
+        let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             return false;
         };
         let left = match self.waiting.remove(id) {

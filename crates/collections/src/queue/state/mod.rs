@@ -6,6 +6,7 @@
 
 mod grants;
 mod items;
+mod participants;
 mod schedules;
 mod snapshot;
 mod task;
@@ -16,8 +17,8 @@ use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Resource, Sequence, SessionId,
-    Slice, TimerId,
+    BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Participants, Resource,
+    Sequence, SessionId, Slice, TimerId,
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -197,6 +198,10 @@ impl Resource for Queue {
         } else {
             Err(FenceRefusal::NotAToken)
         })
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.list_in(list);
     }
 }
 

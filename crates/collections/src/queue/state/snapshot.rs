@@ -124,8 +124,10 @@ impl<'de> Deserialize<'de> for Queue {
         for (id, task) in tasks(written.ready.0, of_waiting) {
             queue.waiting.insert(id, task);
         }
-        let takes =
-            written.in_hand.iter().map(|(owner, (task, _))| (*owner, Grant { task: *task, lease: None }));
+        let takes = written
+            .in_hand
+            .iter()
+            .map(|(owner, (task, _))| (*owner, Grant { task: *task, lease: None, handed_out: None }));
         for (owner, grant) in takes.chain(leases) {
             queue.grant(owner, grant);
         }

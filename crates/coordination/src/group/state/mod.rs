@@ -13,7 +13,7 @@ use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact,
-    InstanceId, Operation, QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId,
+    InstanceId, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -263,6 +263,13 @@ impl Resource for Group {
 
     fn is_idle(&self) -> bool {
         self.members.is_empty()
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        for (id, member) in self.members.iter().filter(|(_, member)| member.status == Status::Alive) {
+            list.holder(member.client.session).detail(format!("member {id}"));
+        }
+        self.watchers.list_in(list);
     }
 }
 

@@ -8,7 +8,7 @@ use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
-    QueryContext, Resource, Right, SessionId, Slice, TimerId, limits,
+    Participants, QueryContext, Resource, Right, SessionId, Slice, TimerId, limits,
 };
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +89,17 @@ impl Resource for LockState {
 
     fn held_tokens(&self) -> Option<Vec<Index>> {
         Some(self.holder.iter().map(|(_, token)| *token).collect())
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        if let Some((holder, token)) = self.holder {
+            list.holder(holder.session)
+                .detail("the lock")
+                .token(token)
+                .since_entry(token)
+                .revoked(self.deleting);
+        }
+        self.queue.list_in(list, |()| "the lock");
     }
 }
 

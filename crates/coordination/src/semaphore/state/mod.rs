@@ -34,7 +34,7 @@ impl Resource for Semaphore {
         Ok(Semaphore(Grants::new(Limit::new(permits.ok_or(BadConfiguration)?))))
     }
 
-    serve_grants!(0);
+    serve_grants!(0, |permits| format!("{permits} permit{}", if *permits == 1 { "" } else { "s" }));
 
     fn is_idle(&self) -> bool {
         self.0.is_idle() && !self.0.capacity().is_set()

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use atomix_protocol::{Index, InstanceId, Sequence, SessionId, limits};
-use atomix_session::{Slice, TimerId};
+use atomix_session::{Participants, Slice, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +18,17 @@ use crate::state::resource::Deletion;
 const PER_ENTRY: usize = 1_024;
 
 /// Writes the methods of [`Resource`](crate::Resource) that a state with [`Grants`] must have. `$grants` is
-/// its field.
+/// its field. The optional `$detail` is as in [`Grants::list_in`].
 #[macro_export]
 macro_rules! serve_grants {
     ($grants:tt) => {
+        $crate::serve_grants!($grants, |_| "");
+    };
+    ($grants:tt, $detail:expr) => {
+        fn participants(&self, list: &mut $crate::Participants) {
+            self.$grants.list_in(list, $detail);
+        }
+
         fn session_ended(
             &mut self,
             cx: &mut $crate::Context<'_>,
@@ -225,6 +232,16 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     /// holder exists before.
     pub fn tokens(&self) -> impl Iterator<Item = Index> + '_ {
         self.held.values().map(|(token, _)| *token)
+    }
+
+    /// Call it from [`Resource::participants`](crate::Resource::participants). `detail` says in a few words
+    /// what a request has or wants. A revoked grant is listed until it is given back.
+    pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&C::Wants) -> D) {
+        for (request, (token, wants)) in &self.held {
+            let holder = list.holder(request.session).detail(detail(wants));
+            holder.token(*token).since_entry(*token).revoked(*token <= self.revoked);
+        }
+        self.queue.list_in(list, detail);
     }
 
     /// The requests that wait.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use atomix_protocol::{Index, InstanceId, Sequence, SessionId};
-use atomix_session::{Slice, TimerId};
+use atomix_session::{Participants, Slice, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -40,11 +40,33 @@ pub struct WaitQueue<T: Clone> {
     /// Commands with a time limit. Invariant: one to one with the timers in `places`.
     #[serde(with = "crate::ordered")]
     limited: OrdMap<TimerId, Caller>,
+    #[serde(skip)]
+    arrivals: Arrivals,
 }
+
+/// When the commands that [`WaitQueue::promote`] has moved began to wait. For the others, that is their place.
+///
+/// Only operators see this. It is no part of the replicated state, because released snapshots have no room for
+/// it.
+#[derive(Clone, Debug, Default)]
+struct Arrivals(OrdMap<Caller, Index>);
+
+impl PartialEq for Arrivals {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Arrivals {}
 
 impl<T: Clone> Default for WaitQueue<T> {
     fn default() -> Self {
-        WaitQueue { queue: OrdMap::new(), places: OrdMap::new(), limited: OrdMap::new() }
+        WaitQueue {
+            queue: OrdMap::new(),
+            places: OrdMap::new(),
+            limited: OrdMap::new(),
+            arrivals: Arrivals::default(),
+        }
     }
 }
 
@@ -63,6 +85,7 @@ impl<T: Clone> WaitQueue<T> {
     /// Removes a command. Returns what it wanted, if it was waiting.
     pub fn leave(&mut self, cx: &mut Context<'_>, command: Caller) -> Option<T> {
         let (place, timer) = self.places.remove(&command)?;
+        self.arrivals.0.remove(&command);
         if let Some(timer) = timer {
             self.limited.remove(&timer);
             cx.cancel_timer(timer);
@@ -79,6 +102,7 @@ impl<T: Clone> WaitQueue<T> {
         for place in places {
             if let Some((command, wants)) = moving {
                 if let Some((before, _)) = self.places.get_mut(&command) {
+                    self.arrivals.0.entry(command).or_insert(*before);
                     *before = place;
                 }
                 moving = self.queue.insert(place, (command, wants));
@@ -132,6 +156,17 @@ impl<T: Clone> WaitQueue<T> {
     /// All waiting commands, in their order.
     pub fn commands(&self) -> impl Iterator<Item = Caller> + '_ {
         self.queue.values().map(|(command, _)| *command)
+    }
+
+    /// Adds the waiting commands to the list of [`Resource::participants`](crate::Resource::participants).
+    /// `detail` says in a few words what a command wants.
+    pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&T) -> D) {
+        for (place, (command, wants)) in &self.queue {
+            // A command follows the opening of its instance, whatever place it has now.
+            let since =
+                self.arrivals.0.get(command).copied().unwrap_or(*place).max(Index(command.instance.0));
+            list.waiter(command.session).detail(detail(wants)).since_entry(since);
+        }
     }
 
     /// All waiting commands in their order, each with what it wants.

@@ -1,7 +1,7 @@
 //! Clients that watch a resource for changes.
 
 use atomix_protocol::{InstanceId, Sequence, SessionId};
-use atomix_session::Slice;
+use atomix_session::{Participants, Slice};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +92,11 @@ impl<S: Ord + Clone> Watchers<S> {
     /// Returns all watches. With [`Context::publish`], an event reaches every one of them.
     pub fn all(&self) -> impl Iterator<Item = Caller> + '_ {
         self.scopes.keys().copied()
+    }
+
+    /// Adds the watches to the list of [`Resource::participants`](crate::Resource::participants).
+    pub fn list_in(&self, list: &mut Participants) {
+        list.watchers(self.all().map(|watcher| watcher.session));
     }
 
     /// Returns the watched scopes, each once.

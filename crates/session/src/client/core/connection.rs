@@ -170,8 +170,11 @@ impl Core {
         match (handshake::evaluate(frame, expected), role) {
             (HandshakeOutcome::Accepted { cluster, compares }, _) => {
                 link.cluster = cluster;
+                let id = link.id;
+                if let (Frame::Hello(hello), LinkRole::Main) = (frame, role) {
+                    self.introduce(id, hello);
+                }
                 if compares {
-                    let id = link.id;
                     let seen = Seen { index: self.seen, leadership: self.leadership };
                     self.send(id, &Frame::Request(ClientRequest::Seen(seen)));
                 }

@@ -12,6 +12,7 @@ mod connection;
 mod events;
 mod handshake;
 mod interface;
+mod introducing;
 mod keep_alive;
 mod link;
 mod queries;
@@ -43,6 +44,10 @@ use crate::client::session::{SessionEnd, SessionState};
 #[derive(Debug)]
 pub struct Core {
     options: Options,
+    /// The frame that introduces this client.
+    introduction: Option<Bytes>,
+    /// Feature level of the server at the latest main link.
+    server_feature_level: u32,
     router: Router,
     /// The main link, to the leader.
     link: Option<Link>,
@@ -128,6 +133,8 @@ impl Core {
     #[must_use]
     pub fn new(options: Options, seed: u64, now: LocalTime) -> Self {
         let mut core = Core {
+            introduction: None,
+            server_feature_level: 0,
             router: Router::new(options.servers.clone(), seed),
             link: None,
             dial_at: Some(now),

@@ -32,6 +32,7 @@ impl Table {
         if self.state.levels.of(LEADERSHIPS) > 0 {
             self.state.leaderships.note(entry);
         }
+        self.state.note_for_operators(entry);
         let mut effects = Vec::new();
         if entry.kind == EntryKind::Session
             && let Ok(decoded) = SessionEntry::decode(&entry.payload)

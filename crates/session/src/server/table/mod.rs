@@ -4,11 +4,13 @@
 //! Every replica has a copy. Only log entries change it, and it is part of the snapshot.
 
 mod apply;
+mod clients;
 mod events;
 mod leaderships;
 mod outbox;
 mod record;
 mod snapshot;
+mod timeline;
 
 use std::time::Duration;
 
@@ -60,6 +62,10 @@ struct State {
     levels: Levels,
     /// The latest leaderships. Empty until all members with state support them.
     leaderships: leaderships::Leaderships,
+    /// When entries were made. Empty until all members with state support it.
+    timeline: timeline::Timeline,
+    /// The client of the session that has ended last, for the server's log. Not replicated.
+    former_client: Option<clients::FormerClient>,
     /// Timers of the state machine.
     timers: Timers,
     /// Sessions with unacknowledged events of a command that waits for acknowledgements, by the index of
@@ -317,6 +323,8 @@ impl State {
         self.by_client.remove(&record.client);
         let (_, atomic) = record.outbox.trim(record.outbox.last());
         self.stop_awaiting(session, &atomic);
+        let record::Record { principal, description, .. } = record;
+        self.former_client = Some(clients::FormerClient { session, principal, description });
         Some(())
     }
 

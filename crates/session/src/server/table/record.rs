@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{ReplyHeader, ReplyOutcome};
+use atomix_protocol::introduction::Description;
 use atomix_protocol::session::Open;
 use atomix_protocol::{ClientId, Index, Sequence, SessionKey};
 use bytes::Bytes;
@@ -29,6 +30,9 @@ pub(super) struct Record {
     pub(super) key: SessionKey,
     /// Name under which the client was authenticated.
     pub(super) principal: String,
+    /// What operators see of the client beside its name. Snapshots have it in a part of its own.
+    #[serde(skip)]
+    pub(super) description: Option<Arc<Description>>,
     /// Session timeout as committed (τ).
     pub(super) timeout_ms: u64,
     /// The last sequence consumed, which never decreases.
@@ -89,6 +93,7 @@ impl Record {
             predecessor,
             key: open.key,
             principal: open.principal,
+            description: None,
             timeout_ms: open.timeout_ms,
             last_sequence: Sequence::ZERO,
             lowest_unanswered: Sequence(1),

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | `sessions` | 2 | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
 //! | `leaderships` | 1 | a list of [`Leadership`]s in ascending order; postcard. Left out if it is empty |
+//! | `clients` | 1 | the times of entries, and the descriptions of clients by session; postcard. Left out before the level `(clients)` |
 //! | `machine` | 1 | the state machine's snapshot, up to the trailer |
 //!
 //! The state machine writes its state as a stream, so its length is not known before. The length of the last
@@ -34,6 +35,7 @@ use crate::server::timers::Timers;
 
 const SESSIONS: (&str, u16) = ("sessions", 2);
 const LEADERSHIPS: (&str, u16) = ("leaderships", 1);
+const CLIENTS: (&str, u16) = ("clients", 1);
 const MACHINE: (&str, u16) = ("machine", 1);
 /// Length of the last part, which ends where the trailer begins.
 const TO_THE_TRAILER: u64 = u64::MAX;
@@ -97,9 +99,8 @@ impl Restored {
     pub fn read(snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<Self, RestoreError> {
         let mut rest = snapshot.clone();
         let sessions = take_part(&mut rest, SESSIONS)?;
-        let (name, _) = LEADERSHIPS;
-        let has_leaderships = rest.get(1..).is_some_and(|rest| rest.starts_with(name.as_bytes()));
-        let leaderships = if has_leaderships { Some(take_part(&mut rest, LEADERSHIPS)?) } else { None };
+        let leaderships = take_optional_part(&mut rest, LEADERSHIPS)?;
+        let clients = take_optional_part(&mut rest, CLIENTS)?;
         let of_machine = last_part(rest)?;
 
         let mut state = State::read(sessions)?;
@@ -108,6 +109,9 @@ impl Restored {
                 .ok()
                 .and_then(|list| Leaderships::read(list, state.index))
                 .ok_or_else(|| malformed("the list of leaderships is malformed"))?;
+        }
+        if let Some(bytes) = clients {
+            state.read_clients(&bytes).ok_or_else(|| malformed("the list of clients is malformed"))?;
         }
         machine.restore(of_machine)?;
         Ok(Restored(state))
@@ -148,6 +152,7 @@ impl Table {
         let mut bytes = Vec::new();
         self.state.write(&mut bytes).expect("encoding into memory can't fail");
         bytes.extend_from_slice(&self.state.leaderships_part());
+        bytes.extend_from_slice(&self.state.clients_part());
         // FNV-1a. It is the same on all platforms, and good enough to find accidental differences.
         let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
@@ -162,11 +167,8 @@ impl SnapshotSource for Source {
         self.state.write(&mut length)?;
         begin_part(out, SESSIONS, length.count)?;
         self.state.write(out)?;
-        let leaderships = self.state.leaderships_part();
-        if !leaderships.is_empty() {
-            begin_part(out, LEADERSHIPS, leaderships.len() as u64)?;
-            out.write_all(&leaderships)?;
-        }
+        write_optional_part(out, LEADERSHIPS, &self.state.leaderships_part())?;
+        write_optional_part(out, CLIENTS, &self.state.clients_part())?;
         begin_part(out, MACHINE, TO_THE_TRAILER)?;
         let mut counted = CountingWriter { out, count: 0 };
         self.machine.write_to(&mut counted)?;
@@ -180,6 +182,21 @@ fn begin_part(out: &mut dyn Write, (name, version): (&str, u16), length: u64) ->
     out.write_all(name.as_bytes())?;
     out.write_all(&version.to_le_bytes())?;
     out.write_all(&length.to_le_bytes())
+}
+
+/// Writes a part unless it is empty, so that servers that do not know the part can read the rest.
+fn write_optional_part(out: &mut dyn Write, part: (&str, u16), bytes: &[u8]) -> io::Result<()> {
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    begin_part(out, part, bytes.len() as u64)?;
+    out.write_all(bytes)
+}
+
+fn take_optional_part(rest: &mut Bytes, part: (&str, u16)) -> Result<Option<Bytes>, RestoreError> {
+    let (name, _) = part;
+    let is_there = rest.get(1..).is_some_and(|rest| rest.starts_with(name.as_bytes()));
+    is_there.then(|| take_part(rest, part)).transpose()
 }
 
 /// Returns the state machine's part, whose length follows it.

@@ -12,6 +12,7 @@ use atomix_raft::Role;
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
+use crate::sim::faults::frame_damage::is_about_client;
 use crate::sim::history::History;
 use crate::sim::nodes::server::{Input, Server};
 use crate::sim::run::settings::{Settings, Time};
@@ -76,6 +77,7 @@ impl FollowerFreshness {
             let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
             match Frame::decode(frame) {
                 _ if ended.contains(link) => {}
+                Err(_) if is_about_client(frame) => {}
                 Err(_) => _ = ended.insert(*link),
                 Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
                     record.last.at = Some(local);

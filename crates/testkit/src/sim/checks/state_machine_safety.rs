@@ -68,6 +68,16 @@ pub(crate) fn check_table(model: &Model, machine: &Machine, applied: Index) -> C
     let invariant =
         if found.is_superset(&expected) { Invariant::AtMostOnce } else { Invariant::SessionLifecycle };
     check!(invariant, found == expected, "sessions at {applied} are {found:?}, must be {expected:?}")?;
+    for session in found {
+        let Some(info) = engine.table().session(session) else { continue };
+        let label = engine.table().client(session).and_then(|client| client.reported).map(|it| it.label);
+        let is_own = label.as_ref().is_none_or(|label| *label == info.client.0.to_string());
+        check!(
+            Invariant::SessionLifecycle,
+            is_own,
+            "session {session} has the label {label:?} of another client"
+        )?;
+    }
     let levels = engine.table().levels();
     let expected = model.reference.levels_at(applied);
     check!(

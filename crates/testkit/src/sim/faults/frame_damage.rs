@@ -4,6 +4,7 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::introduction::{Introduction, QueryCount};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -86,7 +87,12 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    Frame::decode(&damaged).is_err().then_some(damaged)
+    (Frame::decode(&damaged).is_err() && !is_about_client(&damaged)).then_some(damaged)
+}
+
+/// Whether this is an intact frame that describes a client or its traffic. [`Frame`] has no variant for these.
+pub(crate) fn is_about_client(frame: &Bytes) -> bool {
+    Introduction::decode(frame).is_some() || QueryCount::decode(frame).is_some()
 }
 
 #[cfg(test)]

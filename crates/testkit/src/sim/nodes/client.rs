@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use atomix_coordination::legacy::lock::op::Acquire;
 use atomix_protocol::client::Consistency;
+use atomix_protocol::introduction::Introduction;
 use atomix_protocol::{Address, ClientId, Index, InstanceId, LocalTime, Sequence, SessionId, SessionKey};
 use atomix_resource::{Operation, Session};
 use atomix_session::core::{Core, Input, Options};
@@ -193,6 +194,10 @@ impl Client {
         };
         self.shown.set(now);
         let core = Core::new(options, self.random.next(), now).with_waiting_bytes(settings.waiting_bytes);
+        let mut introduction = Introduction::default();
+        introduction.label = self.name.0.to_string();
+        // A third of the clients report nothing, like those of earlier versions.
+        let core = if self.name.0.is_multiple_of(3) { core } else { core.with_introduction(&introduction) };
         let patience = settings.patience.map(Duration::from_micros);
         self.core = Some(SharedCore::new(core, self.shown.clone(), patience));
     }

@@ -7,6 +7,7 @@ use atomix_engine::{Notice, Output};
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
@@ -127,6 +128,10 @@ fn frame(bytes: &Bytes) -> String {
         Ok(Frame::Response(ClientResponse::Event(header, _))) => format!("Event of index {}", header.index),
         Ok(Frame::Response(response)) => brief(&response),
         Ok(other) => brief(&other),
+        Err(_) if let Some(introduction) = Introduction::decode(bytes) => {
+            format!("Introduction of {introduction}")
+        }
+        Err(_) if let Some(count) = QueryCount::decode(bytes) => brief(&count),
         Err(_) => format!("a damaged frame of {} bytes", bytes.len()),
     }
 }
@@ -268,7 +273,7 @@ pub(crate) fn notice(world: &World, notice: &Notice) -> String {
         Notice::Role { role, term, .. } => format!("is {} in term {term}", role.as_str()),
         Notice::Member { server, .. } => format!("is member {server} of the cluster"),
         Notice::Configuration { index, .. } => format!("reports configuration {index}"),
-        Notice::Expired(session) => format!("reports that session {session} has expired"),
+        Notice::Expired(session, _) => format!("reports that session {session} has expired"),
         Notice::SnapshotInstalled(index) => format!("has installed a snapshot through index {index}"),
         Notice::SnapshotTaken(index) => format!("has taken a snapshot through index {index}"),
         Notice::Repaired(index) => format!("has repaired its log through index {index}"),

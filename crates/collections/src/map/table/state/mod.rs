@@ -15,7 +15,7 @@ use atomix_resource::parts::Deadlines;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
-    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
+    Participants, QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -115,6 +115,10 @@ impl<K: TableKind> Resource for Table<K> {
         cx.publish(self.watchers.all(), &MapEvent::Deleted);
         self.turns.wake_all(cx);
         Deletion::Now
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.watchers.list_in(list);
     }
 }
 

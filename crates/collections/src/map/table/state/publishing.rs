@@ -1,7 +1,7 @@
 //! Finds the watches that a change of a table concerns, and publishes the event to them.
 
 use atomix_resource::parts::Watchers;
-use atomix_resource::{Caller, Context, SessionId, Slice};
+use atomix_resource::{Caller, Context, Participants, SessionId, Slice};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +57,10 @@ impl Watches {
     pub(super) fn remove(&mut self, watcher: Caller) {
         let scope = self.watchers.take(watcher);
         self.forget_unwatched(scope);
+    }
+
+    pub(super) fn list_in(&self, list: &mut Participants) {
+        self.watchers.list_in(list);
     }
 
     pub(super) fn end_session(&mut self, session: SessionId) -> Slice {

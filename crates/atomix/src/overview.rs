@@ -1,0 +1,153 @@
+//! Which clients use the cluster, and what they hold, wait for and watch.
+//!
+//! | to find | call |
+//! |---|---|
+//! | the busiest client | [`Atomix::sessions`] |
+//! | all that one client holds | [`Atomix::session_details`] |
+//! | the holder of a lock, and the clients that wait | [`Atomix::participants_at`], [`Atomix::participants`] |
+//! | the clients that this one waits for | [`Atomix::awaited_at`] |
+//!
+//! ```
+//! # #[cfg(all(unix, feature = "tcp", feature = "coordination"))]
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), atomix::Error> {
+//! # let cluster = atomix::Cluster::dev(1).start().await?;
+//! # let atomix = cluster.client().await?;
+//! use atomix::overview::Role;
+//!
+//! let _guard = atomix.lock("/jobs/nightly").await?.lock().await?;
+//! let found = atomix.participants("/jobs").await?;
+//! assert_eq!((found[0].path.as_str(), found[0].role), ("/jobs/nightly", Role::Holder));
+//! println!("{} has held it for {:?}", found[0].client, found[0].duration.time);
+//!
+//! let details = atomix.session_details(found[0].client.session).await?;
+//! assert_eq!(details.map(|details| details.participants.len()), Some(1));
+//! # Ok(())
+//! # }
+//! # #[cfg(not(all(unix, feature = "tcp", feature = "coordination")))]
+//! # fn main() {}
+//! ```
+//!
+//! The leader answers, with a linearizable read for each part of a long list. A leader of an earlier version
+//! gives [`ResourceError::NotUnderstood`].
+
+use atomix_protocol::handshake::OPERATORS;
+pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
+pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
+use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, Selection};
+use atomix_resource::{Bytes, is_valid_path};
+
+use crate::{Atomix, Consistency, Error, ResourceError, SessionId};
+
+/// An open session, with all that it holds, waits for and watches.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct SessionDetails {
+    /// The session.
+    pub summary: SessionSummary,
+    /// What it holds, then what it waits for, then what it watches. Each group is ordered by path.
+    pub participants: Vec<Participant>,
+}
+
+const TOO_OLD: ResourceError = ResourceError::NotUnderstood { kind: "list of clients", operation: 1 };
+
+impl Atomix {
+    /// Returns the open sessions in the order of their ids, this client's among them.
+    ///
+    /// In a cluster with rules, only a client with the right `manage` at `/` sees all sessions. Another one
+    /// sees those of its own name.
+    ///
+    /// # Errors
+    /// If the cluster can't be reached, or its leader has an earlier version.
+    pub async fn sessions(&self) -> Result<Vec<SessionSummary>, Error> {
+        self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
+    }
+
+    /// Returns one session with all that it holds, waits for and watches. `None` if it is not among
+    /// [`Atomix::sessions`].
+    ///
+    /// # Errors
+    /// As [`Atomix::sessions`].
+    pub async fn session_details(&self, session: SessionId) -> Result<Option<SessionDetails>, Error> {
+        let mut participants = self.select(Selection::Session(session)).await?;
+        participants.sort_by(|a, b| (a.role, &a.path).cmp(&(b.role, &b.path)));
+        // The summary comes last. If the session is still open then, no part of the list is missing.
+        let summary = self.sessions_between(session, session).await?.pop();
+        Ok(summary.map(|summary| SessionDetails { summary, participants }))
+    }
+
+    /// Returns the holders and waiters of all resources at a path and below it. `/` stands for all.
+    ///
+    /// The list is ordered by path. The holders of a resource come first, and then its waiters in their order.
+    ///
+    /// # Errors
+    /// As [`Atomix::sessions`], and if the path is malformed or this client may not read it.
+    pub async fn participants(&self, under: &str) -> Result<Vec<Participant>, Error> {
+        let under = match under.strip_suffix('/') {
+            Some("") => "/".into(),
+            trimmed => full_path(trimmed.unwrap_or(under))?,
+        };
+        self.select(Selection::Below(under)).await
+    }
+
+    /// As [`Atomix::participants`], but only for the resource at `path`.
+    ///
+    /// # Errors
+    /// As [`Atomix::participants`].
+    pub async fn participants_at(&self, path: &str) -> Result<Vec<Participant>, Error> {
+        self.select(Selection::At(full_path(path)?)).await
+    }
+
+    /// Returns the other clients before this one's waiting request at `path`: the holders, then the earlier
+    /// waiters, at most ten in all. `None` if this client does not wait there.
+    ///
+    /// # Errors
+    /// As [`Atomix::participants`].
+    pub async fn awaited_at(&self, path: &str) -> Result<Option<Vec<Participant>>, Error> {
+        let mut found = self.select(Selection::Awaited(full_path(path)?)).await?;
+        let own = found.pop();
+        Ok(own.map(|_| found))
+    }
+
+    async fn sessions_between(
+        &self,
+        first: SessionId,
+        last: SessionId,
+    ) -> Result<Vec<SessionSummary>, Error> {
+        self.read_pages(first, |from| ListSessions::new(from, last).encode(), Page::decode).await
+    }
+
+    async fn select(&self, selection: Selection) -> Result<Vec<Participant>, Error> {
+        let query = |from| ListParticipants::new(selection.clone(), from).encode();
+        self.read_pages(Position::default(), query, Page::decode).await
+    }
+
+    async fn read_pages<T, P>(
+        &self,
+        first: P,
+        query: impl Fn(P) -> Bytes,
+        decode: fn(&Bytes) -> Option<Page<T, P>>,
+    ) -> Result<Vec<T>, Error> {
+        let session = self.session().await?;
+        // An earlier server with rules would deny the query, and log that.
+        if self.client().await?.server_feature_level() < OPERATORS {
+            return Err(TOO_OLD.into());
+        }
+        let mut rows = Vec::new();
+        let mut next = Some(first);
+        while let Some(from) = next {
+            let answer =
+                session.query(query(from), Consistency::Linearizable).await.map_err(ResourceError::from)?;
+            let page = decode(&answer.body).ok_or(TOO_OLD)?;
+            rows.extend(page.rows);
+            next = page.next;
+        }
+        Ok(rows)
+    }
+}
+
+/// Returns a valid path with a slash at its beginning.
+fn full_path(path: &str) -> Result<String, ResourceError> {
+    let path = atomix_resource::full_path(path).into_owned();
+    if is_valid_path(&path) { Ok(path) } else { Err(ResourceError::BadPath(path)) }
+}

@@ -1,0 +1,130 @@
+//! `atomix session`.
+
+use atomix::SessionId;
+use atomix::overview::{SessionDetails, SessionSummary, quoted};
+use serde_json::{Value, json};
+
+use crate::args::{ClusterQuery, Session, SessionOrder};
+use crate::client::session;
+use crate::exit::{Result, failure, say};
+use crate::output::clients::{
+    CLIENT_HEADS, activity, client_cells, client_json, client_name, elapsed, elapsed_ms, json_line,
+    participant_json,
+};
+use crate::output::table::{Table, or_dash};
+use crate::resources::holders::{cut_to, explain_version};
+use crate::resources::tasks::forms::{exact, milliseconds, rough};
+
+/// Runs `atomix session`.
+pub(crate) async fn run(args: Session) -> Result {
+    match args {
+        Session::List { look, sort, limit } => list(&look, sort, limit).await,
+        Session::Show { session, look } => show(SessionId(session), &look).await,
+    }
+}
+
+async fn list(
+    ClusterQuery { cluster, json }: &ClusterQuery,
+    order: SessionOrder,
+    limit: Option<usize>,
+) -> Result {
+    let mut sessions = session::with(cluster, async |atomix| {
+        let own = atomix.session().await?.id();
+        let mut sessions = atomix.sessions().await.map_err(explain_version)?;
+        sessions.retain(|summary| summary.client.session != own);
+        Ok(sessions)
+    })
+    .await?;
+    match order {
+        SessionOrder::Id => {}
+        SessionOrder::Rate => {
+            sessions.sort_by(|a, b| b.requests_per_second.total_cmp(&a.requests_per_second))
+        }
+        SessionOrder::Client => {
+            sessions.sort_by_cached_key(|it| (it.client.name.clone(), it.client.address.clone()));
+        }
+    }
+    let sessions = cut_to(&sessions, limit);
+    if *json {
+        say!("{}", json_line(&sessions.iter().map(as_json).collect()));
+        return Ok(());
+    }
+    let mut table = Table::new(["session", "age", "requests/s", "heard"].into_iter().chain(CLIENT_HEADS));
+    for summary in sessions {
+        let cells = [summary.client.session.to_string(), elapsed(summary.age), rate(summary), heard(summary)];
+        table.row(cells.into_iter().chain(client_cells(&summary.client)));
+    }
+    say!("{}", table.to_string().trim_end());
+    Ok(())
+}
+
+async fn show(id: SessionId, ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
+    let found =
+        session::with(cluster, async |atomix| atomix.session_details(id).await.map_err(explain_version));
+    let causes = "it has ended, or it belongs to another client and this one lacks the right `manage` at /";
+    let details = found.await?.ok_or_else(|| failure!("can't show session {id}: {causes}"))?;
+    if *json {
+        let mut json = as_json(&details.summary);
+        json["participants"] = details.participants.iter().map(participant_json).collect();
+        say!("{}", json_line(&json));
+    } else {
+        say!("{}", as_text(&details));
+    }
+    Ok(())
+}
+
+fn rate(summary: &SessionSummary) -> String {
+    format!("{:.1}", summary.requests_per_second)
+}
+
+fn heard(summary: &SessionSummary) -> String {
+    summary.silence.map_or("not connected".into(), |silence| format!("{} ago", rough(silence)))
+}
+
+fn as_json(summary: &SessionSummary) -> Value {
+    json!({
+        "session": summary.client.session,
+        "client": client_json(&summary.client),
+        "age_ms": elapsed_ms(summary.age),
+        "age_is_lower_bound": summary.age.is_lower_bound,
+        "timeout_ms": milliseconds(summary.timeout),
+        "silence_ms": summary.silence.map(milliseconds),
+        "commands": summary.commands,
+        "requests_per_second": (summary.requests_per_second * 100.0).round() / 100.0,
+    })
+}
+
+fn as_text(SessionDetails { summary, participants, .. }: &SessionDetails) -> String {
+    let client = &summary.client;
+    let mut facts = Table::new(["session".into(), client.session.to_string()]);
+    facts.row(["client", &client_name(client)]);
+    facts.row(["address", &or_dash(client.address.as_ref())]);
+    facts.row(["age", &elapsed(summary.age)]);
+    facts.row(["timeout", &exact(summary.timeout)]);
+    facts.row(["heard", &heard(summary)]);
+    facts.row(["requests/s", &rate(summary)]);
+    facts.row(["commands", &summary.commands.to_string()]);
+    if let Some(reported) = &client.reported {
+        let text = |text: &str| or_dash((!text.is_empty()).then(|| quoted(text)));
+        facts.row(["reported program", &text(&reported.program)]);
+        facts.row(["reported host", &text(&reported.host)]);
+        facts.row(["reported pid", &or_dash(reported.pid)]);
+        facts.row(["reported version", &text(&reported.version)]);
+        facts.row(["reported label", &text(&reported.label)]);
+    } else {
+        facts.row(["reported", "nothing: the client has an earlier version, or has not reached this leader"]);
+    }
+    if participants.is_empty() {
+        return format!("{facts}\nThe session holds nothing, waits for nothing, and watches nothing.");
+    }
+    let mut table = Table::new(["path", "kind", "state", "for"]);
+    for participant in participants {
+        table.row([
+            &participant.path,
+            &participant.kind,
+            &activity(participant),
+            &elapsed(participant.duration),
+        ]);
+    }
+    format!("{facts}\n{}", table.to_string().trim_end())
+}

@@ -1,0 +1,110 @@
+//! Operators see clients, holders and waiters: `atomix session`, `atomix holders`, and `status` of a resource.
+
+use atomix_cli::cluster::until;
+use serde_json::{Value, json};
+
+use crate::support::process::Process;
+use crate::support::run::WAIT;
+use crate::support::servers::served;
+use crate::support::shell::Shell;
+
+/// Starts a command whose job runs until the test ends.
+async fn holding(shell: &Shell, line: &str) -> Process {
+    let mut process = shell.start(&format!("{line} --session-timeout 1m -- cat"));
+    process.type_in("begun\n").await;
+    assert_eq!(process.line().await, "begun");
+    process
+}
+
+/// Returns path, role, detail and process id of each participant.
+fn rows(participants: &Value) -> Value {
+    let row = |it: &Value| json!([it["path"], it["role"], it["detail"], it["client"]["reported"]["pid"]]);
+    participants.as_array().expect("a list").iter().map(row).collect()
+}
+
+#[tokio::test]
+async fn the_holder_of_a_lock_is_named_wherever_an_operator_looks() {
+    let (cluster, mut shell) = served().await;
+    shell.write("token", shell.out("permit token add billing").await);
+    let holder = holding(&shell, "lock run /jobs/nightly --token-file token --label nightly").await;
+    let named = "of billing at 127.0.0.1 (reports program atomix, host ";
+    shell.run("lock run /jobs/nightly --no-wait -- true").await.check(1, &["held by another", named]);
+    // This client has no name, whatever it says.
+    shell.export("ATOMIX_LABEL", "billing\n\x1b[2J");
+    let mut waiter = shell.start("lock run /jobs/nightly --session-timeout 1m -- true");
+    waiter.says(&format!("pid {}, label nightly) holds the lock (for ", holder.pid())).await;
+
+    let text = shell.out("lock status /jobs/nightly").await;
+    let [summary, "", _, first, second] = Vec::from_iter(text.lines())[..] else { panic!("{text}") };
+    assert!(summary.starts_with("held by session ") && summary.ends_with(", 1 waiting"), "{text}");
+    assert!(first.contains(" holds the lock ") && first.contains(" billing    127.0.0.1 "), "{text}");
+    assert!(second.contains(" anonymous ") && second.ends_with(r#"label "billing\n\u{1b}[2J""#), "{text}");
+
+    let status = shell.json("lock status /jobs/nightly --json").await;
+    let [held, awaited] = [0, 1].map(|place| &status["participants"][place]);
+    assert_eq!(
+        (&held["session"], &held["token"]),
+        (&status["holder"]["session"], &status["holder"]["token"])
+    );
+    assert_eq!((&held["client"]["name"], &awaited["client"]["name"]), (&json!("billing"), &Value::Null));
+
+    let sessions = shell.json("session list --json --sort client").await;
+    let pids = [0, 1].map(|place| sessions[place]["client"]["reported"]["pid"].clone());
+    assert_eq!(pids, [waiter.pid(), holder.pid()], "{sessions}");
+    assert_eq!(shell.out("session list --sort rate --limit 1").await.lines().count(), 2);
+    let shown = shell.json(&format!("session show {} --json", held["session"])).await;
+    assert_eq!(rows(&shown["participants"]), json!([["/jobs/nightly", "holder", "the lock", holder.pid()]]));
+    assert_eq!(shown["client"]["reported"]["version"], env!("CARGO_PKG_VERSION"));
+    assert!(shell.out(&format!("session show {}", awaited["session"])).await.contains("waits for the lock"));
+    shell.run("session show 99999").await.check(1, &["session 99999", "has ended"]);
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
+async fn each_kind_of_resource_names_its_holders_and_waiters() {
+    let (cluster, shell) = served().await;
+    let reader = holding(&shell, "lock run /a/config --shared").await;
+    let leader = holding(&shell, "election run /a/election").await;
+    let permits = holding(&shell, "semaphore run /a/permits --permits 2 --take 2").await;
+    let _elsewhere = holding(&shell, "lock run /a-b").await;
+    let task = shell.out("tasks submit /a/tasks mail --long").await;
+    let task = format!("task {}", task.split('\t').next().expect("an id"));
+    let worker = shell.start("tasks run /a/tasks --session-timeout 1m -- sleep 60");
+    let mut candidate = shell.start("election run /a/election --session-timeout 1m -- true");
+    let mut next = shell.start("semaphore run /a/permits --permits 2 --session-timeout 1m -- true");
+    let mut party = shell.start("barrier wait /a/barrier --parties 2");
+    let mut late = shell.start("latch wait /a/latch --count 1");
+    candidate.says("holds the leadership").await;
+    next.says("holds 2 permits").await;
+    party.says("waiting at /a/barrier").await;
+    late.says("waiting at /a/latch").await;
+
+    let expected = json!([
+        ["/a/barrier", "waiter", "the other parties", party.pid()],
+        ["/a/config", "holder", "a share", reader.pid()],
+        ["/a/election", "holder", "the leadership", leader.pid()],
+        ["/a/election", "waiter", "the leadership", candidate.pid()],
+        ["/a/latch", "waiter", "the opening", late.pid()],
+        ["/a/permits", "holder", "2 permits", permits.pid()],
+        ["/a/permits", "waiter", "1 permit", next.pid()],
+        ["/a/tasks", "holder", task, worker.pid()],
+    ]);
+    let all = async || Some(shell.json("holders a/ --json").await).filter(|all| all[7].is_object());
+    let all = until("the worker", WAIT, all).await.expect("all participants");
+    assert_eq!(rows(&all), expected);
+    assert!(all.as_array().expect("a list").iter().all(|it| it["duration_ms"].is_u64()), "{all}");
+    for (line, words) in [
+        ("barrier status /a/barrier", "waits for the other parties"),
+        ("election status /a/election", "holds the leadership"),
+        ("semaphore status /a/permits", "waits for 1 permit"),
+        ("latch status /a/latch --long", "waits for the opening"),
+        ("queue status /a/tasks --long", "holds task"),
+        ("tasks status /a/tasks", "holds task"),
+    ] {
+        let text = shell.out(line).await;
+        assert!(text.contains(words), "{line}: {text}");
+    }
+    assert_eq!(shell.out("latch status /a/latch --json").await, "{\"count\":1,\"left\":1,\"waiting\":1}\n");
+    shell.run("holders /a//b").await.check(2, &["not a path"]);
+    cluster.stop().await.expect("stopped");
+}

@@ -1,0 +1,31 @@
+//! The workers that have tasks, and the clients that wait for tasks or for their outcomes.
+
+use atomix_resource::Participants;
+
+use super::Queue;
+
+impl Queue {
+    pub(super) fn list_in(&self, list: &mut Participants) {
+        for (id, owner) in &self.owners {
+            let Some(grant) = self.grants.get(owner) else { continue };
+            let late = if self.in_hand.contains_key(id) { "" } else { ", late" };
+            let holder = list.holder(owner.session).detail(format!("task {id}{late}"));
+            if let Some(lease) = grant.lease {
+                holder.token(lease.token).since_time(lease.since);
+            } else if let Some(time) = grant.handed_out {
+                holder.since_time(time);
+            }
+        }
+        self.takers.list_in(list, |()| "a task");
+        for (id, submitter) in &self.submitters {
+            let task = self.in_hand.get(id).or_else(|| self.waiting.tasks().get(id));
+            let waiter = list.waiter(submitter.session).detail(format!("the outcome of task {id}"));
+            match task.and_then(|task| task.details.added) {
+                Some(added) => waiter.since_time(added),
+                // Until the queue is extended, the id of a task is the index of its entry.
+                None => waiter.since_entry(*id),
+            };
+        }
+        self.watchers.list_in(list);
+    }
+}

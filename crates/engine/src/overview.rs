@@ -1,0 +1,214 @@
+//! Answers for operators: the sessions, and what they hold, wait for and watch. Only a leader gives them,
+//! because clients are connected to it.
+
+use atomix_protocol::access::ANONYMOUS;
+use atomix_protocol::handshake::OPERATORS;
+use atomix_protocol::introduction::{Introduction, QueryCount};
+use atomix_protocol::overview::{
+    ClientInfo, Elapsed, ListParticipants, ListSessions, MOST_AWAITED, Page, Participant, Position, Role,
+    Selection, SessionSummary,
+};
+use atomix_protocol::{ClusterTime, Index, LinkId, SessionId};
+use atomix_session::{Action, Participation, ResourceParticipants, Since};
+use bytes::Bytes;
+
+use crate::access;
+use crate::leader::Leader;
+use crate::node::Node;
+use crate::output::Output;
+
+/// Bytes after which a page ends.
+const PAGE_BYTES: usize = 1 << 20;
+/// Most bytes of a row beside its texts.
+const ROW_BYTES: usize = 100;
+/// Resources after which a page ends, so that other requests need not wait long.
+const PAGE_RESOURCES: usize = 4_096;
+
+/// A query that this module answers.
+pub(crate) enum Query {
+    Sessions(ListSessions),
+    Participants(ListParticipants),
+}
+
+impl Query {
+    pub(crate) fn decode(query: &Bytes) -> Option<Self> {
+        let sessions = ListSessions::decode(query).map(Query::Sessions);
+        sessions.or_else(|| ListParticipants::decode(query).map(Query::Participants))
+    }
+
+    /// Answers the session at a link. The caller has checked the right to read the query's path.
+    pub(crate) fn answer(&self, node: &Node, leader: &Leader, link: LinkId, session: SessionId) -> Bytes {
+        let (_, applied) = node.table.applied();
+        let now = node.raft.as_ref().map_or(applied, |raft| raft.cluster_time(node.now));
+        let viewer = Viewer { node, leader, session, name: access::name_at(node, link), now };
+        match self {
+            Query::Sessions(query) => viewer.sessions(query).encode(),
+            Query::Participants(query) => viewer.participants(query).encode(),
+        }
+    }
+}
+
+/// The client that asks, and the state that it looks at.
+struct Viewer<'a> {
+    node: &'a Node,
+    leader: &'a Leader,
+    session: SessionId,
+    name: &'a str,
+    now: ClusterTime,
+}
+
+impl Viewer<'_> {
+    /// Returns the client of an open session, if the viewer may see that session.
+    fn visible_client(&self, session: SessionId) -> Option<ClientInfo> {
+        let client = self.leader.client(self.node, session)?;
+        // Anonymous clients are not one client.
+        let is_own =
+            session == self.session || self.name != ANONYMOUS && client.name.as_deref() == Some(self.name);
+        let rules = access::rules_for(self.node, self.name);
+        (is_own || rules.is_none_or(|rules| rules.allows(self.name, Action::Manage))).then_some(client)
+    }
+
+    /// Returns the bytes after which a page ends. A further row still fits into the frame.
+    fn page_bytes(&self) -> usize {
+        PAGE_BYTES.min(self.node.options.reply_bytes / 2)
+    }
+
+    fn sessions(&self, query: &ListSessions) -> Page<SessionSummary, SessionId> {
+        let mut page = Page::default();
+        let mut bytes = 0;
+        for session in self.node.table.sessions_in(query.first..=query.last) {
+            if bytes > self.page_bytes() {
+                page.next = Some(session);
+                break;
+            }
+            if let Some(summary) = self.summary(session) {
+                bytes += row_bytes(&summary.client);
+                page.rows.push(summary);
+            }
+        }
+        page
+    }
+
+    fn summary(&self, session: SessionId) -> Option<SessionSummary> {
+        let info = self.node.table.session(session)?;
+        let mut summary = SessionSummary::default();
+        summary.client = self.visible_client(session)?;
+        summary.age = self.node.table.elapsed(Index(session.0), self.now);
+        summary.timeout = info.timeout;
+        summary.commands = info.last_sequence.0;
+        if let Some(traffic) = self.leader.traffic(self.node, session) {
+            summary.silence = Some(self.node.now.since(traffic.heard));
+            summary.requests_per_second = traffic.rate(self.node.now);
+        }
+        Some(summary)
+    }
+
+    fn participants(&self, query: &ListParticipants) -> Page<Participant, Position> {
+        let mut resources = self.node.machine.participants(query);
+        match query.selection {
+            Selection::Session(session) if self.visible_client(session).is_none() => Page::default(),
+            Selection::Awaited(_) => {
+                let mut page = Page::default();
+                page.rows = resources.next().and_then(|found| self.awaited(&found)).unwrap_or_default();
+                page
+            }
+            _ => self.page(resources, &query.from),
+        }
+    }
+
+    /// Fills a page. It ends within a resource only if that resource alone fills it. So the participants of
+    /// all but the largest resources are those of one moment.
+    fn page<'a>(
+        &self,
+        resources: impl Iterator<Item = ResourceParticipants<'a>>,
+        from: &Position,
+    ) -> Page<Participant, Position> {
+        let mut page = Page::default();
+        let mut bytes = 0;
+        for (count, found) in resources.enumerate() {
+            let position = |skipped: usize| Some(Position::new(found.path, found.resource, skipped as u64));
+            if count == PAGE_RESOURCES {
+                page.next = position(0);
+                return page;
+            }
+            let skipped = if found.resource == from.resource { from.skipped } else { 0 };
+            let earlier_rows = page.rows.len();
+            for (place, entry) in found.entries.iter().enumerate().skip(skipped as usize) {
+                if bytes > self.page_bytes() {
+                    if earlier_rows == 0 {
+                        page.next = position(place);
+                    } else {
+                        page.rows.truncate(earlier_rows);
+                        page.next = position(0);
+                    }
+                    return page;
+                }
+                if let Some(row) = self.row(&found, entry) {
+                    bytes += row.path.len() + row.kind.len() + row.detail.len() + row_bytes(&row.client);
+                    page.rows.push(row);
+                }
+            }
+        }
+        page
+    }
+
+    /// Returns the first other sessions before the viewer's waiting request, and that request.
+    fn awaited(&self, found: &ResourceParticipants<'_>) -> Option<Vec<Participant>> {
+        let is_own = |entry: &Participation| entry.session == self.session;
+        let place = found.entries.iter().position(|entry| is_own(entry) && entry.role == Role::Waiter)?;
+        let others = found.entries[..place].iter().filter(|entry| !is_own(entry));
+        let others = others.filter_map(|entry| self.row(found, entry)).take(MOST_AWAITED);
+        Some(others.chain(self.row(found, &found.entries[place])).collect())
+    }
+
+    /// Returns `None` for a session that has ended, and whose clean-up has not reached the resource yet.
+    fn row(&self, found: &ResourceParticipants<'_>, entry: &Participation) -> Option<Participant> {
+        let mut row = Participant::default();
+        row.client = self.leader.client(self.node, entry.session)?;
+        row.path = found.path.into();
+        row.kind = found.kind.into();
+        row.role = entry.role;
+        row.detail.clone_from(&entry.detail);
+        row.token = entry.token;
+        row.is_revoked = entry.is_revoked;
+        row.duration = match entry.since {
+            Some(Since::Entry(index)) => self.node.table.elapsed(index, self.now),
+            Some(Since::Time(time)) => Elapsed::known(self.now - time),
+            _ => Elapsed::default(),
+        };
+        Some(row)
+    }
+}
+
+/// Returns the bytes of a row that names this client, without the row's own texts.
+fn row_bytes(client: &ClientInfo) -> usize {
+    let known = [&client.name, &client.address].into_iter().flatten();
+    let reported = client.reported.iter().flat_map(|it| [&it.program, &it.host, &it.version, &it.label]);
+    ROW_BYTES + known.chain(reported).map(String::len).sum::<usize>()
+}
+
+/// Keeps what the client at a link reports of itself, for the description of its session.
+pub(crate) fn on_introduction(node: &mut Node, id: LinkId, introduction: Introduction) {
+    if let Some(client) = node.links.client_mut(id) {
+        client.introduction = Some(Box::new(introduction));
+    }
+}
+
+/// Takes the report of a follower. A server that no longer leads has no use for it.
+pub(crate) fn on_query_count(node: &mut Node, leader: Option<&Leader>, count: QueryCount) {
+    if let Some(leader) = leader {
+        leader.on_query_count(node, count);
+    }
+}
+
+/// Reports the queries of a link that only reads to the leader, which may be this server.
+pub(crate) fn report_queries(node: &mut Node, leader: Option<&Leader>, count: QueryCount) {
+    if let Some(leader) = leader {
+        return leader.on_query_count(node, count);
+    }
+    let leader = node.raft.as_ref().and_then(|raft| raft.leader());
+    let Some(id) = leader.and_then(|leader| node.peers.outgoing.get(&leader).copied()) else { return };
+    if node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS) {
+        node.push(Output::Send(id, count.encode()));
+    }
+}

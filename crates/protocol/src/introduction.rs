@@ -1,0 +1,251 @@
+//! How a cluster learns which client has a session, and how busy that client is.
+//!
+//! A client sends an [`Introduction`] after the handshake. The leader adds what it knows itself, and logs a
+//! [`Description`]. A server that answers queries beside the leader sends it a [`QueryCount`].
+
+use alloc::string::String;
+use core::fmt;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{GroupId, SessionId};
+use crate::{codec, kinds};
+
+/// Tag of a [`Description`]. Lower values belong to [`SessionEntry`](crate::session::SessionEntry).
+const DESCRIPTION: u8 = 11;
+
+/// Longest text in an [`Introduction`], in bytes. Clients and servers cut off the rest.
+pub const TEXT_BYTES: usize = 200;
+
+/// Room for the fields of later versions, which this version skips. Postcard has no optional fields.
+pub(crate) type Extension = Bytes;
+
+/// What a client reports of itself. No server can verify it. A text is empty if the client does not know it.
+///
+/// ```
+/// let mut introduction = atomix_protocol::introduction::Introduction::default();
+/// introduction.program = "billing".into();
+/// introduction.label = "night shift".into();
+/// assert_eq!(introduction.to_string(), r#"program billing, label "night shift""#);
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Introduction {
+    /// Name of the program's file, without its directory and its arguments.
+    pub program: String,
+    /// Name of its machine.
+    pub host: String,
+    /// Id of its process.
+    pub pid: Option<u32>,
+    /// Version of its Atomix library.
+    pub version: String,
+    /// A text of the program's choice.
+    pub label: String,
+    extension: Extension,
+}
+
+impl Introduction {
+    /// Returns the fields that this version knows, with at most [`TEXT_BYTES`] of each text.
+    #[must_use]
+    pub fn bounded(&self) -> Self {
+        Introduction {
+            program: cut(&self.program).into(),
+            host: cut(&self.host).into(),
+            pid: self.pid,
+            version: cut(&self.version).into(),
+            label: cut(&self.label).into(),
+            extension: Extension::new(),
+        }
+    }
+
+    /// Encodes the frame. Only a server with the level [`OPERATORS`](crate::handshake::OPERATORS) reads it.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::frame(kinds::INTRODUCTION, GroupId::DEFAULT, self, &[])
+    }
+
+    /// Decodes a frame, and bounds its texts. `None` if it is another frame, or malformed.
+    #[must_use]
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        header_of::<Self>(kinds::INTRODUCTION, frame).map(|introduction| introduction.bounded())
+    }
+}
+
+/// Prints the known fields but the version, in one line.
+impl fmt::Display for Introduction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        let mut field = |name: &str, value: &dyn fmt::Display| {
+            write!(f, "{}{name} {value}", core::mem::replace(&mut separator, ", "))
+        };
+        if !self.program.is_empty() {
+            field("program", &quoted(&self.program))?;
+        }
+        if !self.host.is_empty() {
+            field("host", &quoted(&self.host))?;
+        }
+        if let Some(pid) = self.pid {
+            field("pid", &pid)?;
+        }
+        if !self.label.is_empty() {
+            field("label", &quoted(&self.label))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the beginning of a text: as many characters as fit into [`TEXT_BYTES`].
+#[must_use]
+pub fn cut(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES)]
+}
+
+/// Formats a client's text as one word. Any other text than a simple name gets quotes and escapes, so that it
+/// can't pass for another field, column or line.
+///
+/// ```
+/// use atomix_protocol::introduction::quoted;
+///
+/// assert_eq!(quoted("web-1.example.org").to_string(), "web-1.example.org");
+/// assert_eq!(quoted("a), \"b\n").to_string(), r#""a), \"b\n""#);
+/// ```
+pub fn quoted(text: &str) -> impl fmt::Display + '_ {
+    let is_simple = text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:@+".contains(character));
+    fmt::from_fn(move |f| if is_simple { f.write_str(text) } else { write!(f, "{text:?}") })
+}
+
+/// Log entry that describes the client of a session. Only the first one of a session has an effect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Description {
+    /// The session.
+    pub session: SessionId,
+    /// The client's address without its port, as the leader saw it. Empty if the transport names none.
+    pub address: String,
+    /// What the client has reported. `None` for a client of an earlier version.
+    pub reported: Option<Introduction>,
+}
+
+impl Description {
+    /// Creates a description with bounded texts.
+    #[must_use]
+    pub fn new(session: SessionId, address: &str, reported: Option<&Introduction>) -> Self {
+        Description { session, address: cut(address).into(), reported: reported.map(Introduction::bounded) }
+    }
+
+    /// Encodes the payload of the entry.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::tagged(DESCRIPTION, self, &[])
+    }
+
+    /// Decodes the payload of an entry. `None` if it is another entry.
+    #[must_use]
+    pub fn decode(payload: &Bytes) -> Option<Self> {
+        codec::from_bytes(payload.strip_prefix(&[DESCRIPTION])?).ok()
+    }
+}
+
+/// Frame by which a follower reports queries that it has taken, so that the leader knows the session's rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueryCount {
+    /// The session.
+    pub session: SessionId,
+    /// Number of its queries since the last report.
+    pub queries: u64,
+}
+
+impl QueryCount {
+    /// Creates a report.
+    #[must_use]
+    pub fn new(session: SessionId, queries: u64) -> Self {
+        QueryCount { session, queries }
+    }
+
+    /// Encodes the frame. Only a server with the level [`OPERATORS`](crate::handshake::OPERATORS) reads it.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::frame(kinds::QUERY_COUNT, GroupId::DEFAULT, self, &[])
+    }
+
+    /// Decodes a frame. `None` if it is another frame, or malformed.
+    #[must_use]
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        header_of(kinds::QUERY_COUNT, frame)
+    }
+}
+
+/// Decodes the header of a frame that has this kind, and no tail.
+fn header_of<T: DeserializeOwned>(kind: u8, frame: &[u8]) -> Option<T> {
+    let rest = frame.strip_prefix(&[kind])?.strip_prefix(&GroupId::DEFAULT.0.to_le_bytes())?;
+    let (length, header) = rest.split_first_chunk()?;
+    if u32::from_le_bytes(*length) as usize != header.len() {
+        return None;
+    }
+    codec::from_bytes(header).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+    use crate::codec::Frame;
+    use crate::session::SessionEntry;
+
+    fn introduction() -> Introduction {
+        Introduction {
+            program: "p".into(),
+            host: "h".into(),
+            pid: Some(300),
+            version: "1".into(),
+            label: "l".into(),
+            extension: Extension::new(),
+        }
+    }
+
+    #[test]
+    fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
+        let frame = introduction().encode();
+        assert_eq!(frame[..], *b"\x2c\0\0\0\0\x0c\0\0\0\x01p\x01h\x01\xac\x02\x011\x01l\0");
+        assert_eq!(Introduction::decode(&frame), Some(introduction()));
+        assert!(Frame::decode(&frame).is_err() && QueryCount::decode(&frame).is_none());
+        assert!((0..frame.len()).all(|length| Introduction::decode(&frame.slice(..length)).is_none()));
+
+        let count = QueryCount::new(SessionId(7), 9);
+        assert_eq!(count.encode()[..], *b"\x43\0\0\0\0\x02\0\0\0\x07\x09");
+        assert_eq!(QueryCount::decode(&count.encode()), Some(count));
+        assert!(Frame::decode(&count.encode()).is_err());
+
+        let description = Description::new(SessionId(7), "a", Some(&introduction()));
+        let entry = description.encode();
+        assert_eq!(entry[..], *b"\x0b\x07\x01a\x01\x01p\x01h\x01\xac\x02\x011\x01l\0");
+        assert_eq!(Description::decode(&entry), Some(description));
+        assert!(SessionEntry::decode(&entry).is_err());
+    }
+
+    #[test]
+    fn a_server_keeps_neither_long_texts_nor_the_fields_of_later_versions() {
+        let extension = Bytes::from_static(b"later");
+        let long = Introduction { label: "€".repeat(1_000), extension, ..introduction() };
+        let expected = Introduction { label: "€".repeat(TEXT_BYTES / 3), ..introduction() };
+        assert_eq!(Introduction::decode(&long.encode()), Some(expected));
+    }
+
+    #[test]
+    fn a_text_stays_one_word() {
+        for (text, shown) in [
+            ("", r#""""#),
+            ("-", r#""-""#),
+            ("a  b", r#""a  b""#),
+            ("a\x1b[2J", r#""a\u{1b}[2J""#),
+            ("a\u{202e}b", r#""a\u{202e}b""#),
+        ] {
+            assert_eq!(quoted(text).to_string(), shown);
+        }
+    }
+}

@@ -1,0 +1,364 @@
+//! What operators learn about clients: their sessions, and what these hold, wait for and watch.
+//!
+//! The leader answers the queries in pages. Each page shows one moment.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::access::ANONYMOUS;
+use crate::codec;
+use crate::envelope::OperationStatus;
+use crate::ids::{Index, ResourceId, SessionId};
+use crate::introduction::{Extension, Introduction, quoted};
+
+/// Tag of a [`ListSessions`].
+const LIST_SESSIONS: u8 = 40;
+/// Tag of a [`ListParticipants`].
+const LIST_PARTICIPANTS: u8 = 41;
+
+/// Most participants that [`Selection::Awaited`] lists before the caller's own request.
+pub const MOST_AWAITED: usize = 10;
+
+/// The client of a session. Only [`ClientInfo::reported`] comes from the client itself.
+///
+/// `Display` prints one line, such as `billing at 10.0.0.7 (reports program invoices, host web-1, pid 4242)`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClientInfo {
+    /// The session.
+    pub session: SessionId,
+    /// The name that the client has proved by its certificate or token. `None` if it is anonymous.
+    pub name: Option<String>,
+    /// The client's address without its port, as the cluster first saw it.
+    pub address: Option<String>,
+    /// What the client reports of itself, unverified. `None` for a client of an earlier version.
+    pub reported: Option<Introduction>,
+    extension: Extension,
+}
+
+impl fmt::Display for ClientInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", quoted(self.name.as_deref().unwrap_or(ANONYMOUS)))?;
+        if let Some(address) = &self.address {
+            write!(f, " at {}", address.escape_debug())?;
+        }
+        match self.reported.as_ref().map(|reported| alloc::format!("{reported}")) {
+            Some(reported) if !reported.is_empty() => write!(f, " (reports {reported})"),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The time since something began, in cluster time. It may be too long by 100 ms or by 1 %, whichever is more.
+///
+/// Cluster time stands still while the cluster has no leader. The default says that the time is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Elapsed {
+    /// The time.
+    pub time: Duration,
+    /// Whether the beginning is unknown, and at least [`Elapsed::time`] ago. That holds for all that began
+    /// while a server had an earlier version.
+    pub is_lower_bound: bool,
+}
+
+impl Elapsed {
+    /// Returns the time since a known beginning.
+    #[must_use]
+    pub const fn known(time: Duration) -> Self {
+        Elapsed { time, is_lower_bound: false }
+    }
+
+    /// Returns a lower bound.
+    #[must_use]
+    pub const fn at_least(time: Duration) -> Self {
+        Elapsed { time, is_lower_bound: true }
+    }
+}
+
+impl Default for Elapsed {
+    fn default() -> Self {
+        Elapsed::at_least(Duration::ZERO)
+    }
+}
+
+/// An open session.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SessionSummary {
+    /// The session's id, and its client.
+    pub client: ClientInfo,
+    /// Time since the session was opened.
+    pub age: Elapsed,
+    /// Session timeout.
+    pub timeout: Duration,
+    /// Time since the leader last heard the client. `None` if the client is not connected to the leader.
+    pub silence: Option<Duration>,
+    /// Number of the session's commands so far.
+    pub commands: u64,
+    /// Commands and queries per second at all servers, over the last 5 to 10 seconds. The count begins anew
+    /// when the client connects to a leader.
+    pub requests_per_second: f64,
+    extension: Extension,
+}
+
+/// What a session does at a resource.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Role {
+    /// The session holds something, such as a lock, a leadership, permits or a task.
+    Holder,
+    /// The session waits.
+    Waiter,
+    /// The session watches for changes.
+    Watcher,
+    /// A role of a later version.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// A session that holds something of a resource, waits for it, or watches it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Participant {
+    /// Path of the resource.
+    pub path: String,
+    /// Kind of the resource.
+    pub kind: String,
+    /// What the session does there.
+    pub role: Role,
+    /// What the session holds or waits for, in the words of the resource: `2 permits`, or `task 17`.
+    pub detail: String,
+    /// The token or epoch of a grant.
+    pub token: Option<Index>,
+    /// Whether the grant is revoked, but the holder has not given it back yet.
+    pub is_revoked: bool,
+    /// Time since the grant, or since the wait began.
+    pub duration: Elapsed,
+    /// The session's id, and its client.
+    pub client: ClientInfo,
+    extension: Extension,
+}
+
+/// Query for the sessions that the caller may see, in the order of their ids. The answer is a [`Page`] of
+/// [`SessionSummary`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListSessions {
+    /// The lowest id.
+    pub first: SessionId,
+    /// The highest id.
+    pub last: SessionId,
+}
+
+impl ListSessions {
+    /// Asks for the sessions from `first` through `last`.
+    #[must_use]
+    pub fn new(first: SessionId, last: SessionId) -> Self {
+        ListSessions { first, last }
+    }
+
+    /// Encodes the body of the query.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::tagged(LIST_SESSIONS, self, &[])
+    }
+
+    /// Decodes the body of a query. `None` if it is another query.
+    #[must_use]
+    pub fn decode(query: &Bytes) -> Option<Self> {
+        codec::from_bytes(query.strip_prefix(&[LIST_SESSIONS])?).ok()
+    }
+}
+
+/// Which participants a query wants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Selection {
+    /// Holders and waiters at a path and below it. `/` stands for all resources.
+    Below(String),
+    /// Holders and waiters of one resource.
+    At(String),
+    /// The first [`MOST_AWAITED`] other sessions before the caller's waiting request at a resource, and then
+    /// that request. Nothing if the caller does not wait there.
+    Awaited(String),
+    /// All that one session holds, waits for and watches.
+    Session(SessionId),
+}
+
+impl Selection {
+    /// Returns the path that the caller must be allowed to read.
+    #[must_use]
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            Selection::Below(path) | Selection::At(path) | Selection::Awaited(path) => Some(path),
+            Selection::Session(_) => None,
+        }
+    }
+}
+
+/// Where a page of participants begins. The default is the beginning of the list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Position {
+    /// Path of the first resource, in a list that is ordered by path.
+    pub path: String,
+    /// Id of that resource. The list of a session is ordered by it.
+    pub resource: ResourceId,
+    /// Number of its participants that earlier pages have.
+    pub skipped: u64,
+}
+
+impl Position {
+    /// Creates a position.
+    #[must_use]
+    pub fn new(path: &str, resource: ResourceId, skipped: u64) -> Self {
+        Position { path: path.into(), resource, skipped }
+    }
+}
+
+/// Query for participants. The answer is a [`Page`] of [`Participant`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListParticipants {
+    /// The participants that the caller wants.
+    pub selection: Selection,
+    /// Where the page begins.
+    pub from: Position,
+}
+
+impl ListParticipants {
+    /// Asks for one page.
+    #[must_use]
+    pub fn new(selection: Selection, from: Position) -> Self {
+        ListParticipants { selection, from }
+    }
+
+    /// Encodes the body of the query.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::tagged(LIST_PARTICIPANTS, self, &[])
+    }
+
+    /// Decodes the body of a query. `None` if it is another query.
+    #[must_use]
+    pub fn decode(query: &Bytes) -> Option<Self> {
+        codec::from_bytes(query.strip_prefix(&[LIST_PARTICIPANTS])?).ok()
+    }
+}
+
+/// A part of a list of `T`. `P` is a position in the list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Page<T, P> {
+    /// The rows. There may be none although a further page follows.
+    pub rows: Vec<T>,
+    /// Where the next page begins. `None` on the last page.
+    pub next: Option<P>,
+}
+
+impl<T, P> Default for Page<T, P> {
+    fn default() -> Self {
+        Page { rows: Vec::new(), next: None }
+    }
+}
+
+impl<T: Serialize + DeserializeOwned, P: Serialize + DeserializeOwned> Page<T, P> {
+    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::to_bytes(&(OperationStatus::Ok, self))
+    }
+
+    /// Decodes an answer, and skips what later versions append. `None` if it is no page.
+    #[must_use]
+    pub fn decode(answer: &Bytes) -> Option<Self> {
+        match codec::take_from_bytes(answer) {
+            Ok(((OperationStatus::Ok, page), _)) => Some(page),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+    use alloc::vec;
+
+    use super::*;
+    use crate::envelope::Envelope;
+
+    fn client() -> ClientInfo {
+        let name = Some("n".into());
+        ClientInfo { session: SessionId(7), name, address: Some("a".into()), ..ClientInfo::default() }
+    }
+
+    #[test]
+    fn golden_bytes_of_sessions() {
+        let query = ListSessions::new(SessionId(1), SessionId(300));
+        assert_eq!(query.encode()[..], [40, 1, 0xac, 2]);
+        assert_eq!(ListSessions::decode(&query.encode()), Some(query));
+        assert!(Envelope::decode(&query.encode()).is_err());
+
+        let row = SessionSummary {
+            client: client(),
+            age: Elapsed::known(Duration::from_secs(3)),
+            timeout: Duration::from_secs(5),
+            commands: 9,
+            requests_per_second: 2.0,
+            ..SessionSummary::default()
+        };
+        let page = Page { rows: vec![row], next: Some(SessionId(8)) };
+        let golden = b"\0\x01\x07\x01\x01n\x01\x01a\0\0\x03\0\0\x05\0\0\x09\0\0\0\0\0\0\0\x40\0\x01\x08";
+        assert_eq!(page.encode()[..], *golden);
+        assert_eq!(Page::decode(&page.encode()), Some(page));
+        let of_earlier_server = codec::to_bytes(&OperationStatus::Malformed);
+        assert_eq!(Page::<SessionSummary, SessionId>::decode(&of_earlier_server), None);
+    }
+
+    #[test]
+    fn golden_bytes_of_participants() {
+        let from = Position::new("/b", ResourceId(4), 5);
+        for (selection, golden) in [
+            (Selection::Below("/".into()), &b"\x29\0\x01/\x02/b\x04\x05"[..]),
+            (Selection::At("/".into()), b"\x29\x01\x01/\x02/b\x04\x05"),
+            (Selection::Awaited("/".into()), b"\x29\x02\x01/\x02/b\x04\x05"),
+            (Selection::Session(SessionId(7)), b"\x29\x03\x07\x02/b\x04\x05"),
+        ] {
+            let query = ListParticipants::new(selection, from.clone());
+            assert_eq!(query.encode()[..], *golden);
+            assert!(Envelope::decode(&query.encode()).is_err());
+            assert_eq!(ListParticipants::decode(&query.encode()), Some(query));
+        }
+        let row = Participant {
+            path: "/p".into(),
+            kind: "k".into(),
+            role: Role::Waiter,
+            detail: "d".into(),
+            token: Some(Index(6)),
+            client: client(),
+            ..Participant::default()
+        };
+        let page = Page::<_, Position> { rows: vec![row], next: None };
+        let golden = b"\0\x01\x02/p\x01k\x01\x01d\x01\x06\0\0\0\x01\x07\x01\x01n\x01\x01a\0\0\0\0";
+        assert_eq!(page.encode()[..], *golden);
+        assert_eq!(Page::decode(&page.encode()), Some(page));
+        assert_eq!(codec::from_bytes(&[9]), Ok(Role::Other));
+    }
+
+    #[test]
+    fn what_a_client_reports_does_not_pass_for_its_name() {
+        assert_eq!(client().to_string(), "n at a");
+        let mut reported = Introduction::default();
+        reported.program = "x) and billing at 10.0.0.1 (".into();
+        let client = ClientInfo { name: None, reported: Some(reported), ..client() };
+        assert_eq!(client.to_string(), r#"anonymous at a (reports program "x) and billing at 10.0.0.1 (")"#);
+    }
+}

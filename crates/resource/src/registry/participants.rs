@@ -1,0 +1,60 @@
+//! Asks resources for the sessions that hold them, wait for them or watch them.
+
+use std::ops::Bound;
+
+use atomix_protocol::overview::{ListParticipants, Selection};
+use atomix_protocol::{InstanceId, ResourceId, SessionId};
+use atomix_session::{Participants, ResourceParticipants};
+
+use super::state::State;
+use super::stopped::guarded;
+use crate::state::resource::kind_name;
+
+impl State {
+    /// Returns the participants of each selected resource, from the query's position on.
+    pub(crate) fn participants<'a>(
+        &'a self,
+        ListParticipants { selection, from, .. }: &ListParticipants,
+    ) -> Box<dyn Iterator<Item = ResourceParticipants<'a>> + 'a> {
+        let of_all = |resource| self.ask(resource, None);
+        match selection {
+            Selection::Below(under) => Box::new(self.resources_below(under, &from.path).filter_map(of_all)),
+            Selection::At(path) | Selection::Awaited(path) => {
+                Box::new(self.paths.get(path.as_str()).copied().and_then(of_all).into_iter())
+            }
+            &Selection::Session(session) => {
+                let resources = self.resources_of(session, from.resource);
+                Box::new(resources.filter_map(move |resource| self.ask(resource, Some(session))))
+            }
+            _ => Box::new(std::iter::empty()),
+        }
+    }
+
+    /// Returns the resources at a path and below it, from the path `first` on.
+    fn resources_below<'a>(&'a self, under: &str, first: &str) -> impl Iterator<Item = ResourceId> + use<'a> {
+        let under = under.trim_end_matches('/');
+        let prefix = format!("{under}/");
+        let itself = self.paths.get(under).filter(|_| first <= under);
+        let from = Bound::Included(first.max(&prefix));
+        let behind = self.paths.range::<_, str>((from, Bound::Unbounded));
+        let below = behind.take_while(move |(path, _)| path.starts_with(&prefix));
+        itself.into_iter().chain(below.map(|(_, resource)| resource)).copied()
+    }
+
+    /// Returns the resources that a session has open, each once, from `first` on.
+    fn resources_of(&self, session: SessionId, first: ResourceId) -> impl Iterator<Item = ResourceId> {
+        let opened = self.opened.range((session, first, InstanceId(0))..);
+        let resources =
+            opened.take_while(move |(owner, ..)| *owner == session).map(|(_, resource, _)| *resource);
+        let mut last = None;
+        resources.filter(move |resource| last.replace(*resource) != Some(*resource))
+    }
+
+    fn ask(&self, resource: ResourceId, only: Option<SessionId>) -> Option<ResourceParticipants<'_>> {
+        let slot = self.resources.get(&resource)?;
+        let mut list = only.map_or_else(Participants::default, Participants::of_session);
+        // The call changes nothing. So after a panic, the resource goes on, and its list is as far as it got.
+        let _ = guarded(|| slot.machine.participants(&mut list));
+        Some(ResourceParticipants::new(resource, &slot.path, kind_name(slot.kind), list))
+    }
+}

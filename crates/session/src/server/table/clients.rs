@@ -1,0 +1,120 @@
+//! What the table keeps for operators: the client of each session, and the times of entries. No decision
+//! depends on it.
+//!
+//! Replicas keep both from the level [`CLIENTS`] on. Until then, the state is that of earlier versions.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use atomix_protocol::introduction::Description;
+use atomix_protocol::overview::{ClientInfo, Elapsed};
+use atomix_protocol::{ClusterTime, Entry, EntryKind, Index, SessionId, codec};
+use bytes::Bytes;
+
+use super::timeline::Timeline;
+use super::{State, Table};
+use crate::server::levels::CLIENTS;
+
+/// The part `clients` of a snapshot: the differences of the timeline, and the descriptions by session.
+type Image = (Vec<(u64, u64)>, Vec<Description>);
+
+/// The client of a session that has ended.
+#[derive(Clone, Debug)]
+pub(super) struct FormerClient {
+    pub(super) session: SessionId,
+    pub(super) principal: String,
+    pub(super) description: Option<Arc<Description>>,
+}
+
+impl Table {
+    /// Returns the client of an open session, or of the session that has ended last.
+    #[must_use]
+    pub fn client(&self, session: SessionId) -> Option<ClientInfo> {
+        let (principal, description) = match self.state.sessions.get(&session) {
+            Some(record) => (&record.principal, &record.description),
+            None => {
+                let former = self.state.former_client.as_ref().filter(|former| former.session == session)?;
+                (&former.principal, &former.description)
+            }
+        };
+        let mut client = ClientInfo::default();
+        client.session = session;
+        match principal.strip_prefix('@') {
+            Some(host) => client.address = non_empty(host),
+            None => client.name = non_empty(principal),
+        }
+        if let Some(description) = description {
+            client.address = non_empty(&description.address);
+            client.reported.clone_from(&description.reported);
+        }
+        Some(client)
+    }
+
+    /// Returns whether replicas keep descriptions of clients, and the times of entries.
+    #[must_use]
+    pub fn keeps_clients(&self) -> bool {
+        !self.state.timeline.is_empty()
+    }
+
+    /// Returns whether a session is open, and no entry has described its client.
+    #[must_use]
+    pub fn lacks_description(&self, session: SessionId) -> bool {
+        self.state.sessions.get(&session).is_some_and(|record| record.description.is_none())
+    }
+
+    /// Returns the open sessions in a range of ids, in ascending order.
+    pub fn sessions_in(&self, ids: RangeInclusive<SessionId>) -> impl Iterator<Item = SessionId> + '_ {
+        let (first, last) = ids.into_inner();
+        self.state.sessions.range(first..).map(|(session, _)| *session).take_while(move |id| *id <= last)
+    }
+
+    /// Returns the time from an applied entry until `now`.
+    #[must_use]
+    pub fn elapsed(&self, index: Index, now: ClusterTime) -> Elapsed {
+        self.state.timeline.elapsed(index, now)
+    }
+}
+
+impl State {
+    /// Notes the time of an entry, and applies it if it is a description.
+    pub(super) fn note_for_operators(&mut self, entry: &Entry) {
+        // A timeline shows that the level is there, and costs less than the search for the level.
+        if self.timeline.is_empty() && self.levels.of(CLIENTS) == 0 {
+            return;
+        }
+        self.timeline.note(self.index, self.time);
+        if entry.kind == EntryKind::Session
+            && let Some(description) = Description::decode(&entry.payload)
+            && let Some(record) = self.sessions.get_mut(&description.session)
+        {
+            record.description.get_or_insert_with(|| Arc::new(description));
+        }
+    }
+
+    /// Encodes the part `clients`. Empty before the level, so that earlier servers can read the snapshot.
+    pub(super) fn clients_part(&self) -> Bytes {
+        if self.timeline.is_empty() {
+            return Bytes::new();
+        }
+        let descriptions = self.sessions.values().filter_map(|record| record.description.as_deref());
+        codec::to_bytes(&(self.timeline.differences(), Vec::from_iter(descriptions)))
+    }
+
+    /// Restores the part `clients`, after the sessions. `None` if it is malformed.
+    pub(super) fn read_clients(&mut self, part: &Bytes) -> Option<()> {
+        let (differences, descriptions): Image = codec::from_bytes(part).ok()?;
+        if differences.is_empty() || !descriptions.is_sorted_by(|a, b| a.session < b.session) {
+            return None;
+        }
+        self.timeline = Timeline::read(&differences, self.index, self.time)?;
+        for description in descriptions {
+            let record = self.sessions.get_mut(&description.session)?;
+            record.description = Some(Arc::new(description));
+        }
+        Some(())
+    }
+}
+
+fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.into())
+}
