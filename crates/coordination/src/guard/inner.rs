@@ -13,7 +13,7 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use atomix_resource::ResourceError;
-use atomix_resource::grant::{Hold, Lost, WeakHold};
+use atomix_resource::grant::{Hold, Loss, Lost, WeakHold};
 use parking_lot::Mutex;
 
 /// A tokio task, or a thread outside of tasks.
@@ -102,6 +102,10 @@ impl GuardInner {
             self.record.lost(user);
         }
         left
+    }
+
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        if self.valid_for().is_zero() { self.hold.loss() } else { None }
     }
 
     pub(crate) async fn lost(&self) {

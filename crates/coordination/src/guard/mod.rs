@@ -10,7 +10,7 @@ use std::time::Duration;
 use atomix_resource::Joinable;
 use atomix_resource::fencing::{Fencing, FencingToken};
 
-pub use atomix_resource::grant::Lost;
+pub use atomix_resource::grant::{Loss, Lost};
 
 use self::inner::GuardInner;
 use crate::error::LockError;
@@ -26,6 +26,9 @@ use crate::token::Token;
 ///
 /// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the
 /// guard was dropped, or its session has ended. So the holder has the time to stop.
+///
+/// When an operator [revokes](atomix_resource::revocation) the lock, the guard is lost at once too. If the
+/// program keeps it beyond a grace period, the cluster ends the session.
 #[must_use = "dropping it gives the lock back"]
 pub struct LockGuard(pub(crate) GuardInner);
 
@@ -146,6 +149,20 @@ guard.lost().await;
 "#)]
             pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
                 Joinable::new(self.0.lost())
+            }
+
+            /// Returns why this is lost, or `None` while it is valid.
+            #[doc = example!(r#"
+use atomix_coordination::Loss;
+
+let guard = lock.lock().await?;
+assert_eq!(guard.loss(), None);
+loopback.expire(session.id());
+assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
+"#)]
+            #[must_use]
+            pub fn loss(&self) -> Option<Loss> {
+                self.0.loss()
             }
 
             /// Runs a future as long as this is held. When it is lost, the future is dropped before this

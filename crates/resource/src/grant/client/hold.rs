@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_protocol::{Index, Sequence};
-use atomix_session::{Guard, Session, SessionState};
+use atomix_session::{Guard, Session, SessionEnd, SessionState};
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -26,7 +26,8 @@ use crate::fencing::{Fencing, FencingToken};
 /// returned zero, or [`Hold::lost`] has resolved, both stay so, even if the session recovers.
 ///
 /// A revoked grant is lost at once. The server grants nothing to others until the hold is dropped or the
-/// session has ended, so the program has the time to stop.
+/// session has ended, so the program has the time to stop. After an operator's revocation that time is
+/// limited: see [`revocation`](crate::revocation).
 #[must_use = "dropping it gives the grant back"]
 pub struct Hold {
     grant: Arc<Grant>,
@@ -57,6 +58,25 @@ struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("what was held is lost")]
 pub struct Lost;
+
+/// Why a grant was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum Loss {
+    /// An operator has revoked it. Drop the guard soon, or the cluster ends the session.
+    #[error("an operator has revoked it")]
+    Revoked,
+    /// The resource has taken it back. For example, the resource is being deleted, or a client has evicted
+    /// the leader.
+    #[error("the resource has taken it back")]
+    Withdrawn,
+    /// The session has ended.
+    #[error("{0}")]
+    SessionEnded(SessionEnd),
+    /// The cluster has not confirmed the session in time. The session may go on.
+    #[error("the cluster has not confirmed the session in time")]
+    Lapsed,
+}
 
 /// Gives `run` its `join()`. *Unknown* is true of every error.
 impl From<ResourceError> for Lost {
@@ -116,6 +136,21 @@ impl Hold {
         self.grant.valid_for()
     }
 
+    /// Returns why the grant is lost, or `None` while it is valid. [`Loss::Lapsed`] gives way to another
+    /// reason when the client learns of one.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        if !self.valid_for().is_zero() {
+            None
+        } else if self.grant.is_revoked_by_operator() {
+            Some(Loss::Revoked)
+        } else if self.grant.is_revoked() {
+            Some(Loss::Withdrawn)
+        } else {
+            Some(self.session().end().map_or(Loss::Lapsed, Loss::SessionEnded))
+        }
+    }
+
     /// Returns a reference through which a later request can end this grant once it is lost.
     #[must_use]
     pub fn downgrade(&self) -> WeakHold {
@@ -125,10 +160,10 @@ impl Hold {
     /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has
     /// reached zero.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
-        Joinable::new(self.loss())
+        Joinable::new(self.wait_for_loss())
     }
 
-    async fn loss(&self) {
+    async fn wait_for_loss(&self) {
         let session = self.session();
         let mut states = session.states();
         let expired = async {
@@ -204,6 +239,10 @@ impl Grant {
         *self.revoked.borrow() >= self.index
     }
 
+    fn is_revoked_by_operator(&self) -> bool {
+        self.requests.revoked_by_operator() >= self.index
+    }
+
     fn give_back(&self) {
         if !self.is_given_back.swap(true, Ordering::AcqRel) {
             self.requests.leave_detached(self.request);
@@ -227,12 +266,14 @@ impl WeakHold {
         self.0.upgrade().is_some_and(|grant| !grant.is_given_back.load(Ordering::Acquire))
     }
 
-    /// Gives the grant back if its validity has run out, while its session may go on.
+    /// Gives the grant back if its validity has run out or an operator has revoked it, while its session may
+    /// go on.
     ///
-    /// A revoked grant stays, so that its holder has the time to stop. The hold still keeps the client from
-    /// opening its next session.
+    /// A grant that the resource has taken back stays, so that its holder has the time to stop. The hold
+    /// still keeps the client from opening its next session.
     pub fn give_back_if_lapsed(&self) {
-        if let Some(grant) = self.lost().filter(|grant| !grant.is_revoked()) {
+        if let Some(grant) = self.lost().filter(|grant| !grant.is_revoked() || grant.is_revoked_by_operator())
+        {
             grant.give_back();
         }
     }

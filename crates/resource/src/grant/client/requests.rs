@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_protocol::{Index, LocalTime, ResourceId, Sequence};
+use atomix_protocol::{Index, LocalTime, ResourceId, Sequence, codec};
 use atomix_session::{Guard, NotDone, Session, Subscription};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -20,6 +20,7 @@ use crate::client::per_session::PerSession;
 use crate::error::ResourceError;
 use crate::grant::wire::{GrantEvent, Refusal, Verdict};
 use crate::registry::stopped::is_guarded;
+use crate::revocation::notice_address;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
 
@@ -74,6 +75,8 @@ pub struct Requests<S: Granting> {
 /// The requests and grants of one session. They end with it.
 struct InSession<S: Granting> {
     _events: Subscription,
+    /// Follows which revocations are an operator's.
+    _notices: Subscription,
     handle: Handle<S>,
     waiting: Arc<Waiters<S::Grant>>,
     revocations: Arc<Revocations>,
@@ -107,7 +110,14 @@ impl<S: Granting> InSession<S> {
             // The verdict of any request can be missing.
             Err(error) => told.fail(&error.into()),
         });
-        InSession { _events: events, handle, waiting, revocations }
+        let noted = waiting.clone();
+        let note = move |_: Index, notice: &bytes::Bytes| {
+            if let Ok(through) = codec::from_bytes(notice) {
+                noted.note_operator(through);
+            }
+        };
+        let notices = handle.session().events(notice_address(handle.instance()), Box::new(note));
+        InSession { _events: events, _notices: notices, handle, waiting, revocations }
     }
 }
 
@@ -379,6 +389,8 @@ pub(super) trait AnyRequests: Send + Sync {
     fn resource(&self) -> ResourceId;
     /// All grants up to this index are revoked.
     fn revoked(&self) -> watch::Receiver<Index>;
+    /// An operator has revoked the grants up to this index.
+    fn revoked_by_operator(&self) -> Index;
     /// Ends a grant, or the wait for one.
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;
     /// The same from a `Drop`.
@@ -408,6 +420,10 @@ impl<S: Granting> AnyRequests for InSession<S> {
 
     fn revoked(&self) -> watch::Receiver<Index> {
         self.waiting.revoked()
+    }
+
+    fn revoked_by_operator(&self) -> Index {
+        self.waiting.revoked_by_operator()
     }
 
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>> {

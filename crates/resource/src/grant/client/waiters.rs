@@ -1,6 +1,7 @@
 //! The requests of this process that wait for a verdict.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use atomix_protocol::{Index, Sequence};
@@ -19,11 +20,14 @@ pub(super) struct Waiters<G> {
     requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decision<G>>>>,
     /// All grants up to this index are revoked.
     revoked: watch::Sender<Index>,
+    /// An operator has revoked the grants up to this index.
+    revoked_by_operator: AtomicU64,
 }
 
 impl<G> Waiters<G> {
     pub(super) fn new() -> Self {
-        Waiters { requests: Mutex::default(), revoked: watch::Sender::new(Index::ZERO) }
+        let revoked = watch::Sender::new(Index::ZERO);
+        Waiters { requests: Mutex::default(), revoked, revoked_by_operator: AtomicU64::new(0) }
     }
 
     /// Adds a request. The receiver gets its verdict.
@@ -64,6 +68,15 @@ impl<G> Waiters<G> {
             }
             is_later
         });
+    }
+
+    /// Notes that the revocation which follows is an operator's.
+    pub(super) fn note_operator(&self, through: Index) {
+        self.revoked_by_operator.fetch_max(through.0, Ordering::AcqRel);
+    }
+
+    pub(super) fn revoked_by_operator(&self) -> Index {
+        Index(self.revoked_by_operator.load(Ordering::Acquire))
     }
 
     pub(super) fn revoked(&self) -> watch::Receiver<Index> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::record::{KeptReply, Record, SequenceOrder};
 use super::{Effect, State, Table};
+use crate::server::interventions::Intervention;
 use crate::server::levels::LEADERSHIPS;
 use crate::server::state_machine::{Context, Slice, StateMachine};
 
@@ -27,6 +28,7 @@ impl Table {
         );
         self.state.index = entry.id.index;
         self.state.time = self.state.time.max(entry.time);
+        self.interventions.clear();
         self.fire_timers(machine);
         self.continue_clean_up(machine);
         if self.state.levels.of(LEADERSHIPS) > 0 {
@@ -38,9 +40,24 @@ impl Table {
         {
             self.apply_decoded(entry.id.term, decoded, machine, &mut effects);
         }
+        self.expel(&mut effects);
         // Timers and clean-ups may have published events that no command has taken along.
         self.fill_outboxes(false, &mut effects);
         effects
+    }
+
+    /// Returns what the last applied entry has done on behalf of operators.
+    #[must_use]
+    pub fn interventions(&self) -> &[Intervention] {
+        &self.interventions
+    }
+
+    /// Gives up the sessions that this entry expels. They must not end here: their clients may count on them
+    /// until their timeouts have passed without a confirmed contact (L19).
+    fn expel(&mut self, effects: &mut Vec<Effect>) {
+        for session in self.interventions.iter().filter_map(Intervention::expelled) {
+            self.state.give_up(session, effects);
+        }
     }
 
     fn apply_decoded(
@@ -216,6 +233,7 @@ impl Table {
         let State { index, time, levels, timers, sessions, .. } = &mut self.state;
         Context::new(*index, *time, session, sequence, levels, timers, &mut self.published)
             .with_outboxes(sessions)
+            .with_interventions(&mut self.interventions)
     }
 }
 

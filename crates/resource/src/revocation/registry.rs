@@ -1,0 +1,270 @@
+//! Runs on servers: the registry revokes grants, and expels the sessions that keep them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use atomix_protocol::envelope::OpenResource;
+use atomix_protocol::expulsion::{Expulsion, REVOCATIONS};
+use atomix_protocol::{Index, ResourceId, SessionId, codec};
+use atomix_session::{Context as EntryContext, Intervention, TimerId};
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::wire::{Holding, Order, OrderReply, Progress, Selection, notice_address};
+use crate::permissions;
+use crate::registry::Registry;
+use crate::registry::state::State;
+use crate::registry::stopped::{CallOutcome, guarded};
+use crate::state::context::Caller;
+use crate::state::resource::kind_name;
+
+/// Most ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
+const REMEMBERED: usize = 1_024;
+
+/// The revocations and expulsions that are under way. It stays empty until the first order, at which an
+/// earlier server stops.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Revocations {
+    /// The revocations whose grace period runs, by the timer that ends it. An entry stays after the holder
+    /// has given its grants back, so that a release costs nothing more.
+    #[serde(with = "crate::ordered")]
+    graces: OrdMap<TimerId, Grace>,
+    /// Expelled sessions that are still open.
+    #[serde(with = "crate::ordered")]
+    expelled: OrdMap<SessionId, Expulsion>,
+    /// The latest expelled sessions that have ended, by the index of their end.
+    #[serde(with = "crate::ordered")]
+    ended: OrdMap<(Index, SessionId), Expulsion>,
+}
+
+/// The grants that a session must give back in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Grace {
+    resource: ResourceId,
+    session: SessionId,
+    through: Index,
+}
+
+impl Revocations {
+    /// Returns whether a session is expelled and still open.
+    pub(crate) fn is_expelled(&self, session: SessionId) -> bool {
+        self.expelled.contains_key(&session)
+    }
+
+    /// Returns why a session was expelled, also for some time after its end.
+    pub(crate) fn expulsion(&self, session: SessionId) -> Option<Expulsion> {
+        let ended = || self.ended.iter().find(|((_, ended), _)| *ended == session).map(|(_, reason)| reason);
+        self.expelled.get(&session).or_else(ended).copied()
+    }
+
+    /// Notes that a session has ended at this index.
+    pub(crate) fn session_ended(&mut self, index: Index, session: SessionId) {
+        if !self.is_expelled(session) {
+            return;
+        }
+        self.ended.extend(self.expelled.remove(&session).map(|reason| ((index, session), reason)));
+        if self.ended.len() > REMEMBERED
+            && let Some((oldest, _)) = self.ended.get_min().copied()
+        {
+            self.ended.remove(&oldest);
+        }
+    }
+}
+
+impl Registry {
+    /// Returns whether an opening is an operator's order that this registry applies. Any other opening of the
+    /// pseudo kind is refused or stops the server, as on an earlier version.
+    pub(crate) fn is_order(&self, cx: &EntryContext<'_>, open: &OpenResource) -> bool {
+        open.kind == REVOCATIONS && self.can_revoke() && cx.level(REVOCATIONS) > 0
+    }
+}
+
+impl State {
+    /// Applies an operator's order, and returns the reply.
+    pub(crate) fn apply_order(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        operator: SessionId,
+        open: &OpenResource,
+    ) -> Bytes {
+        let reply = match codec::from_bytes(&open.configuration) {
+            Ok(Order::Revoke(selection)) => self.revoke(cx, operator, &open.path, selection),
+            // The leader has checked the operator's right at the path.
+            Ok(Order::End(session)) if open.path == permissions::PATH => self.end(cx, operator, session),
+            Ok(Order::End(_)) | Err(_) => OrderReply::Malformed,
+        };
+        reply.encode()
+    }
+
+    fn end(&mut self, cx: &mut EntryContext<'_>, operator: SessionId, session: SessionId) -> OrderReply {
+        // An expelled session gets no replies.
+        if session == operator {
+            return OrderReply::OwnSession;
+        }
+        let Some(timeout) = cx.timeout_of(session) else { return OrderReply::NotOpen };
+        self.revocations.expelled.entry(session).or_insert(Expulsion::Ordered);
+        cx.intervene(Intervention::Ended { operator, session });
+        OrderReply::Ending { timeout_ms: millis(timeout) }
+    }
+
+    fn revoke(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        operator: SessionId,
+        path: &str,
+        selection: Selection,
+    ) -> OrderReply {
+        let Some(resource) = self.paths.get(path).copied() else { return OrderReply::NotHeld };
+        let grants = match self.grants_at(resource, None) {
+            Ok(grants) if grants.is_empty() => return OrderReply::NotHeld,
+            Ok(grants) => grants,
+            Err(reply) => return reply,
+        };
+        let holders = selection.holders_among(&grants);
+        if holders.is_empty() {
+            return OrderReply::OtherHolder;
+        }
+        if holders.len() > 1 && !selection.all {
+            return OrderReply::SeveralHolders;
+        }
+        // The notices come first, so that a holder knows the reason when it learns of the loss.
+        publish_notices(cx, &grants, &holders);
+        let outcome = self.change(cx, resource, |machine, mut context| {
+            for (session, through) in &holders {
+                machine.revoke_grants(&mut context, *session, *through);
+            }
+        });
+        if let CallOutcome::Stopped(reason) = outcome {
+            return OrderReply::Stopped(reason);
+        }
+        let mut holdings = Vec::new();
+        for (session, through) in holders {
+            // The clean-up of an ended session takes its grants soon.
+            let timeout = cx.timeout_of(session).unwrap_or_default();
+            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis);
+            let deadline = cx.time().plus(grace);
+            self.revocations.graces.insert(cx.timers().set(deadline), Grace { resource, session, through });
+            cx.intervene(Intervention::Revoked {
+                operator,
+                session,
+                path: path.into(),
+                token: through,
+                grace,
+            });
+            holdings.push(Holding { session, through, grace_ms: millis(grace), timeout_ms: millis(timeout) });
+        }
+        OrderReply::Revoked(holdings)
+    }
+
+    /// Expels a holder that still has its revoked grants, if this timer ends its grace period.
+    pub(crate) fn end_grace(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        let Some(grace) = self.revocations.graces.remove(&timer) else { return };
+        let Grace { resource, session, through } = grace;
+        let is_open = cx.timeout_of(session).is_some();
+        if is_open
+            && !self.revocations.is_expelled(session)
+            && self.keeps(grace)
+            && let Some(slot) = self.resources.get(&resource)
+        {
+            self.revocations.expelled.insert(session, Expulsion::RevocationIgnored);
+            cx.intervene(Intervention::Ignored { session, path: slot.path.to_string(), token: through });
+        }
+    }
+
+    /// Answers whether an order is complete.
+    pub(crate) fn progress(&self, progress: &Progress) -> Bytes {
+        Progress::answer(match *progress {
+            Progress::Handover { ref path, session, through } => {
+                let resource = self.paths.get(path.as_str()).copied();
+                !resource.is_some_and(|resource| self.keeps(Grace { resource, session, through }))
+            }
+            Progress::Ending(session) => !self.revocations.is_expelled(session),
+        })
+    }
+
+    /// Returns whether a session has one of these grants. It can't give back those of a stopped resource, so
+    /// they don't count.
+    fn keeps(&self, Grace { resource, session, through }: Grace) -> bool {
+        let grants = self.grants_at(resource, Some(session)).unwrap_or_default();
+        grants.iter().any(|(holder, token)| holder.session == session && *token <= through)
+    }
+
+    /// Returns the grants at a resource, or the reply if none can be revoked there.
+    fn grants_at(
+        &self,
+        resource: ResourceId,
+        session: Option<SessionId>,
+    ) -> Result<Vec<(Caller, Index)>, OrderReply> {
+        let slot = self.resources.get(&resource).ok_or(OrderReply::NotHeld)?;
+        if let Some(stopped) = self.stopped.get(&resource) {
+            return Err(OrderReply::Stopped(stopped.reason.clone()));
+        }
+        let grants = guarded(|| slot.machine.revocable_grants(session)).ok().flatten();
+        grants.ok_or_else(|| OrderReply::NotRevocable(kind_name(slot.kind).into()))
+    }
+}
+
+impl Selection {
+    /// Returns the sessions with a selected grant, each with the greatest token of those.
+    fn holders_among(&self, grants: &[(Caller, Index)]) -> BTreeMap<SessionId, Index> {
+        let mut holders = BTreeMap::new();
+        for (holder, token) in grants {
+            let is_selected = self.session.is_none_or(|session| session == holder.session)
+                && self.token.is_none_or(|selected| selected == *token);
+            if is_selected {
+                let through = holders.entry(holder.session).or_insert(*token);
+                *through = (*through).max(*token);
+            }
+        }
+        holders
+    }
+}
+
+/// Tells each instance with a revoked grant that an operator has revoked it.
+fn publish_notices(
+    cx: &mut EntryContext<'_>,
+    grants: &[(Caller, Index)],
+    holders: &BTreeMap<SessionId, Index>,
+) {
+    let instances = grants.iter().filter_map(|(holder, token)| {
+        let through = holders.get(&holder.session).filter(|through| token <= through)?;
+        Some((holder.session, holder.instance, *through))
+    });
+    for (session, instance, through) in instances.collect::<BTreeSet<_>>() {
+        cx.publish(vec![(session, notice_address(instance))], codec::to_bytes(&through));
+    }
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn golden_bytes_of_revocations_in_a_snapshot() {
+        let mut revocations = Revocations::default();
+        let grace = Grace { resource: ResourceId(2), session: SessionId(3), through: Index(4) };
+        revocations.graces.insert(TimerId(1), grace);
+        revocations.expelled.insert(SessionId(5), Expulsion::Ordered);
+        revocations.expelled.insert(SessionId(6), Expulsion::RevocationIgnored);
+        revocations.session_ended(Index(7), SessionId(6));
+        assert_eq!(codec::to_bytes(&revocations)[..], [1, 1, 2, 3, 4, 1, 5, 0, 1, 7, 6, 1]);
+    }
+
+    #[test]
+    fn only_the_latest_expulsions_are_remembered() {
+        let mut revocations = Revocations::default();
+        // The oldest session ends last.
+        for (index, session) in (0..=REMEMBERED as u64).rev().map(SessionId).enumerate() {
+            revocations.expelled.insert(session, Expulsion::Ordered);
+            revocations.session_ended(Index(index as u64), session);
+        }
+        assert_eq!(revocations.expulsion(SessionId(0)), Some(Expulsion::Ordered));
+        assert_eq!(revocations.expulsion(SessionId(REMEMBERED as u64)), None);
+        assert!(revocations.expelled.is_empty());
+    }
+}

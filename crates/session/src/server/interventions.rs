@@ -1,0 +1,61 @@
+//! What a state machine does to sessions on behalf of an operator.
+
+use std::time::Duration;
+
+use atomix_protocol::{Index, SessionId};
+
+/// A step of an operator's command. The state machine reports it with
+/// [`Context::intervene`](crate::Context::intervene), and servers write it to their log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Intervention {
+    /// An operator has revoked the grants of a session at one resource.
+    Revoked {
+        /// The operator's session.
+        operator: SessionId,
+        /// The holder.
+        session: SessionId,
+        /// Path of the resource.
+        path: String,
+        /// Greatest token of these grants.
+        token: Index,
+        /// Time for the holder to give them back.
+        grace: Duration,
+    },
+    /// A session has kept a revoked grant beyond the grace period. The table gives the session up.
+    Ignored {
+        /// The holder.
+        session: SessionId,
+        /// Path of the resource.
+        path: String,
+        /// Greatest token of the revoked grants.
+        token: Index,
+    },
+    /// An operator has ended a session. The table gives the session up.
+    Ended {
+        /// The operator's session.
+        operator: SessionId,
+        /// The ended session.
+        session: SessionId,
+    },
+}
+
+impl Intervention {
+    /// Returns the session that this step expels.
+    #[must_use]
+    pub fn expelled(&self) -> Option<SessionId> {
+        match self {
+            Intervention::Revoked { .. } => None,
+            Intervention::Ignored { session, .. } | Intervention::Ended { session, .. } => Some(*session),
+        }
+    }
+
+    /// Returns the session of the operator, if this step is the operator's command itself.
+    #[must_use]
+    pub fn operator(&self) -> Option<SessionId> {
+        match self {
+            Intervention::Revoked { operator, .. } | Intervention::Ended { operator, .. } => Some(*operator),
+            Intervention::Ignored { .. } => None,
+        }
+    }
+}
