@@ -133,6 +133,7 @@ async fn execute(
         Command::Latch(args) => coordination::run_latch(args).await?,
         Command::Topic(args) => topic::run(args).await?,
         Command::Delete { at, force } => management::delete(&at, force).await?,
+        Command::Revoke(args) => crate::resources::revocation::revoke(&args).await?,
         Command::Resume(at) => management::resume(&at).await?,
         Command::Exists(at) => management::exists(&at).await?,
         Command::List { under, cluster } => management::list(&under, &cluster).await?,

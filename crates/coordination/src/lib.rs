@@ -53,7 +53,7 @@ pub use crate::error::LockError;
 pub use crate::fence::file as fence_file;
 pub use crate::fence::{Fence, FenceError};
 pub use crate::group::{DistributedMembershipGroup, GroupError, GroupMember};
-pub use crate::guard::{Leadership, LockGuard, Lost, Permit, ReadGuard};
+pub use crate::guard::{Leadership, LockGuard, Loss, Lost, Permit, ReadGuard};
 pub use crate::latch::DistributedCountDownLatch;
 pub use crate::lock::DistributedLock;
 pub use crate::read_write_lock::DistributedReadWriteLock;

@@ -42,6 +42,7 @@ mod disk;
 mod engine;
 mod forming;
 mod input;
+mod interventions;
 mod leader;
 mod limits;
 mod members;
@@ -59,6 +60,7 @@ mod status;
 mod storage;
 
 pub use atomix_raft::{ChunkOutcome, Role};
+pub use atomix_session::Intervention;
 pub use engine::Engine;
 pub use input::Input;
 pub use options::Options;

@@ -8,7 +8,7 @@ use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
 };
 use atomix_raft::Role;
-use atomix_session::SnapshotSource;
+use atomix_session::{Intervention, SnapshotSource};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -221,6 +221,15 @@ pub enum Notice {
     },
     /// A session has expired.
     Expired(SessionId),
+    /// An operator has revoked a grant or ended a session, or a holder has ignored a revocation.
+    Intervention {
+        /// The entry.
+        index: Index,
+        /// What was done.
+        intervention: Intervention,
+        /// Name of the operator. Empty if the step is not the operator's command itself.
+        operator: String,
+    },
     /// A received snapshot is in use.
     SnapshotInstalled(Index),
     /// An own snapshot is published.

@@ -23,6 +23,7 @@
 //! | [`status`] | the status report of a server |
 //! | [`stop`] | replies of a resource that has stopped after a panic |
 //! | [`oversize`] | what replaces a reply that fits no frame |
+//! | [`expulsion`] | what a client learns when an operator takes its session away |
 //! | [`text`] | text from outside in errors, logs and lists |
 //! | [`digest`] | hashes by which servers compare their copies of a resource |
 //! | [`codec`] | frame layout and encoding |
@@ -46,6 +47,7 @@ pub mod durable;
 mod effect;
 pub mod entry;
 pub mod envelope;
+pub mod expulsion;
 pub mod handshake;
 pub mod ids;
 mod kinds;

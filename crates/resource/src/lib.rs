@@ -87,7 +87,7 @@
 //! | let entries expire | [`parts::Deadlines`] | [`Ttl`] |
 //! | refuse a former holder's writes | [`fencing`] | [`Handle::fenced`] |
 //! | store a program's values | [`Opaque`], [`ordered`] | [`encoding`] |
-//! | manage resources and rights | | [`management`], [`permissions`] |
+//! | manage resources and rights | | [`management`], [`permissions`], [`revocation`] |
 
 // `state` and `registry` run on servers, and `client` runs on clients. A feature with two sides, such as
 // `grant`, has the same names inside its folder. Both sides use `encoding` and the files at the root.
@@ -111,6 +111,7 @@ mod path;
 pub mod permissions;
 pub mod prelude;
 mod registry;
+pub mod revocation;
 mod state;
 mod ttl;
 #[doc(hidden)]

@@ -94,6 +94,9 @@ fn log(server: u64, term: u64, notice: &Notice) {
         }
         Notice::RestoredWaits(reason) => warn!(server, term, "{reason}"),
         Notice::Expired(session) => info!(server, term, session = session.0, "session expired"),
+        Notice::Intervention { index, intervention, operator } => {
+            crate::interventions::log(server, term, *index, intervention, operator);
+        }
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),
         other => log_membership(server, term, other),

@@ -1,6 +1,7 @@
 //! A client of a cluster, and the way to its resources.
 
 mod builder;
+mod revoking;
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 /// | open a resource of any kind, also your own | [`get`](Atomix::get), [`create`](Atomix::create), [`open`](Atomix::open) |
 /// | find or delete resources | [`exists`](Atomix::exists), [`keys`](Atomix::keys), [`delete`](Atomix::delete) |
 /// | follow the [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
+/// | take a lock away, or end a session | [`revoke`](Atomix::revoke), [`end_session`](Atomix::end_session) |
 /// | operate the cluster | [`permissions`](Atomix::permissions), [`back_up`](Atomix::back_up) |
 ///
 /// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the

@@ -48,7 +48,9 @@ impl WaitLimit {
 #[command(after_help = "\
 Examples:
   atomix lock run /jobs/nightly --cluster 127.0.0.1:8701 -- ./nightly.sh
-  atomix lock status /jobs/nightly --cluster 127.0.0.1:8701")]
+  atomix lock status /jobs/nightly --cluster 127.0.0.1:8701
+
+`atomix revoke` takes the lock away from its holder.")]
 pub(crate) enum Lock {
     /// Runs a command while the lock is held
     #[command(after_help = "\
@@ -65,7 +67,7 @@ The lock stays held until the command and all processes that it started have end
 For a command that starts a service, use --command-only.
 
 When the lock is lost, the command and all processes that it started get SIGTERM, and SIGKILL before another client can have the lock. `lock run`
-then exits with 5. This happens when the lock is deleted, or when the cluster was out of reach for too long. If `lock run` is killed, so are all
+then exits with 5. This happens when the lock is revoked or deleted, or when the cluster was out of reach for too long. If `lock run` is killed, so are all
 of these processes.
 
 SIGINT, SIGTERM, SIGHUP and SIGQUIT go to the process group of the command. `lock run` releases the lock when the command has ended, and exits with
@@ -102,7 +104,9 @@ A lock that no program uses is free. This command does not create it.")]
 Examples:
   atomix semaphore run /downloads --permits 3 --cluster 127.0.0.1:8701 -- ./download.sh
   atomix semaphore set /downloads --permits 5 --cluster 127.0.0.1:8701
-  atomix semaphore status /downloads --cluster 127.0.0.1:8701")]
+  atomix semaphore status /downloads --cluster 127.0.0.1:8701
+
+`atomix revoke` takes permits away from their holder.")]
 pub(crate) enum Semaphore {
     /// Runs a command while a permit is held
     #[command(after_help = "\
@@ -157,7 +161,9 @@ Prints `unused` (with --json: null) if no program has the semaphore open, and it
 #[command(after_help = "\
 Examples:
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- ./scheduler
-  atomix election status /services/scheduler --cluster 127.0.0.1:8701")]
+  atomix election status /services/scheduler --cluster 127.0.0.1:8701
+
+`atomix revoke` deposes the leader.")]
 pub(crate) enum Election {
     /// Keeps one instance of a command running among all machines where this runs
     #[command(after_help = "\

@@ -6,6 +6,7 @@ mod data;
 mod help;
 mod log;
 mod member;
+mod revocation;
 mod serve;
 pub(crate) mod sources;
 mod tasks;
@@ -17,7 +18,9 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
-pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*, tasks::*};
+pub(crate) use self::{
+    access::*, coordination::*, data::*, log::*, member::*, revocation::*, serve::*, tasks::*,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -117,7 +120,8 @@ Examples:
 
 Exits with 1 if there is no resource, or if a client holds something of it, such as a lock. With --force, the holder loses it first. The
 command then waits until the holder has released it, or the holder's session has ended. If that takes longer than --timeout, it exits with 4,
-and the resource goes later. Until then, the cluster grants nothing at this path.")]
+and the resource goes later. Until then, the cluster grants nothing at this path. Waiting clients fail: to let them go on, use `atomix revoke`
+instead. That command also ends the session of a holder that does not let go.")]
     Delete {
         #[command(flatten)]
         at: At,
@@ -125,6 +129,8 @@ and the resource goes later. Until then, the cluster grants nothing at this path
         #[arg(long)]
         force: bool,
     },
+    /// Takes a lock, permits or a leadership away from the holder; the next in line goes on
+    Revoke(Revoke),
     /// Resumes a resource that has stopped
     #[command(after_help = "\
 Example:

@@ -67,12 +67,15 @@ pub(crate) async fn with_client<T>(
     result
 }
 
-/// Adds to a failure that the cluster was restored or the client was denied, if that ended the session.
+/// Adds to a failure that a restore, a denial or an operator has ended the session.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match atomix.session_end() {
-        Some(end @ (SessionEnd::Restored | SessionEnd::Denied)) => {
-            Failure::new(failure.exit, format!("{end}; {}", failure.message))
-        }
+        Some(
+            end @ (SessionEnd::Restored
+            | SessionEnd::Denied
+            | SessionEnd::EndedByOperator
+            | SessionEnd::RevocationIgnored),
+        ) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
         _ => failure,
     })
 }

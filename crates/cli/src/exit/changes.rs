@@ -42,6 +42,7 @@ fn changes(command: &Command) -> bool {
         Command::Ids(_)
         | Command::Barrier(_)
         | Command::Delete { .. }
+        | Command::Revoke(_)
         | Command::Resume(_)
         | Command::Restore { .. }
         | Command::Cert(_) => true,

@@ -21,7 +21,7 @@ pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
         let begin = Instant::now();
         while deleted != Deleted::Gone && atomix.exists(path).await?.is_some() {
             if begin.elapsed() > cluster.timeout {
-                let end = "it goes at the end of the holder's session";
+                let end = "it goes at the end of the holder's session, which `atomix revoke` brings about";
                 bail!(OutcomeUnknown, "{path} is revoked, but its holder has not released it: {end}");
             }
             tokio::time::sleep(POLL).await;

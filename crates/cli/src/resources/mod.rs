@@ -5,6 +5,7 @@ pub(crate) mod group;
 pub(crate) mod management;
 pub(crate) mod map;
 pub(crate) mod queue;
+pub(crate) mod revocation;
 pub(crate) mod set;
 pub(crate) mod tasks;
 pub(crate) mod topic;

@@ -78,6 +78,18 @@ impl Resource for Election {
         Some(self.candidates.tokens().collect())
     }
 
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
+        self.candidates.revocable(session)
+    }
+
+    /// Evicts the leader, so that watching clients learn at once that it no longer leads.
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
+        self.change(cx, |candidates, cx| {
+            candidates.revoke(cx);
+            candidates.revoke_from(cx, session, through);
+        });
+    }
+
     fn is_idle(&self) -> bool {
         self.candidates.is_idle()
     }

@@ -154,11 +154,12 @@ fn a_clone_or_a_guard_or_a_wait_keeps_the_sink_and_the_last_of_them_takes_it_awa
     let clone = lock.clone();
     let guard = ready(lock.lock()).unwrap();
     let waiting = lock.lock();
+    // One sink takes the events of the lock, and one the notices of operators.
     for left in [Box::new(lock) as Box<dyn std::any::Any>, Box::new(clone), Box::new(guard)] {
-        assert_eq!(session.sinks(), 1);
+        assert_eq!(session.sinks(), 2);
         drop(left);
     }
-    assert_eq!(session.sinks(), 1);
+    assert_eq!(session.sinks(), 2);
     drop(waiting);
     assert_eq!(session.sinks(), 0);
 }

@@ -80,6 +80,9 @@ impl Engine {
     fn apply(&mut self, entries: &[Entry]) {
         for entry in entries {
             let mut effects = self.node.table.apply(entry, self.node.machine.as_mut());
+            if !self.node.table.interventions().is_empty() {
+                crate::interventions::report(&mut self.node, entry.id.index);
+            }
             // A writer need not wait until many watchers are served. Its reply still follows its own events.
             if let [events @ .., Effect::Reply { atomic: false, .. }] = &effects[..]
                 && events.len() > 1

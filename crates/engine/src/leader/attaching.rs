@@ -7,7 +7,7 @@ use atomix_protocol::{ClientId, Index, LinkId, SessionId, SessionKey};
 use atomix_raft::Refused;
 use atomix_session::table::SessionInfo;
 
-use super::{Leader, readers};
+use super::{Leader, expulsions, readers};
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 use crate::sessions::{self, millis};
@@ -109,6 +109,9 @@ impl Leader {
             // A later leader opened the session, and this one does not know of that leader yet. An unknown
             // session has not ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });
+        }
+        if expulsions::tell_late(node, id, attach) {
+            return;
         }
         let Some(info) = sessions::find(node, id, attach) else { return };
         if readers::dismiss(node, id, session) {

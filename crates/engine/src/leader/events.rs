@@ -10,7 +10,7 @@ use atomix_session::table::Table;
 use bytes::Bytes;
 
 use super::held::Waiters;
-use super::{Leader, readers};
+use super::{Leader, expulsions, readers};
 use crate::node::Node;
 
 impl Leader {
@@ -149,13 +149,15 @@ impl Leader {
         }
     }
 
-    /// A session was given up for its full outbox, or as a late reader. Its contacts count no more, so it
-    /// expires. No reply waits for its acknowledgements.
+    /// A session was expelled, or given up for its full outbox or as a late reader. Its contacts count no
+    /// more, so it expires. No reply waits for its acknowledgements.
     pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
-        node.stats.overflows += 1;
+        node.stats.overflows += u64::from(node.machine.expulsion(session).is_none());
         self.duties.giving_up.remove(&session);
         self.liveness.withhold(node.now, session);
-        if let Some(id) = self.link_of(session) {
+        if let Some(id) = self.link_of(session)
+            && !expulsions::tell(node, id, session)
+        {
             readers::dismiss(node, id, session);
         }
         self.release(node, session, Index(u64::MAX));

@@ -6,6 +6,7 @@ mod commands;
 mod divergence;
 mod duties;
 mod events;
+mod expulsions;
 mod held;
 mod levels;
 mod pace;

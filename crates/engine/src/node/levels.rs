@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::digest::DIGESTS;
+use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::{LinkId, ServerId, limits};
 use atomix_session::{EVENT_ROOM, KindLevel, LEADERSHIPS};
@@ -29,7 +30,7 @@ impl Levels {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
         // Other servers refuse too many kinds, so pseudo kinds give way to those of the program.
-        for optional in [EVENT_ROOM, OVERSIZE, DIGESTS] {
+        for optional in [REVOCATIONS, EVENT_ROOM, OVERSIZE, DIGESTS] {
             if own.len() >= limits::KINDS {
                 own.remove(optional);
             }

@@ -16,7 +16,7 @@ mod client;
 mod state;
 mod wire;
 
-pub use self::client::hold::{Hold, Lost, WeakHold};
+pub use self::client::hold::{Hold, Loss, Lost, WeakHold};
 pub use self::client::pending::{Pending, Queued};
 pub use self::client::requests::{Denied, Granting, Requests};
 pub use self::state::capacity::{Capacity, Exclusive, Permits};

@@ -4,6 +4,7 @@ use std::any::Any;
 
 use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::stop::Resume;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
@@ -16,6 +17,7 @@ use super::stopped::guarded;
 use crate::path::counted_prefixes;
 use crate::permissions::{PATH, Permissions};
 use crate::registry::Registry;
+use crate::revocation::Progress;
 use crate::state::resource::Resource;
 
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
@@ -99,6 +101,7 @@ impl Registry {
     ) -> bool {
         match Envelope::decode(body) {
             Ok(Envelope::Open(open)) if open.kind == Permissions::KIND => may(Right::Manage, PATH),
+            Ok(Envelope::Open(open)) if open.kind == REVOCATIONS => may(Right::Manage, &open.path),
             Ok(Envelope::Open(open)) => {
                 may(self.right_to_create(&open), &open.path)
                     || (may(Right::Read, &open.path) && self.can_only_find(&open))
@@ -120,6 +123,7 @@ impl Registry {
             Err(_) => {
                 Delivered::decode(body).is_some_and(|_| is_query)
                     || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
+                    || Progress::decode(body).is_some_and(|progress| may(Right::Manage, progress.path()))
                     || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
             }
         }
@@ -164,6 +168,9 @@ impl Access for Registry {
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
+        if open.kind == REVOCATIONS {
+            return None;
+        }
         let found = self.existing(&open);
         let is_open = open.sharing == Sharing::Shared
             && found.is_some_and(|found| self.state.shared.contains_key(&(session, found)));

@@ -15,7 +15,7 @@ use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
 use crate::encoding::{Encoding, exceeds_limits};
 use crate::fencing::FenceRefusal;
-use crate::state::context::{CommandContext, Context, QueryContext};
+use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 use crate::state::operation::{Operations, Reply};
 use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource};
 use crate::state::snapshot;
@@ -65,6 +65,8 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn has_written(&self, command: u16) -> bool;
     fn held_tokens(&self) -> Option<Vec<crate::Index>>;
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>>;
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index);
     /// Ignores a configuration that does not decode.
     fn opened_unused(&mut self, configuration: &Bytes);
     fn session_closes(&mut self, session: SessionId);
@@ -112,6 +114,14 @@ impl<R: Resource> Machine for R {
 
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>> {
         Resource::judge_token(self, token)
+    }
+
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>> {
+        run::<R, _>(|| Resource::revocable_grants(self, session))
+    }
+
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index) {
+        run::<R, _>(|| Resource::revoke_grants(self, cx, session, through));
     }
 
     fn opened_unused(&mut self, configuration: &Bytes) {

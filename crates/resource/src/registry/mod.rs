@@ -17,6 +17,7 @@ use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
+use atomix_protocol::expulsion::{Expulsion, REVOCATIONS};
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::List;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
@@ -33,6 +34,7 @@ use self::state::{Instance, Slot, State};
 use self::stopped::{CallOutcome, Notification, guarded, is_guarded};
 use crate::fencing::{TokenCheck, wire};
 use crate::path::is_valid_path;
+use crate::revocation::Progress;
 use crate::state::context::{Caller, CommandContext, QueryContext};
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, kind_name};
@@ -63,6 +65,8 @@ pub struct Registry {
     keeps_unwritten: bool,
     /// Whether this registry stands for a version without the level [`EVENT_ROOM`].
     is_before_event_room: bool,
+    /// Whether this registry stands for a version without the level [`REVOCATIONS`].
+    is_before_revocations: bool,
 }
 
 impl Registry {
@@ -94,6 +98,7 @@ impl Registry {
             self.is_before_fencing |= kind == wire::LEVEL;
             self.keeps_unwritten |= kind == unwritten::LEVEL;
             self.is_before_event_room |= kind == EVENT_ROOM;
+            self.is_before_revocations |= kind == REVOCATIONS;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -109,6 +114,11 @@ impl Registry {
     /// Returns whether this registry offers the level at which unwritten resources are removed.
     pub(crate) fn can_remove_unwritten(&self) -> bool {
         !self.keeps_unwritten && self.kinds.values().any(|kind| kind.is_removed_unwritten)
+    }
+
+    /// Returns whether this registry offers the level at which operators revoke grants and end sessions.
+    pub(crate) fn can_revoke(&self) -> bool {
+        !self.is_before_revocations && !self.kinds.is_empty()
     }
 
     pub(crate) fn open(
@@ -316,6 +326,9 @@ impl StateMachine for Registry {
         };
         match Envelope::decode(command) {
             Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
+            Ok(Envelope::Open(open)) if self.is_order(cx, &open) => {
+                self.state.apply_order(cx, session, &open)
+            }
             Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
             Ok(Envelope::Operation(operation, body)) => {
                 self.command(cx, session, operation, &body, None).into_bytes()
@@ -339,6 +352,7 @@ impl StateMachine for Registry {
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            Err(_) if let Some(progress) = Progress::decode(query) => self.state.progress(&progress),
             // `Open` and `Delete` are commands, not queries.
             _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }
@@ -374,6 +388,7 @@ impl StateMachine for Registry {
         if cx.is_closing() {
             self.note_closing(session);
         }
+        self.state.revocations.session_ended(cx.index(), session);
         // From now on, `Context::has_ended` returns `true` for this session in every resource.
         let mut cleaned = self.state.ending.get(&session).copied().flatten();
         self.state.ending.insert(session, cleaned);
@@ -397,6 +412,7 @@ impl StateMachine for Registry {
     }
 
     fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        self.state.end_grace(cx, timer);
         // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
         // is ignored.
         if let Some(resource) = self.state.timers.remove(&timer) {
@@ -419,6 +435,7 @@ impl StateMachine for Registry {
             (OVERSIZE, has_revisions),
             (wire::LEVEL, self.can_ask_locks()),
             (unwritten::LEVEL, self.can_remove_unwritten()),
+            (REVOCATIONS, self.can_revoke()),
         ];
         for (feature, is_offered) in features {
             if is_offered {
@@ -426,6 +443,10 @@ impl StateMachine for Registry {
             }
         }
         levels
+    }
+
+    fn expulsion(&self, session: SessionId) -> Option<Expulsion> {
+        self.state.revocations.expulsion(session)
     }
 
     fn access(&self) -> Option<&dyn Access> {

@@ -16,6 +16,7 @@ use super::state::{Instance, Slot, State};
 use super::stopped::{guarded, is_guarded};
 use crate::fencing::Tokens;
 use crate::path::is_valid_path;
+use crate::revocation::Revocations;
 use crate::state::ordered::Ordered;
 use crate::state::snapshot::{read_exact, read_part, write_part, write_value};
 use crate::unwritten::Unwritten;
@@ -33,6 +34,7 @@ const STOPPED: &str = "stopped";
 const TOKENS: &str = "tokens";
 const UNWRITTEN: &str = "unwritten";
 const DELETED_KINDS: &str = "deleted kinds";
+const REVOCATIONS: &str = "revocations";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -79,6 +81,9 @@ impl SnapshotSource for State {
         if !self.deleted_kinds.is_empty() {
             write_one(DELETED_KINDS, &Ordered(self.deleted_kinds.clone()), out)?;
         }
+        if self.revocations != Revocations::default() {
+            write_one(REVOCATIONS, &self.revocations, out)?;
+        }
         Ok(())
     }
 }
@@ -108,6 +113,9 @@ impl State {
         }
         if has_next(DELETED_KINDS, &bytes) {
             Ordered(state.deleted_kinds) = read_one(DELETED_KINDS, &mut bytes)?;
+        }
+        if has_next(REVOCATIONS, &bytes) {
+            state.revocations = read_one(REVOCATIONS, &mut bytes)?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));

@@ -17,6 +17,7 @@ use super::stopped::{CallOutcome, StopRecord, guarded, is_guarded, reason};
 use crate::fencing::Tokens;
 use crate::path::counted_prefixes;
 use crate::permissions;
+use crate::revocation::Revocations;
 use crate::state::context::{Context, Work};
 use crate::state::resource::kind_name;
 use crate::unwritten::Unwritten;
@@ -55,7 +56,7 @@ pub(crate) struct State {
     /// `resources`.
     pub(crate) permissions: Option<ResourceId>,
     /// The resource that set each pending timer. Invariant: has exactly the pending timers of the session
-    /// table.
+    /// table, except those of `revocations`.
     pub(crate) timers: OrdMap<TimerId, ResourceId>,
     /// Sessions that have ended and are not cleaned up yet. The value is the last resource that has completed
     /// its clean-up.
@@ -71,6 +72,8 @@ pub(crate) struct State {
     /// Earlier servers keep such instances until the session ends. So only deletions after the announcement
     /// of `unwritten` are listed, because those servers stop there.
     pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
+    /// What operators have revoked, and the sessions that are expelled.
+    pub(crate) revocations: Revocations,
     /// What servers compare. Not replicated.
     pub(crate) digester: Digester,
 }
@@ -231,6 +234,7 @@ impl State {
             alive: &self.alive,
             timers: &mut self.timers,
             ending: &self.ending,
+            revocations: &self.revocations,
             finished: &mut finished,
             has_granted: &mut has_granted,
             checked: None,

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
+use crate::revocation::Revocations;
 
 /// The receivers of an event.
 type Instances = Vec<(SessionId, InstanceId)>;
@@ -109,6 +110,8 @@ pub struct Context<'a> {
     pub(crate) timers: &'a mut OrdMap<TimerId, ResourceId>,
     /// Sessions that have ended and are not cleaned up yet.
     pub(crate) ending: &'a OrdMap<SessionId, Option<ResourceId>>,
+    /// Knows the sessions that are expelled.
+    pub(crate) revocations: &'a Revocations,
     /// Set to `true` if the resource is to be deleted after this call.
     pub(crate) finished: &'a mut bool,
     /// Set to `true` if the resource grants a fencing token in this call.

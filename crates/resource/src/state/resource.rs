@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::context::Context;
+use super::context::{Caller, Context};
 use super::operation::Operations;
 use super::snapshot;
 use crate::encoding::Codec;
@@ -153,6 +153,24 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     #[doc(hidden)]
     fn judge_token(&self, _token: crate::Index) -> Option<Result<(), FenceRefusal>> {
         None
+    }
+
+    /// Returns the grants that an operator can [revoke](crate::revocation), each with its request and its
+    /// token. With `session`, those of other sessions may be left out. `None` if the resource has no such
+    /// grants.
+    ///
+    /// A revoked grant counts until it is given back. [`serve_grants!`](crate::serve_grants) writes this
+    /// method and [`Resource::revoke_grants`]. All servers must give the same answer. So after you add them
+    /// to a released kind, revoke nothing until all servers have them.
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>> {
+        let _ = session;
+        None
+    }
+
+    /// Tells a session that an operator has revoked its grants with tokens up to `through`. The resource must
+    /// keep them until the session gives them back or ends.
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index) {
+        let _ = (cx, session, through);
     }
 
     /// Gets the configuration of a client that opens the resource while no session has it open. The recovery

@@ -200,6 +200,15 @@ pub enum SessionEnd {
     /// its state does not continue what the program has seen.
     #[error("another cluster runs at the servers' addresses; connect anew to use it")]
     ClusterReplaced,
+    /// An operator has ended the session. The cluster keeps the session's locks until its timeout has passed.
+    #[error("an operator has ended the session")]
+    EndedByOperator,
+    /// An operator has revoked a grant, and the program did not drop its guard within the grace period. The
+    /// cluster keeps the session's locks until its timeout has passed.
+    #[error(
+        "the cluster has ended the session, because the client kept a grant that an operator had revoked"
+    )]
+    RevocationIgnored,
 }
 
 impl SessionEnd {
@@ -212,6 +221,8 @@ impl SessionEnd {
             | SessionEnd::TakenOver
             | SessionEnd::Restored
             | SessionEnd::Denied
+            | SessionEnd::EndedByOperator
+            | SessionEnd::RevocationIgnored
             | SessionEnd::ClusterReplaced => SessionState::Expired,
         }
     }

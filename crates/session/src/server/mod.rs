@@ -6,6 +6,7 @@
 pub(crate) mod access;
 pub mod deliveries;
 pub(crate) mod digests;
+pub(crate) mod interventions;
 pub(crate) mod levels;
 pub mod liveness;
 pub(crate) mod state_machine;

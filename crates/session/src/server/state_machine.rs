@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write};
 use std::panic::RefUnwindSafe;
+use std::time::Duration;
 
+use atomix_protocol::expulsion::Expulsion;
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, limits};
 use bytes::Bytes;
 use rand::SeedableRng;
@@ -13,6 +15,7 @@ use thiserror::Error;
 
 use crate::server::access::Access;
 use crate::server::digests::Traced;
+use crate::server::interventions::Intervention;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
@@ -96,6 +99,11 @@ pub trait StateMachine: Send {
         false
     }
 
+    /// Returns why this state machine has expelled a session with [`Context::intervene`], if it knows.
+    fn expulsion(&self, _session: SessionId) -> Option<Expulsion> {
+        None
+    }
+
     /// Returns the rules for clients. `None`, the default, if this state machine keeps none.
     fn access(&self) -> Option<&dyn Access> {
         None
@@ -168,6 +176,7 @@ pub struct Context<'a> {
     timers: &'a mut Timers,
     published: &'a mut Published,
     outboxes: Option<&'a dyn Outboxes>,
+    interventions: Option<&'a mut Vec<Intervention>>,
     random: Option<Xoshiro256PlusPlus>,
     tally: Tally,
     is_closing: bool,
@@ -195,6 +204,9 @@ pub struct Backlog {
 pub(crate) trait Outboxes: fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Returns the unacknowledged events of a session, and zero if it is not open.
     fn backlog(&self, session: SessionId) -> Backlog;
+
+    /// Returns the timeout of a session, if it is open.
+    fn timeout(&self, session: SessionId) -> Option<Duration>;
 }
 
 impl<'a> Context<'a> {
@@ -217,6 +229,7 @@ impl<'a> Context<'a> {
             timers,
             published,
             outboxes: None,
+            interventions: None,
             random: None,
             tally: Tally::default(),
             is_closing: false,
@@ -238,6 +251,25 @@ impl<'a> Context<'a> {
     /// Adds the outboxes. Without them, every session has room for events.
     pub(crate) fn with_outboxes(self, outboxes: &'a dyn Outboxes) -> Self {
         Context { outboxes: Some(outboxes), ..self }
+    }
+
+    /// Adds the list of interventions. Without it, they have no effect.
+    pub(crate) fn with_interventions(self, interventions: &'a mut Vec<Intervention>) -> Self {
+        Context { interventions: Some(interventions), ..self }
+    }
+
+    /// Reports a step of an operator's command. If it expels a session, the table gives that session up at
+    /// the end of this entry. [`Context::undo`] does not revert it.
+    pub fn intervene(&mut self, intervention: Intervention) {
+        if let Some(interventions) = &mut self.interventions {
+            interventions.push(intervention);
+        }
+    }
+
+    /// Returns the timeout of a session. `None` if it is not open.
+    #[must_use]
+    pub fn timeout_of(&self, session: SessionId) -> Option<Duration> {
+        self.outboxes?.timeout(session)
     }
 
     /// Returns a savepoint for [`Context::undo`].

@@ -6,7 +6,7 @@ use std::time::Duration;
 use atomix::collections::queue::Taken;
 use atomix::coordination::{Permit, ReadGuard};
 use atomix::resource::encoding::Any;
-use atomix::{Error, Leadership, LockGuard};
+use atomix::{Error, Leadership, LockGuard, Loss};
 
 /// A grant that this process holds while a command runs, and gives back afterwards.
 pub(crate) trait Grant {
@@ -21,13 +21,18 @@ pub(crate) trait Grant {
     /// Resolves when the grant is lost.
     fn lost(&self) -> impl Future<Output = ()>;
 
+    /// Returns why the grant is lost, if that is known.
+    fn loss(&self) -> Option<Loss> {
+        None
+    }
+
     /// Gives the grant back. `has_succeeded` is true if the command has exited with 0.
     async fn give_back(self, has_succeeded: bool) -> Result<(), Error>;
 }
 
 /// Implements [`Grant`] by the methods of a guard, and a function that gives the guard back.
 macro_rules! grant {
-    ($guard:ty, $give_back:expr) => {
+    ($guard:ty, $loss:expr, $give_back:expr) => {
         impl Grant for $guard {
             fn valid_for(&self) -> Duration {
                 <$guard>::valid_for(self)
@@ -37,6 +42,10 @@ macro_rules! grant {
                 <$guard>::lost(self)
             }
 
+            fn loss(&self) -> Option<Loss> {
+                $loss(self)
+            }
+
             async fn give_back(self, has_succeeded: bool) -> Result<(), Error> {
                 $give_back(self, has_succeeded).await.map_err(Error::from)
             }
@@ -44,11 +53,11 @@ macro_rules! grant {
     };
 }
 
-grant!(LockGuard, |guard, _| LockGuard::unlock(guard));
-grant!(ReadGuard, |guard, _| ReadGuard::unlock(guard));
-grant!(Permit, |permit, _| Permit::release(permit));
-grant!(Leadership, |leadership, _| Leadership::resign(leadership));
-grant!(Taken<Any>, finish_task);
+grant!(LockGuard, LockGuard::loss, |guard, _| LockGuard::unlock(guard));
+grant!(ReadGuard, ReadGuard::loss, |guard, _| ReadGuard::unlock(guard));
+grant!(Permit, Permit::loss, |permit, _| Permit::release(permit));
+grant!(Leadership, Leadership::loss, |leadership, _| Leadership::resign(leadership));
+grant!(Taken<Any>, |_| None, finish_task);
 
 async fn finish_task(task: Taken<Any>, has_succeeded: bool) -> Result<(), Error> {
     if !has_succeeded {

@@ -29,7 +29,7 @@ mod watch;
 use std::io;
 use std::time::Duration;
 
-use atomix::Atomix;
+use atomix::{Atomix, Loss, SessionEnd};
 
 pub(crate) use self::command::{Environment, Job};
 pub(crate) use self::grant::Grant;
@@ -95,7 +95,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     let interrupt = async || Interrupt::PassOn(signals.next().await);
     let result = match watch(job, || grant.valid_for(), grant.lost(), interrupt).await {
         Err(error) => return Err(unsupervised(&error)),
-        Ok(Ending::Lost) => return lost(&format!("and the command ended: {}", G::LOSS)),
+        Ok(Ending::Lost) => return lost(&format!("and the command ended: {}", reason_of_loss(&grant))),
         Ok(_) if grant.valid_for().is_zero() => {
             return lost("before the command ended by itself: check what it has done");
         }
@@ -109,6 +109,17 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
         ));
     }
     result
+}
+
+/// Returns why a grant was lost, or the probable reasons.
+fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
+    match grant.loss() {
+        Some(Loss::Revoked) => "an operator has revoked it",
+        Some(Loss::SessionEnded(SessionEnd::EndedByOperator | SessionEnd::RevocationIgnored)) => {
+            "the log of the servers names the operator"
+        }
+        _ => G::LOSS,
+    }
 }
 
 /// Returns the failure for an error of [`watch()`].

@@ -70,7 +70,8 @@ pub enum LockEvent {
         /// The [`Acquire`].
         contender: Sequence,
     },
-    /// The lock is being deleted. The grant is no longer valid, and its holder must give it back.
+    /// The lock is being deleted, or an operator has revoked it. The grant is no longer valid, and its holder
+    /// must give it back.
     Revoked {
         /// Token of the grant.
         token: Index,

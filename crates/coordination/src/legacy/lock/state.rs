@@ -41,7 +41,7 @@ impl LockState {
         if self.deleting {
             cx.finish_deletion();
         }
-        if let Some((next, ())) = self.queue.first(cx) {
+        if let Some((next, ())) = self.queue.next_holder(cx) {
             self.queue.leave(cx, next);
             let token = self.grant(cx, next);
             cx.publish([next], &LockEvent::Granted { contender: next.sequence, token });
@@ -85,6 +85,17 @@ impl Resource for LockState {
         }
         cx.publish([holder], &LockEvent::Revoked { token });
         Deletion::Later
+    }
+
+    fn revocable_grants(&self, _: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
+        Some(self.holder.into_iter().collect())
+    }
+
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, _: Index) {
+        if let Some((holder, token)) = self.holder {
+            cx.publish([holder], &LockEvent::Revoked { token });
+            self.queue.demote(session);
+        }
     }
 
     fn held_tokens(&self) -> Option<Vec<Index>> {

@@ -38,6 +38,22 @@ macro_rules! serve_grants {
             self.$grants.deletion_asked(cx, force)
         }
 
+        fn revocable_grants(
+            &self,
+            session: ::core::option::Option<$crate::SessionId>,
+        ) -> ::core::option::Option<::std::vec::Vec<($crate::Caller, $crate::Index)>> {
+            self.$grants.revocable(session)
+        }
+
+        fn revoke_grants(
+            &mut self,
+            cx: &mut $crate::Context<'_>,
+            session: $crate::SessionId,
+            through: $crate::Index,
+        ) {
+            self.$grants.revoke_from(cx, session, through);
+        }
+
         fn held_tokens(&self) -> ::core::option::Option<::std::vec::Vec<$crate::Index>> {
             ::core::option::Option::Some(self.$grants.tokens().collect())
         }
@@ -215,6 +231,29 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
     }
 
+    /// Call it from [`Resource::revocable_grants`](crate::Resource::revocable_grants).
+    #[must_use]
+    pub fn revocable(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
+        let first = session.unwrap_or(SessionId(0));
+        let from =
+            self.held.range(Caller { session: first, instance: InstanceId(0), sequence: Sequence::ZERO }..);
+        let selected =
+            from.take_while(|(request, _)| session.is_none_or(|session| session == request.session));
+        C::IS_HELD.then(|| selected.map(|(request, (token, _))| (*request, *token)).collect())
+    }
+
+    /// Call it from [`Resource::revoke_grants`](crate::Resource::revoke_grants). The grants count as held
+    /// until they are given back. Waiting requests of the session go behind all others, so that it does not
+    /// get the same again at once.
+    pub fn revoke_from(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
+        let grants = self.revocable(Some(session)).into_iter().flatten();
+        let holders = grants.filter(|(_, token)| *token <= through).map(|(request, _)| request);
+        cx.publish(holders, &E::from(GrantEvent::Revoked { through }));
+        if self.queue.demote(session) {
+            self.serve(cx);
+        }
+    }
+
     /// All grants that are not revoked: the request, its index, and what it has.
     pub fn held(&self) -> impl Iterator<Item = (Caller, Index, &C::Wants)> + '_ {
         let held = self.held.iter().map(|(request, (index, wants))| (*request, *index, wants));
@@ -264,7 +303,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
             cx.finish_deletion();
         }
         for _ in 0..PER_ENTRY {
-            let Some((request, wants)) = self.queue.first(cx) else { return };
+            let next = if C::IS_HELD { self.queue.next_holder(cx) } else { self.queue.first(cx) };
+            let Some((request, wants)) = next else { return };
             if !self.capacity.take(wants) {
                 return;
             }

@@ -99,6 +99,35 @@ impl<T: Clone> WaitQueue<T> {
         self.queue.get_min().map(|(_, (command, wants))| (*command, wants))
     }
 
+    /// As [`WaitQueue::first`], and also removes the commands of [expelled](crate::revocation) sessions. Such
+    /// a session would keep a grant unused until its timeout has passed.
+    pub fn next_holder(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
+        while let Some((command, _)) = self.first(cx)
+            && cx.revocations.is_expelled(command.session)
+        {
+            self.leave(cx, command);
+        }
+        self.queue.get_min().map(|(_, (command, wants))| (*command, wants))
+    }
+
+    /// Moves the commands of a session behind all others. Returns whether it has any.
+    pub fn demote(&mut self, session: SessionId) -> bool {
+        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        if self.places.get_next(&first).is_none_or(|(command, _)| command.session != session) {
+            return false;
+        }
+        let places: Vec<Index> = self.queue.keys().copied().collect();
+        let mut commands: Vec<_> = self.queue.values().cloned().collect();
+        commands.sort_by_key(|(command, _)| command.session == session);
+        for (place, (command, wants)) in places.into_iter().zip(commands) {
+            if let Some((before, _)) = self.places.get_mut(&command) {
+                *before = place;
+            }
+            self.queue.insert(place, (command, wants));
+        }
+        true
+    }
+
     /// Removes the command whose time limit this timer was.
     pub fn timed_out(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Caller> {
         let command = self.limited.get(&timer).copied()?;

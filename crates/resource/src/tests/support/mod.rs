@@ -294,6 +294,7 @@ impl Registry {
             tokens: _,
             unwritten: _,
             deleted_kinds,
+            revocations: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()

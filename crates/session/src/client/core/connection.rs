@@ -145,6 +145,11 @@ impl Core {
             (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Ping(token))) => {
                 self.send(link, &Frame::Pong(token));
             }
+            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
+                if let Some(expelled) = atomix_protocol::expulsion::Expelled::decode(bytes) =>
+            {
+                self.on_expelled(expelled);
+            }
             // The frame does not decode, or does not belong to this stage.
             _ => self.leave(now, role),
         }

@@ -10,6 +10,7 @@ pub(crate) mod admission;
 mod closings;
 mod connection;
 mod events;
+mod expulsion;
 mod handshake;
 mod interface;
 mod keep_alive;

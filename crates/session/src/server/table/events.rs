@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 use atomix_protocol::session::{Acknowledged, Overflow};
 use atomix_protocol::{Index, Sequence, SessionId, Term};
@@ -100,6 +101,10 @@ impl Outboxes for OrdMap<SessionId, Record> {
     fn backlog(&self, session: SessionId) -> Backlog {
         self.get(&session).map_or_else(Backlog::default, |record| record.outbox.backlog(Index::ZERO))
     }
+
+    fn timeout(&self, session: SessionId) -> Option<Duration> {
+        self.get(&session).map(Record::timeout)
+    }
 }
 
 impl State {
@@ -146,7 +151,7 @@ impl State {
     }
 
     /// Drops the events of a session. It gets no more.
-    fn give_up(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
+    pub(super) fn give_up(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
         let Some(record) = self.sessions.get_mut(&session) else {
             return;
         };

@@ -17,6 +17,7 @@ use atomix_protocol::{ClientId, ClusterTime, Index, InstanceId, Sequence, Sessio
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
+use crate::server::interventions::Intervention;
 use crate::server::levels::Levels;
 use crate::server::state_machine::Published;
 use crate::server::timers::Timers;
@@ -41,6 +42,8 @@ pub struct Table {
     /// Events that the state machine has published and that are not in the outboxes yet. Empty between
     /// entries.
     published: Published,
+    /// What the last entry has done on behalf of operators.
+    interventions: Vec<Intervention>,
 }
 
 /// The replicated state. It consists of persistent maps, so a snapshot is a clone.
@@ -190,7 +193,7 @@ impl Table {
     /// Creates an empty table.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        Table { limits, state: State::default(), published: Published::default() }
+        Table { limits, state: State::default(), published: Published::default(), interventions: Vec::new() }
     }
 
     /// Sets levels without a log entry. Only for a table that is not replicated, as in tests without a

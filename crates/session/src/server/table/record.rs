@@ -38,8 +38,8 @@ pub(super) struct Record {
     /// Its events.
     #[serde(skip)]
     pub(super) outbox: Outbox,
-    /// Whether the session was given up, because it had too many unacknowledged events or one too large for a
-    /// frame. It then gets no more events and will expire. Its outbox is empty.
+    /// Whether the session was given up, because it was expelled, or had too many unacknowledged events or
+    /// one too large for a frame. It then gets no more events and will expire. Its outbox is empty.
     pub(super) given_up: bool,
     /// Replies that the client may still request: all from some sequence through `last_sequence`, none below
     /// `lowest_unanswered`. A snapshot shares the queue until the session's next change, which copies at most
