@@ -211,6 +211,9 @@ Examples:
 
 Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
     Status(ClusterQuery),
+    /// Ends the session of a client
+    #[command(subcommand)]
+    Session(Session),
     /// Checks or prints the data directory of a stopped server
     #[command(subcommand)]
     Log(Log),
@@ -238,6 +241,12 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
     /// Creates a directory, prints its path, and removes it when standard input closes
     #[command(hide = true)]
     Guard { place: PathBuf },
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Session {
+    /// Ends a session; what it holds goes to others after its timeout
+    End(EndSession),
 }
 
 /// How to reach a cluster.
