@@ -45,7 +45,8 @@ impl Client {
         }
     }
 
-    /// A session ends only by a committed entry, or by a restore.
+    /// A session ends only by a committed entry, or by a restore. The client of an expelled one learns that
+    /// early.
     fn ended(&mut self, state: SessionState, model: &Model) -> Check {
         self.contender.forget();
         let (SessionState::Expired, Some(_)) = (state, self.session.id) else { return Ok(()) };
@@ -57,6 +58,15 @@ impl Client {
                 Invariant::RestoreSafety,
                 is_right,
                 "the end is {end:?}; had it seen more than the servers? {ahead}"
+            );
+        }
+        if matches!(end, Some(SessionEnd::EndedByOperator | SessionEnd::RevocationIgnored)) {
+            self.expelled = self.session.id.zip(self.ask_core(Core::valid_until));
+            let is_expelled = self.record(model).is_some_and(|record| record.expelled_in.is_some());
+            return check!(
+                Invariant::SessionLifecycle,
+                is_expelled,
+                "no committed entry expelled the session"
             );
         }
         check!(

@@ -118,6 +118,8 @@ invariants! {
         "No deadline fires early by true time, beyond the allowed drift of clocks.";
     SessionExpiry
         "The session of a client that has gone expires in time.";
+    RevocationLiveness
+        "A holder that ignores a revocation loses its session, and an expelled session ends in time.";
     /// A restore ends no session that was opened after it.
     RestoreSafety
         "After a restore, a session that has seen a later state ends before it gets any answer.";

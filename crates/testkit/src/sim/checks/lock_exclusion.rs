@@ -36,8 +36,23 @@ impl Client {
         self.application.iter().flat_map(|program| program.board.borrow().shares.clone())
     }
 
+    /// An expelled session has not expired while the validity lasts that its client had last.
+    fn check_expelled(&self, now: Time, model: &Model) -> Check {
+        let Some((session, _)) = self.expelled.filter(|(_, until)| self.clock.read(now) < *until) else {
+            return Ok(());
+        };
+        let ended = model.sessions.get(&session).and_then(|record| record.ended);
+        let expired = matches!(ended, Some((_, EndReason::Expired)));
+        check!(
+            Invariant::LockExclusion,
+            !expired,
+            "counts on the expelled session {session}, which has expired"
+        )
+    }
+
     /// A valid session has not expired, and each lock that the client holds is granted to it.
     pub(crate) fn check_promises(&self, now: Time, model: &Model) -> Check {
+        self.check_expelled(now, model)?;
         let Some(session) = self.session.id.filter(|_| self.is_promised(now, model)) else { return Ok(()) };
         let expired = self.end_reason(model) == Some(EndReason::Expired);
         check!(Invariant::LockExclusion, !expired, "counts on session {session}, which has expired")?;

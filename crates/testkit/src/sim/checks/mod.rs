@@ -24,6 +24,7 @@ pub(crate) mod membership_safety;
 pub(crate) mod monotonicity;
 pub(crate) mod no_early_deadline;
 pub(crate) mod no_vote_during_repair;
+pub(crate) mod revocation_liveness;
 pub(crate) mod server_identity;
 pub(crate) mod size_limits;
 pub(crate) mod state_machine_safety;

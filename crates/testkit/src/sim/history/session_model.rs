@@ -14,8 +14,8 @@ use atomix_protocol::{
     ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term, codec,
 };
 use atomix_resource::Operation;
-use atomix_session::Outcome;
 use atomix_session::table::Limits;
+use atomix_session::{Intervention, Outcome};
 use bytes::Bytes;
 
 use crate::sim::checks::{Check, Failure, Invariant, Subject};
@@ -52,6 +52,8 @@ pub(crate) struct SessionRecord {
     pub(crate) events: Vec<ExpectedEvent>,
     /// Index of the entry after which the session gets no more events.
     pub(crate) given_up: Option<Index>,
+    /// Term in which the session was expelled.
+    pub(crate) expelled_in: Option<Term>,
 }
 
 /// Effect of a command.
@@ -174,6 +176,11 @@ impl Model {
             Some(SessionEntry::Close(close)) => ended = self.end(close.session, EndReason::Closed),
             Some(SessionEntry::Expire(expire)) if expire.decided_in == term => {
                 ended = self.end(expire.session, EndReason::Expired);
+                let expelled_in = self.sessions.get(&expire.session).and_then(|record| record.expelled_in);
+                self.note(
+                    Situation::ExpulsionAcrossLeaders,
+                    expelled_in.is_some_and(|earlier| earlier < term),
+                );
             }
             Some(SessionEntry::Acknowledge(list)) => {
                 self.note(Situation::AcknowledgeFolded, !list.is_empty());
@@ -195,7 +202,24 @@ impl Model {
             _ => {}
         }
         events.into_iter().try_for_each(|(session, events)| self.add_events(term, session, &events))?;
+        self.note_interventions(term);
         Ok(ended)
+    }
+
+    /// Records what the last entry has done on behalf of operators. An expelled session gets no more events.
+    fn note_interventions(&mut self, term: Term) {
+        for intervention in self.reference.table.interventions() {
+            self.situations.push(match intervention {
+                Intervention::Revoked { .. } => Situation::GrantRevoked,
+                Intervention::Ignored { .. } => Situation::RevocationIgnored,
+                _ => Situation::SessionEndedByOperator,
+            });
+            if let Some(record) = intervention.expelled().and_then(|session| self.sessions.get_mut(&session))
+            {
+                record.given_up.get_or_insert(self.applied);
+                record.expelled_in.get_or_insert(term);
+            }
+        }
     }
 
     /// Records a situation if it has occurred.

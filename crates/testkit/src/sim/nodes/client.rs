@@ -104,6 +104,9 @@ pub(crate) struct Client {
     pub(crate) active: bool,
     /// Whether the client has left for good.
     pub(crate) retired: bool,
+    /// The last session of which the client has learned that it is expelled, and its validity at that time. A
+    /// program may still rely on that validity.
+    pub(crate) expelled: Option<(SessionId, LocalTime)>,
     pub(crate) contender: Contender,
     pub(crate) watcher: Watcher,
     name: ClientId,
@@ -145,6 +148,7 @@ impl Client {
             paused: 0,
             active: true,
             retired: false,
+            expelled: None,
             contender: Contender::new(seed, number),
             watcher: Watcher::new(seed, number, role.slow),
             name: ClientId(random.token()),
@@ -213,8 +217,10 @@ impl Client {
     /// The session has ended. Returns `false` if the program must drop its guards before the next session can
     /// open.
     pub(crate) fn ends_session(&mut self) -> bool {
-        let expired = self.ask_core(Core::end).flatten() == Some(SessionEnd::Expired);
-        let recovers = expired && !self.session.outlived;
+        use SessionEnd::{EndedByOperator, Expired, RevocationIgnored};
+        let end = self.ask_core(Core::end).flatten();
+        let recovers =
+            matches!(end, Some(Expired | EndedByOperator | RevocationIgnored)) && !self.session.outlived;
         if recovers && self.application.as_ref().is_some_and(Application::delays_recovery) {
             return false;
         }
@@ -226,6 +232,7 @@ impl Client {
 
     /// All servers were restored to the state at `applied`.
     pub(crate) fn outlive(&mut self, applied: Index) {
+        self.expelled = None;
         self.session.outlived = self.session.id.is_some() && !self.is_over();
         self.session.ahead = self.session.outlived && applied < self.session.observed;
         for submitted in self.session.commands.values_mut() {

@@ -103,6 +103,14 @@ situations! {
     StaleWriteRefused "stale write refused by what is guarded" FULL;
     /// A lock was revoked from its holder.
     LockRevoked "lock revoked" FULL;
+    /// An operator revoked a grant.
+    GrantRevoked "grant revoked by an operator" FULL;
+    /// A session was expelled, because it kept a revoked grant.
+    RevocationIgnored "revocation ignored" FULL;
+    /// An operator ended a session.
+    SessionEndedByOperator "session ended by an operator" FULL;
+    /// Another leader than the one that expelled a session let it expire.
+    ExpulsionAcrossLeaders "expulsion across a leader change" FULL;
     /// A client had seen a later state than that of a restored backup.
     ClientOutlivedRestore "client ahead of a restored cluster" FULL;
     /// A majority worked alone, while the other servers were stopped or cut off.

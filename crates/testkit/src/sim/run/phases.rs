@@ -26,6 +26,7 @@ impl World {
         // A drawn run completes the events of this moment, so that its plan can name the time.
         self.run(options.plan.as_ref().map_or(self.now, |plan| plan.until), |_| false)?;
         self.faults.healed_at = Some(self.now);
+        self.workload.results.lock().operators_rest = true;
         self.heal()?;
         if self.end_without_recovery(options.events)? {
             return Ok(());
@@ -41,6 +42,7 @@ impl World {
         self.expect_repairs()?;
         self.run(self.now + LONGEST, |world| world.scheduler.events >= options.events)?;
         self.expect_quiet()?;
+        self.expect_revocations()?;
         self.expect_agreement()?;
         self.expect_events()?;
         self.expect_applications()?;

@@ -33,7 +33,7 @@ impl User {
     /// Leads for a while. After it has resigned, the client must not be leader.
     async fn lead(&mut self, election: &DistributedLeaderElection, leadership: Leadership) -> Check {
         let epoch = leadership.epoch();
-        self.count_on(leadership.fencing_token(), leadership.lost()).await;
+        self.count_on(leadership.fencing_token(), leadership.lost(), || leadership.loss()).await;
         let resigned = self.random.chance(0.5) && leadership.resign().await.is_ok();
         let still_leads = resigned && matches!(election.is_leader(epoch).await, Ok(true));
         check!(Invariant::ResourceGuarantees, !still_leads, "the client resigned {epoch:?}, and leads")

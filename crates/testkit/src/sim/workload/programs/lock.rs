@@ -59,7 +59,7 @@ impl User {
     }
 
     async fn hold(&mut self, guard: LockGuard) {
-        self.count_on(guard.fencing_token(), guard.lost()).await;
+        self.count_on(guard.fencing_token(), guard.lost(), || guard.loss()).await;
         if self.random.chance(0.5) {
             self.work_until(guard.unlock()).await;
         }

@@ -17,6 +17,7 @@ mod map;
 mod own_data;
 mod permits;
 mod queue;
+mod revocation;
 mod tasks;
 mod topic;
 
@@ -31,8 +32,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_collections::Versioned;
-use atomix_protocol::Index;
+use atomix_protocol::{Index, SessionId};
 use atomix_resource::fencing::FencingToken;
+use atomix_resource::grant::Loss;
 use atomix_resource::{Registry, ResourceHandle, Session, Sharing, management, open};
 use parking_lot::Mutex;
 
@@ -79,6 +81,8 @@ pub(crate) struct Board {
     pub(crate) held: Vec<FencingToken>,
     /// Number of guards that the workloads keep without using them.
     pub(crate) forgotten: usize,
+    /// Number of revoked grants that the workloads keep.
+    pub(crate) ignored: usize,
     /// Shares of resources that the workloads hold.
     pub(crate) shares: Vec<Share>,
     /// Known content of the first release's map.
@@ -114,6 +118,10 @@ pub(crate) struct SharedResults {
     /// For each round of the barrier, whether a client was the last party.
     rounds: BTreeMap<Index, bool>,
     bus: bus_calls::Network,
+    /// The sessions that an operator may end.
+    sessions: BTreeSet<SessionId>,
+    /// Whether operators revoke no more grants, and end no more sessions.
+    pub(crate) operators_rest: bool,
 }
 
 impl SharedResults {
@@ -207,6 +215,7 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::end_resource));
         tasks.push(user().repeat(User::use_task_queue));
     }
+    tasks.push(user().repeat(User::intervene));
     tasks
 }
 
@@ -294,9 +303,15 @@ impl User {
 
     /// Holds a lock for a while, or until it is lost. The program of a recovering client may then keep the
     /// guard without using it.
-    async fn count_on(&mut self, token: FencingToken, lost: impl Future<Output = ()>) {
+    async fn count_on(
+        &mut self,
+        token: FencingToken,
+        lost: impl Future<Output = ()>,
+        loss: impl FnOnce() -> Option<Loss>,
+    ) {
         self.board.borrow_mut().held.push(token);
         self.work_until(lost).await;
+        self.may_ignore(loss()).await;
         self.board.borrow_mut().held.retain(|held| *held != token);
         if self.session.client().is_some() && self.random.chance(0.2) {
             self.board.borrow_mut().forgotten += 1;

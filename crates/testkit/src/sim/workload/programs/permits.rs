@@ -1,6 +1,6 @@
 //! Workload of a read-write lock and a semaphore. Together, clients must never hold more than there is.
 
-use atomix_coordination::{DistributedReadWriteLock, DistributedSemaphore};
+use atomix_coordination::{DistributedReadWriteLock, DistributedSemaphore, Loss};
 
 use super::{Pass, READ_WRITE_LOCK, RESIZED_SEMAPHORE, SEMAPHORE, Share, User, before};
 
@@ -20,10 +20,10 @@ impl User {
             let share = |part| Share { path: READ_WRITE_LOCK, part, whole: u32::MAX };
             if self.random.chance(0.3) {
                 if let Some(Ok(guard)) = before(lock.write(), self.sleep(patience)).await {
-                    self.use_share(share(u32::MAX), guard.valid_for().is_zero(), guard.lost()).await;
+                    self.use_share(share(u32::MAX), guard.lost(), || guard.loss()).await;
                 }
             } else if let Some(Ok(guard)) = before(lock.read(), self.sleep(patience)).await {
-                self.use_share(share(1), guard.valid_for().is_zero(), guard.lost()).await;
+                self.use_share(share(1), guard.lost(), || guard.loss()).await;
             }
             if lock.readers().await.is_err() || self.think().await.is_err() {
                 break;
@@ -41,7 +41,7 @@ impl User {
             let patience = self.patience();
             if let Some(Ok(permit)) = before(semaphore.acquire(part), self.sleep(patience)).await {
                 let share = Share { path: SEMAPHORE, part, whole: PERMITS };
-                self.use_share(share, permit.valid_for().is_zero(), permit.lost()).await;
+                self.use_share(share, permit.lost(), || permit.loss()).await;
             }
             if semaphore.available().await.is_err() || self.think().await.is_err() {
                 break;
@@ -66,7 +66,7 @@ impl User {
                 semaphore.set_permits(self.number_of_permits()).await?;
             } else if let Some(Ok(permit)) = self.patiently(semaphore.acquire(part)).await {
                 let share = Share { path, part, whole: MOST_PERMITS };
-                self.use_share(share, permit.valid_for().is_zero(), permit.lost()).await;
+                self.use_share(share, permit.lost(), || permit.loss()).await;
             }
             self.think().await?;
         }
@@ -78,10 +78,16 @@ impl User {
         self.random.below(u64::from(MOST_PERMITS) + 1) as u32
     }
 
-    async fn use_share(&mut self, share: Share, is_lost: bool, lost: impl Future<Output = ()>) {
-        if !is_lost {
+    async fn use_share(
+        &mut self,
+        share: Share,
+        lost: impl Future<Output = ()>,
+        loss: impl Fn() -> Option<Loss>,
+    ) {
+        if loss().is_none() {
             self.board.borrow_mut().shares.push(share);
             self.work_until(lost).await;
+            self.may_ignore(loss()).await;
             self.board.borrow_mut().shares.retain(|other| other.path != share.path);
         }
     }
