@@ -1,0 +1,75 @@
+//! `atomix revoke` and `atomix session end`.
+
+use std::fs;
+
+use atomix_cli::cluster::until;
+use serde_json::Value;
+
+use crate::support::jobs::{lock_run, status};
+use crate::support::process::{Process, start};
+use crate::support::run::{WAIT, run};
+use crate::support::servers::cluster;
+
+const HANGS: &[&str] = &["sh", "-c", "echo begun; cat"];
+
+/// Waits until a client waits at a lock or an election. Returns the status.
+async fn awaited(all: &str, kind: &str, path: &str) -> Value {
+    let look = async || {
+        let status = run(&[kind, "status", path, "--json", "--cluster", all]).await;
+        let status: Value = serde_json::from_str(&status.out).ok()?;
+        (status["waiting"] == 1 || status["candidates"][0].is_u64()).then_some(status)
+    };
+    until("a waiting client", WAIT, look).await.expect("it waits")
+}
+
+async fn begun(arguments: &[&str]) -> Process {
+    let mut process = start(arguments);
+    assert_eq!(process.line().await, "begun");
+    process
+}
+
+#[tokio::test]
+async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session() {
+    let (cluster, all) = cluster(1).await;
+    let job = lock_run(&all, "/job", &["--session-timeout", "2s"], HANGS);
+    run(&["revoke", "/job", "--cluster", &all]).await.check(1, &["no client holds /job"]);
+    let first = begun(&job).await;
+    let mut second = start(&job);
+    let token = awaited(&all, "lock", "/job").await["holder"]["token"].to_string();
+
+    let revoke = ["revoke", "/job", "--token", &token, "--grace", "1m", "--cluster", &all];
+    let revoked = run(&revoke).await;
+    revoked.check(0, &[]);
+    assert!(revoked.out.starts_with("revoked /job from session "), "{revoked:?}");
+    first.ended().await.check(5, &["an operator has revoked it"]);
+    assert_eq!(second.line().await, "begun");
+    run(&revoke).await.check(1, &["another one has"]);
+
+    let third = start(&lock_run(&all, "/job", &[], &["true"]));
+    let session = awaited(&all, "lock", "/job").await["holder"]["session"].to_string();
+    let end = ["session", "end", &session, "--cluster", &all];
+    run(&end).await.check(0, &[]);
+    second.ended().await.check(5, &["an operator has ended the session"]);
+    third.ended().await.check(0, &[]);
+    run(&end).await.check(1, &["is not open"]);
+    assert_eq!(status(&all, "/job").await, "free, 0 waiting");
+
+    let log = fs::read_to_string(cluster.log(0)).expect("a log");
+    for words in ["an operator has revoked a grant", "an operator has ended a session"] {
+        assert!(log.lines().any(|line| line.contains(words) && line.contains("anonymous")), "{log}");
+    }
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
+async fn the_standby_leads_after_a_revocation_and_the_deposed_process_stands_again() {
+    let (cluster, all) = cluster(1).await;
+    let candidate = [&["election", "run", "/service", "--cluster", &all, "--"], HANGS].concat();
+    let _first = begun(&candidate).await;
+    let mut standby = start(&candidate);
+    let next = awaited(&all, "election", "/service").await["candidates"][0].clone();
+    run(&["revoke", "/service", "--cluster", &all]).await.check(0, &[]);
+    assert_eq!(standby.line().await, "begun");
+    assert_eq!(awaited(&all, "election", "/service").await["leader"]["session"], next);
+    cluster.stop().await.expect("stopped");
+}
