@@ -5,6 +5,7 @@ mod election;
 mod group;
 mod lock;
 mod management;
+mod revocation;
 mod shared_grants;
 mod tasks;
 mod topic;

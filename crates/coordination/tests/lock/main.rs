@@ -4,5 +4,6 @@
 
 mod drops;
 mod guards;
+mod revocations;
 mod scenarios;
 mod support;

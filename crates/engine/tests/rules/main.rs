@@ -9,6 +9,7 @@ mod clients;
 mod damaged_log;
 mod events;
 mod expiry;
+mod expulsions;
 mod failed_disk;
 mod failover;
 mod full_disk;

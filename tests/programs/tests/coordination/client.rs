@@ -136,6 +136,10 @@ impl Client {
         if self.one_in(6) { timeout(self.millis(0..30), call).await.ok() } else { Some(call.await) }
     }
 
+    pub(crate) fn has_faults(&self) -> bool {
+        self.run.phase.get() == Phase::Faults
+    }
+
     pub(crate) fn random(&self, range: Range<u64>) -> u64 {
         self.process.random(range)
     }

@@ -18,5 +18,6 @@ mod guards;
 mod ledger;
 mod locks;
 mod resizing;
+mod revocations;
 mod succession;
 mod topic;

@@ -81,6 +81,8 @@ pub(super) fn management() -> Table {
             writes delete: atomix.delete(&x.path).await?;
             writes delete_forced: atomix.delete_forced(&x.path).await?;
             calls resume: atomix.resume(&x.path).await?;
+            calls revoke: atomix.revoke(&format!("{}-free", x.path), Revocation::new()).await?;
+            calls end_session: atomix.end_session(SessionId(u64::MAX)).await?;
             calls exists: atomix.exists(&x.path).await?;
             calls keys: atomix.keys(&x.path).await?;
             calls keys_of: atomix.keys_of::<DistributedCountDownLatch>(&x.path).await?;
