@@ -133,6 +133,7 @@ async fn execute(
         Command::Latch(args) => coordination::run_latch(args).await?,
         Command::Topic(args) => topic::run(args).await?,
         Command::Delete { at, force } => management::delete(&at, force).await?,
+        Command::Revoke(args) => crate::resources::revocation::revoke(&args).await?,
         Command::Resume(at) => management::resume(&at).await?,
         Command::Exists(at) => management::exists(&at).await?,
         Command::List { under, cluster } => management::list(&under, &cluster).await?,
@@ -144,6 +145,9 @@ async fn execute(
         }
         Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register)?,
         Command::Status(args) => status::run(&args).await?,
+        Command::Session(crate::args::Session::End(args)) => {
+            crate::resources::revocation::end_session(&args).await?
+        }
         Command::Member(args) => member::run(args).await?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,
         Command::DemoMember(args) => demo::member::run(args).await?,

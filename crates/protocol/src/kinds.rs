@@ -52,3 +52,4 @@ pub(crate) const BACKUP: u8 = 64;
 pub(crate) const COUNTERS: u8 = 65;
 pub(crate) const DENIED: u8 = 66;
 pub(crate) const QUERY_COUNT: u8 = 67;
+pub(crate) const EXPELLED: u8 = 71;

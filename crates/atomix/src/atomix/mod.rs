@@ -1,6 +1,7 @@
 //! A client of a cluster, and the way to its resources.
 
 mod builder;
+mod revoking;
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 /// | find or delete resources | [`exists`](Atomix::exists), [`keys`](Atomix::keys), [`delete`](Atomix::delete) |
 /// | follow the [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
 /// | see other clients, holders and waiters | [`sessions`](Atomix::sessions), [`participants`](Atomix::participants) |
+/// | take a lock away, or end a session | [`revoke`](Atomix::revoke), [`end_session`](Atomix::end_session) |
 /// | operate the cluster | [`permissions`](Atomix::permissions), [`back_up`](Atomix::back_up) |
 ///
 /// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the

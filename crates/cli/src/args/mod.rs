@@ -6,6 +6,7 @@ mod data;
 mod help;
 mod log;
 mod member;
+mod revocation;
 mod serve;
 mod session;
 pub(crate) mod sources;
@@ -19,7 +20,7 @@ use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
 pub(crate) use self::{
-    access::*, coordination::*, data::*, log::*, member::*, serve::*, session::*, tasks::*,
+    access::*, coordination::*, data::*, log::*, member::*, revocation::*, serve::*, session::*, tasks::*,
 };
 
 const EXAMPLES: &str = "\
@@ -120,7 +121,8 @@ Examples:
 
 Exits with 1 if there is no resource, or if a client holds something of it, such as a lock. With --force, the holder loses it first. The
 command then waits until the holder has released it, or the holder's session has ended. If that takes longer than --timeout, it exits with 4,
-and the resource goes later. Until then, the cluster grants nothing at this path.")]
+and the resource goes later. Until then, the cluster grants nothing at this path. Waiting clients fail: to let them go on, use `atomix revoke`
+instead. That command also ends the session of a holder that does not let go.")]
     Delete {
         #[command(flatten)]
         at: At,
@@ -128,6 +130,8 @@ and the resource goes later. Until then, the cluster grants nothing at this path
         #[arg(long)]
         force: bool,
     },
+    /// Takes a lock, permits or a leadership away from the holder; the next in line goes on
+    Revoke(Revoke),
     /// Resumes a resource that has stopped
     #[command(after_help = "\
 Example:
@@ -213,6 +217,9 @@ Examples:
 
 Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
     Status(ClusterQuery),
+    /// Ends the session of a client
+    #[command(subcommand)]
+    Session(Session),
     /// Checks or prints the data directory of a stopped server
     #[command(subcommand)]
     Log(Log),
@@ -240,6 +247,12 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
     /// Creates a directory, prints its path, and removes it when standard input closes
     #[command(hide = true)]
     Guard { place: PathBuf },
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Session {
+    /// Ends a session; what it holds goes to others after its timeout
+    End(EndSession),
 }
 
 /// How to reach a cluster.

@@ -6,6 +6,7 @@ pub(crate) mod holders;
 pub(crate) mod management;
 pub(crate) mod map;
 pub(crate) mod queue;
+pub(crate) mod revocation;
 pub(crate) mod set;
 pub(crate) mod tasks;
 pub(crate) mod topic;

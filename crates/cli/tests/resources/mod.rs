@@ -6,6 +6,7 @@ mod group;
 mod holders;
 mod lock;
 mod management;
+mod revocation;
 mod shared_grants;
 mod tasks;
 mod topic;

@@ -18,6 +18,7 @@ use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
+use atomix_protocol::expulsion::{Expulsion, REVOCATIONS};
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
@@ -35,6 +36,7 @@ use self::state::{Instance, Slot, State};
 use self::stopped::{CallOutcome, Notification, guarded, is_guarded};
 use crate::fencing::{TokenCheck, wire};
 use crate::path::is_valid_path;
+use crate::revocation::Progress;
 use crate::state::context::{Caller, CommandContext, QueryContext};
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, kind_name};
@@ -67,6 +69,8 @@ pub struct Registry {
     is_before_event_room: bool,
     /// Whether this registry stands for a version without the level [`CLIENTS`].
     is_before_clients: bool,
+    /// Whether this registry stands for a version without the level [`REVOCATIONS`].
+    is_before_revocations: bool,
 }
 
 impl Registry {
@@ -99,6 +103,7 @@ impl Registry {
             self.keeps_unwritten |= kind == unwritten::LEVEL;
             self.is_before_event_room |= kind == EVENT_ROOM;
             self.is_before_clients |= kind == CLIENTS;
+            self.is_before_revocations |= kind == REVOCATIONS;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -114,6 +119,11 @@ impl Registry {
     /// Returns whether this registry offers the level at which unwritten resources are removed.
     pub(crate) fn can_remove_unwritten(&self) -> bool {
         !self.keeps_unwritten && self.kinds.values().any(|kind| kind.is_removed_unwritten)
+    }
+
+    /// Returns whether this registry offers the level at which operators revoke grants and end sessions.
+    pub(crate) fn can_revoke(&self) -> bool {
+        !self.is_before_revocations && !self.kinds.is_empty()
     }
 
     pub(crate) fn open(
@@ -321,6 +331,9 @@ impl StateMachine for Registry {
         };
         match Envelope::decode(command) {
             Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
+            Ok(Envelope::Open(open)) if self.is_order(cx, &open) => {
+                self.state.apply_order(cx, session, &open)
+            }
             Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
             Ok(Envelope::Operation(operation, body)) => {
                 self.command(cx, session, operation, &body, None).into_bytes()
@@ -344,6 +357,7 @@ impl StateMachine for Registry {
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            Err(_) if let Some(progress) = Progress::decode(query) => self.state.progress(&progress),
             // `Open` and `Delete` are commands, not queries.
             _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }
@@ -379,6 +393,7 @@ impl StateMachine for Registry {
         if cx.is_closing() {
             self.note_closing(session);
         }
+        self.state.revocations.session_ended(cx.index(), session);
         // From now on, `Context::has_ended` returns `true` for this session in every resource.
         let mut cleaned = self.state.ending.get(&session).copied().flatten();
         self.state.ending.insert(session, cleaned);
@@ -402,6 +417,7 @@ impl StateMachine for Registry {
     }
 
     fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        self.state.end_grace(cx, timer);
         // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
         // is ignored.
         if let Some(resource) = self.state.timers.remove(&timer) {
@@ -425,6 +441,7 @@ impl StateMachine for Registry {
             (OVERSIZE, has_revisions),
             (wire::LEVEL, self.can_ask_locks()),
             (unwritten::LEVEL, self.can_remove_unwritten()),
+            (REVOCATIONS, self.can_revoke()),
         ];
         for (feature, is_offered) in features {
             if is_offered {
@@ -439,6 +456,10 @@ impl StateMachine for Registry {
         query: &ListParticipants,
     ) -> Box<dyn Iterator<Item = ResourceParticipants<'_>> + '_> {
         self.state.participants(query)
+    }
+
+    fn expulsion(&self, session: SessionId) -> Option<Expulsion> {
+        self.state.revocations.expulsion(session)
     }
 
     fn access(&self) -> Option<&dyn Access> {
