@@ -13,6 +13,7 @@ pub(crate) struct Arguments {
     pub(crate) revision: Option<LitInt>,
     pub(crate) right: Option<Ident>,
     pub(crate) readers: Option<ExprArray>,
+    pub(crate) frees: Option<ExprArray>,
 }
 
 const EXAMPLE: &str = "`#[resource(kind = \"theatre/hall\", handle = DistributedHall)]`";
@@ -24,11 +25,12 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
     let mut revision = None;
     let mut right = None;
     let mut readers = None;
+    let mut frees = None;
     while !input.is_empty() {
         let name: Ident = input.parse()?;
-        if !["kind", "handle", "event", "revision", "right", "readers"].iter().any(|known| name == known) {
+        if !["kind", "handle", "event", "revision", "right", "readers", "frees"].iter().any(|known| name == known) {
             let known =
-                "unknown argument; there are `kind`, `handle`, `event`, `revision`, `right` and `readers`";
+                "unknown argument; there are `kind`, `handle`, `event`, `revision`, `right`, `readers` and `frees`";
             return Err(Error::new(name.span(), known));
         }
         input
@@ -40,6 +42,7 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
             "event" => event.replace(Type::parse(input)?).is_none(),
             "right" => right.replace(input.parse::<Ident>()?).is_none(),
             "readers" => readers.replace(input.parse::<ExprArray>()?).is_none(),
+            "frees" => frees.replace(input.parse::<ExprArray>()?).is_none(),
             _ => revision.replace(input.parse::<LitInt>()?).is_none(),
         };
         if !is_new {
@@ -65,6 +68,7 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
         revision,
         right,
         readers,
+        frees,
     })
 }
 

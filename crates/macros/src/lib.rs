@@ -29,6 +29,7 @@ use crate::definition::Definition;
 /// | `revision = 2` | revision of the code, 1 by default: raise it when you have mended the cause of a panic |
 /// | `right = Own` | the right that creates the resource and sends its commands, `Write` by default |
 /// | `readers = [3, 4]` | numbers of the commands that need only the right to read, such as those that begin a watch |
+/// | `frees = [5]` | numbers of the commands that only remove data or release something; they pass above the quota and on a full disk |
 ///
 /// | method | called |
 /// |---|---|

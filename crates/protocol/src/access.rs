@@ -96,6 +96,9 @@ pub enum Limit {
     BytesInFlight,
     /// Bytes per second that one client adds to the log.
     LogRate,
+    /// Bytes of all resources together: the quota of the state. At the quota, a leader refuses commands that
+    /// may add data, from every client. By default there is none.
+    StateBytes,
 }
 
 impl Limit {
@@ -108,6 +111,7 @@ impl Limit {
         Limit::Handles,
         Limit::BytesInFlight,
         Limit::LogRate,
+        Limit::StateBytes,
     ];
 
     /// Returns the name of the setting.
@@ -132,6 +136,7 @@ impl Limit {
             Limit::Handles => ("max-session-handles", 100_000),
             Limit::BytesInFlight => ("max-client-bytes-in-flight", 16 << 20),
             Limit::LogRate => ("max-client-log-bytes-per-second", 64 << 20),
+            Limit::StateBytes => ("max-state-bytes", u64::MAX),
         }
     }
 }

@@ -56,6 +56,7 @@ mod parts;
 pub mod peer;
 pub mod question;
 pub mod session;
+pub mod sizes;
 pub mod status;
 pub mod stop;
 pub mod text;

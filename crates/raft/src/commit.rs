@@ -52,6 +52,20 @@ impl Raft {
         self.server.log.compact(compactable);
     }
 
+    /// Does the same as [`Raft::release_compactable`], and keeps no tail before the newest snapshot. A
+    /// follower whose disk has no room for these entries then gets the snapshot.
+    pub fn release_snapshotted(&mut self) {
+        let snapshots = &mut self.server.snapshots;
+        snapshots.tail = snapshots.tail.max(snapshots.published_index());
+        self.release_compactable();
+    }
+
+    /// Returns the bytes of the entries that are not applied yet.
+    #[must_use]
+    pub fn unapplied_bytes(&self) -> u64 {
+        self.server.log.bytes_behind(self.server.snapshots.applied.index)
+    }
+
     /// Reports that the state machine has applied all entries through `index`.
     ///
     /// # Panics

@@ -155,9 +155,9 @@ impl ResourceError {
     /// Converts the error of a command that the client sends again by itself. After a passing refusal, it may
     /// still take effect.
     pub(crate) fn sent_again(self) -> Self {
-        use NotDone::{Busy, Full, TooFast, TooManyBytes};
+        use NotDone::{Busy, Full, OverQuota, TooFast, TooManyBytes};
         match self {
-            ResourceError::NotDone(reason @ (Busy | Full | TooFast | TooManyBytes)) => {
+            ResourceError::NotDone(reason @ (Busy | Full | OverQuota | TooFast | TooManyBytes)) => {
                 ResourceError::Unknown(format!("{reason}; the client sends it again"))
             }
             error => error,

@@ -158,6 +158,8 @@ pub use crate::registry::Registry;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+#[doc(hidden)]
+pub use crate::state::size::{StateSize, decode_as};
 pub use crate::state::{operation, ordered, parts};
 pub use crate::ttl::{Lifetime, Ttl};
 pub use crate::version::{Version, Versioned};

@@ -30,6 +30,7 @@ pub use client::shared::{Clock, CoreSession, Due, SharedCore};
 pub use server::access::{Access, Action, Scope, Usage};
 pub use server::digests::Traced;
 pub use server::levels::{EVENT_ROOM, KindLevel, LEADERSHIPS, Levels};
+pub use server::sizes::{Growth, Measured, Measurement, Sizes};
 pub use server::state_machine::{
     Context, Publication, Published, QueryContext, RestoreError, Savepoint, Slice, SnapshotSource,
     StateMachine,

@@ -3,10 +3,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Refusal, Verdict};
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, SessionId, Slice, TimerId,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext, Resource, SessionId, Slice, TimerId, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Arrive, BarrierOperations, Inspect, Inspection, Leave};
@@ -57,11 +54,17 @@ impl Barrier {
 
 impl Resource for Barrier {
     const KIND: &'static str = "std/barrier";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Arrive::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
     type Operations = BarrierOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(self.arrived.size())
+    }
 
     fn create(parties: Option<u32>) -> Result<Self, BadConfiguration> {
         let parties =

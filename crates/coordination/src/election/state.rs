@@ -4,10 +4,7 @@
 
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Verdict, Wait};
 use atomix_resource::parts::Watchers;
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
-    QueryContext, Resource, Right, SessionId, Slice, TimerId,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation, QueryContext, Resource, Right, SessionId, Slice, TimerId, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{
@@ -45,12 +42,18 @@ impl Election {
 
 impl Resource for Election {
     const KIND: &'static str = "std/election";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER, Evict::NUMBER, Unwatch::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Stand::NUMBER, Promote::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
     type Operations = ElectionOperations;
     type Configuration = ();
     type Event = ElectionEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(self.candidates.size().with_requests(self.watchers.len()))
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Election { candidates: Grants::new(Exclusive::default()), watchers: Watchers::default() })

@@ -3,9 +3,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Verdict};
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, serve_grants,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, serve_grants, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Await, CountDown, Inspect, Inspection, LatchOperations, Leave};
@@ -34,10 +32,15 @@ pub struct Latch {
 
 impl Resource for Latch {
     const KIND: &'static str = "std/latch";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[CountDown::NUMBER, Leave::NUMBER];
     const COMMANDS_OF_READERS: &'static [u16] = &[Await::NUMBER, Leave::NUMBER];
     type Operations = LatchOperations;
     type Configuration = Option<u64>;
     type Event = GrantEvent<()>;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(self.waiting.size())
+    }
 
     fn create(count: Option<u64>) -> Result<Self, BadConfiguration> {
         let count = count.ok_or(BadConfiguration)?;

@@ -3,10 +3,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
-    serve_grants,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right, serve_grants, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Share, Shares};
@@ -20,12 +17,18 @@ pub struct Lock(Grants<Permits>);
 
 impl Resource for Lock {
     const KIND: &'static str = "std/lock";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER, Share::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
     type Operations = LockOperations;
     type Configuration = ();
     type Event = GrantEvent<()>;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(self.0.size())
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Lock(Grants::new(Permits::new(ALL))))

@@ -1,10 +1,7 @@
 //! The replicated state of a topic.
 
 use atomix_resource::parts::Watchers;
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, SessionId, Slice,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext, Resource, SessionId, Slice, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Publish, Subscribe, Subscriptions, TopicEvent, TopicOperations, Unsubscribe};
@@ -18,12 +15,18 @@ pub struct Topic {
 
 impl Resource for Topic {
     const KIND: &'static str = "std/topic";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Unsubscribe::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Publish::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Subscribe::NUMBER, Unsubscribe::NUMBER];
     type Operations = TopicOperations;
     type Configuration = ();
     type Event = TopicEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(StateSize::of_requests(self.subscriptions.len()))
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Topic { subscriptions: Watchers::default() })

@@ -7,9 +7,11 @@ use atomix_protocol::codec;
 use atomix_protocol::envelope::{DeleteReply, DeleteResource, Envelope};
 use atomix_protocol::question::List;
 pub use atomix_protocol::question::Listed;
+pub use atomix_protocol::sizes::ResourceSize;
 use atomix_protocol::stop::{Resume, ResumeReply};
 use atomix_session::Session;
 
+pub use super::sizes::sizes;
 use crate::error::ResourceError;
 use crate::path::{full_path, is_valid_path};
 

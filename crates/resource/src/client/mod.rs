@@ -12,6 +12,7 @@ pub(crate) mod joinable;
 pub mod management;
 pub(crate) mod opening;
 pub(crate) mod per_session;
+mod sizes;
 pub mod stream;
 pub(crate) mod value_watch;
 pub(crate) mod view;

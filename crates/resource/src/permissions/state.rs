@@ -36,11 +36,18 @@ pub struct Permissions {
 
 impl Resource for Permissions {
     const KIND: &'static str = "std/permissions";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Remove::NUMBER, Clear::NUMBER, RemoveToken::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Add::NUMBER, AddToken::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Manage;
     type Operations = PermissionOperations;
     type Configuration = ();
     type Event = NoEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        let entries = self.rules.len() + self.tokens.len();
+        Some(StateSize::new(entries, entries * ENTRY_BYTES))
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{RestoreError, Slice};
+use atomix_session::{Growth, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::stopped::{Notification, guarded, is_guarded};
@@ -18,6 +18,7 @@ use crate::fencing::FenceRefusal;
 use crate::state::context::{CommandContext, Context, QueryContext};
 use crate::state::operation::{Operations, Reply};
 use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource};
+use crate::state::size::{self, StateSize};
 use crate::state::snapshot;
 
 /// A resource of any kind. Snapshots that are still being written share it.
@@ -71,6 +72,8 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn version(&self) -> u16;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
+    fn counted_size(&self) -> Option<StateSize>;
+    fn count_entries(&self) -> u64;
     fn copied(&self) -> AnyMachine;
     fn may_be_deep(&self) -> bool;
 }
@@ -136,6 +139,15 @@ impl<R: Resource> Machine for R {
         run::<R, _>(|| snapshot::write_state(self, out))
     }
 
+    fn counted_size(&self) -> Option<StateSize> {
+        // The code of a program's own kind may panic.
+        if is_guarded(R::KIND) { None } else { self.state_size() }
+    }
+
+    fn count_entries(&self) -> u64 {
+        run::<R, _>(|| size::count_entries(self))
+    }
+
     fn copied(&self) -> AnyMachine {
         run::<R, _>(|| AnyMachine::new(self.clone()))
     }
@@ -173,6 +185,8 @@ pub(crate) struct Kind {
     pub(crate) confirms_delivery: bool,
     /// Returns whether a leader may log a command with this number, or without one a configuration.
     pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
+    /// Returns what the command with this number and body can do to the size of the state.
+    pub(crate) growth: fn(u16, &Bytes) -> Growth,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
 }
@@ -207,6 +221,7 @@ impl Kind {
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,
+            growth: growth::<R>,
             create,
             restore,
         }
@@ -225,6 +240,19 @@ fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
     };
     // Code that panics does so again when the entry is applied. All servers handle that alike.
     guarded(|| on_large_stack(exceeds)) != Ok(true)
+}
+
+fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
+    let closes = R::Operations::CLOSE == Some(number);
+    if closes || R::COMMANDS_THAT_FREE.contains(&number) || R::is_removal(number, body) {
+        Growth::Frees
+    } else if R::COMMANDS_OF_READERS.contains(&number) {
+        Growth::Reads
+    } else if R::COMMANDS_WITHOUT_DATA.contains(&number) {
+        Growth::Passing
+    } else {
+        Growth::Stores
+    }
 }
 
 fn create<R: Resource>(configuration: &Bytes) -> Result<AnyMachine, BadConfiguration> {

@@ -5,6 +5,7 @@ mod access;
 mod digest;
 mod machine;
 mod reconfiguration;
+mod sizes;
 mod snapshot;
 pub(crate) mod state;
 pub(crate) mod stopped;
@@ -19,11 +20,12 @@ use atomix_protocol::envelope::{
 };
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::List;
+use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext, RestoreError,
-    Slice, SnapshotSource, StateMachine, TimerId, Traced,
+    Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
@@ -36,6 +38,7 @@ use crate::path::is_valid_path;
 use crate::state::context::{Caller, CommandContext, QueryContext};
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, kind_name};
+use crate::state::size::StateSize;
 use crate::unwritten;
 
 /// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
@@ -142,7 +145,7 @@ impl Registry {
                 if has_digests(cx, kind.name) {
                     self.state.digester.begin(cx.index(), cx.time(), id, &*machine);
                 }
-                self.state.add_resource(id, Slot { path, kind: kind.name, machine })
+                self.state.add_resource(id, Slot { path, kind: kind.name, machine, size: StateSize::default() })
             }
         };
         if let Some(found) = self.state.resources.get(&resource).filter(|found| found.kind != kind.name) {
@@ -207,6 +210,7 @@ impl Registry {
             CallOutcome::Stopped(reason) => Reply::stopped(&reason),
             CallOutcome::Missing => return Reply::refused(OperationStatus::Deleted),
         };
+        self.state.totals.note_command(resource, body.len());
         let slot = self.state.resources.get(&resource);
         let is_first_write = self.state.unwritten.contains(resource)
             && slot.is_some_and(|slot| slot.machine.has_written(number));
@@ -339,6 +343,7 @@ impl StateMachine for Registry {
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            Err(_) if let Some(list) = ListSizes::decode(query) => self.state.list_sizes(&list).encode(),
             // `Open` and `Delete` are commands, not queries.
             _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }
@@ -429,6 +434,14 @@ impl StateMachine for Registry {
     }
 
     fn access(&self) -> Option<&dyn Access> {
+        Some(self)
+    }
+
+    fn sizes(&self) -> Option<&dyn Sizes> {
+        Some(self)
+    }
+
+    fn sizes_mut(&mut self) -> Option<&mut dyn Sizes> {
         Some(self)
     }
 

@@ -17,6 +17,7 @@ use super::stopped::{guarded, is_guarded};
 use crate::fencing::Tokens;
 use crate::path::is_valid_path;
 use crate::state::ordered::Ordered;
+use crate::state::size::StateSize;
 use crate::state::snapshot::{read_exact, read_part, write_part, write_value};
 use crate::unwritten::Unwritten;
 
@@ -140,7 +141,8 @@ impl State {
             return Err(RestoreError(format!("resource {id:?} is out of order, or can't be at {path:?}")));
         }
         let machine = (kind.restore)(version, &state)?;
-        self.add_resource(id, Slot { path: path.into(), kind: kind.name, machine });
+        let size = StateSize::new(0, state.len());
+        self.add_resource(id, Slot { path: path.into(), kind: kind.name, machine, size });
         Ok(())
     }
 }

@@ -13,12 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::{Digester, has_digests};
 use super::machine::{AnyMachine, Machine, unshared};
+use super::sizes::Totals;
 use super::stopped::{CallOutcome, StopRecord, guarded, is_guarded, reason};
 use crate::fencing::Tokens;
 use crate::path::counted_prefixes;
 use crate::permissions;
 use crate::state::context::{Context, Work};
 use crate::state::resource::kind_name;
+use crate::state::size::StateSize;
 use crate::unwritten::Unwritten;
 
 /// Most resources that one answer lists.
@@ -73,6 +75,8 @@ pub(crate) struct State {
     pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
     /// What servers compare. Not replicated.
     pub(crate) digester: Digester,
+    /// The size of all resources. Not replicated.
+    pub(crate) totals: Totals,
 }
 
 /// A resource with its path and kind.
@@ -81,6 +85,8 @@ pub(crate) struct Slot {
     pub(crate) path: Arc<str>,
     pub(crate) kind: &'static str,
     pub(crate) machine: AnyMachine,
+    /// Size of the state, as counted or last measured. Not replicated.
+    pub(crate) size: StateSize,
 }
 
 /// A session's opening of a resource.
@@ -94,20 +100,23 @@ pub(crate) struct Instance {
 impl State {
     /// Returns the resources at a path and below it.
     pub(crate) fn list(&self, List { under, after }: &List) -> Vec<Listed> {
-        let below = format!("{}/", under.trim_end_matches('/'));
-        // Only the first page has the path itself.
-        let itself = self.paths.get_key_value(under.as_str()).filter(|_| after.is_empty());
-        let from = if *after > below { Bound::Excluded(after.as_str()) } else { Bound::Included(&*below) };
-        let behind = self.paths.range::<_, str>((from, Bound::Unbounded));
-        let all = itself.into_iter().chain(behind.take_while(|(path, _)| path.starts_with(&below)));
-        let found = all.take(MOST_LISTED).filter_map(|(path, resource)| {
-            let kind = kind_name(self.resources.get(resource)?.kind).into();
-            Some(Listed { path: path.to_string(), kind })
-        });
-        found.collect()
+        let listed = |(_, slot): (_, &Slot)| Listed { path: slot.path.to_string(), kind: kind_name(slot.kind).into() };
+        self.resources_under(under, after).take(MOST_LISTED).map(listed).collect()
     }
 
-    pub(crate) fn add_resource(&mut self, resource: ResourceId, slot: Slot) -> ResourceId {
+    /// Returns the resources at a path and below it whose paths follow `after`.
+    pub(super) fn resources_under(&self, under: &str, after: &str) -> impl Iterator<Item = (ResourceId, &Slot)> {
+        let below = format!("{}/", under.trim_end_matches('/'));
+        // Only the first page has the path itself.
+        let itself = self.paths.get_key_value(under).filter(|_| after.is_empty());
+        let from = if after > &*below { Bound::Excluded(after) } else { Bound::Included(&*below) };
+        let behind = self.paths.range::<_, str>((from, Bound::Unbounded));
+        let all = itself.into_iter().chain(behind.take_while(move |(path, _)| path.starts_with(&below)));
+        all.filter_map(|(_, resource)| Some((*resource, self.resources.get(resource)?)))
+    }
+
+    pub(crate) fn add_resource(&mut self, resource: ResourceId, mut slot: Slot) -> ResourceId {
+        self.totals.add(resource, &mut slot);
         self.paths.insert(slot.path.clone(), resource);
         self.alive.insert(resource);
         for prefix in counted_prefixes(&slot.path) {
@@ -136,6 +145,7 @@ impl State {
                 self.deleted_kinds.insert(resource, slot.kind.into());
             }
             self.digester.forget(resource);
+            self.totals.remove(resource, &slot);
         }
     }
 
@@ -262,6 +272,7 @@ impl State {
                 }
             },
         };
+        self.totals.update(resource, slot);
         if has_granted {
             self.record_token(entry, resource);
         }

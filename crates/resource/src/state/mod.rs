@@ -9,4 +9,5 @@ pub mod ordered;
 pub mod parts;
 pub(crate) mod required;
 pub(crate) mod resource;
+pub(crate) mod size;
 pub(crate) mod snapshot;

@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use super::context::Context;
 use super::operation::Operations;
+use super::size::StateSize;
 use super::snapshot;
 use crate::encoding::Codec;
 use crate::fencing::FenceRefusal;
@@ -73,6 +74,15 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// the caller holds.
     const COMMANDS_OF_READERS: &'static [u16] = &[];
 
+    /// Numbers of the commands that only remove data, or release something. A cluster takes them also when its
+    /// state has reached the quota, and when its disks are full.
+    const COMMANDS_THAT_FREE: &'static [u16] = &[];
+
+    /// Numbers of the commands that add nothing that outlasts their session. A cluster takes them also when its
+    /// state has reached the quota.
+    #[doc(hidden)]
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[];
+
     /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery), so that a
     /// writer waits for the clients that watch. A session that has such a resource open only to read it gets
     /// the timeout of readers. Set it to `false` if no command waits for events.
@@ -129,6 +139,18 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// session has it open any more. A kind that overrides this sets [`Resource::IS_REMOVED_UNUSED`].
     fn is_idle(&self) -> bool {
         false
+    }
+
+    /// Returns whether the arguments of a command make it one that only removes data.
+    #[doc(hidden)]
+    fn is_removal(_command: u16, _body: &Bytes) -> bool {
+        false
+    }
+
+    /// Returns the size of the state, at the cost of reading a few counters. With `None`, servers measure it.
+    #[doc(hidden)]
+    fn state_size(&self) -> Option<StateSize> {
+        None
     }
 
     /// Returns whether the command with this number, which was just applied, has written to a resource that

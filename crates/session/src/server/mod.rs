@@ -8,6 +8,7 @@ pub mod deliveries;
 pub(crate) mod digests;
 pub(crate) mod levels;
 pub mod liveness;
+pub(crate) mod sizes;
 pub(crate) mod state_machine;
 pub mod table;
 mod tally;

@@ -14,6 +14,7 @@ use thiserror::Error;
 use crate::server::access::Access;
 use crate::server::digests::Traced;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
+use crate::server::sizes::Sizes;
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
 
@@ -94,6 +95,17 @@ pub trait StateMachine: Send {
     /// full still logs some of these.
     fn serves_readers(&self, _command: &Bytes) -> bool {
         false
+    }
+
+    /// Returns the sizes of the state. `None`, the default, if this state machine does not know them. The size
+    /// of the newest snapshot then stands for that of the state, and no quota applies.
+    fn sizes(&self) -> Option<&dyn Sizes> {
+        None
+    }
+
+    /// Returns the same as [`StateMachine::sizes`], for a measurement.
+    fn sizes_mut(&mut self) -> Option<&mut dyn Sizes> {
+        None
     }
 
     /// Returns the rules for clients. `None`, the default, if this state machine keeps none.

@@ -1,6 +1,6 @@
 //! The replicated state of an id generator.
 
-use atomix_resource::{Apply, BadConfiguration, CommandContext, NoEvent, Resource};
+use atomix_resource::{Apply, BadConfiguration, CommandContext, NoEvent, Resource, StateSize, Operation};
 use serde::{Deserialize, Serialize};
 
 use super::op::{IdOperations, Take};
@@ -11,10 +11,15 @@ pub struct Ids;
 
 impl Resource for Ids {
     const KIND: &'static str = "std/ids";
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Take::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     type Operations = IdOperations;
     type Configuration = ();
     type Event = NoEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(StateSize::default())
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Ids)

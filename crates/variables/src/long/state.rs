@@ -1,10 +1,7 @@
 //! The replicated state of a number. Each addition is one command, so it counts once.
 
 use atomix_resource::parts::Watchers;
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext,
-    Resource, SessionId, Slice,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, QueryContext, Resource, SessionId, Slice, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Add, Get, LongEvent, LongOperations, Overflow, Set, Unwatch, Watch};
@@ -18,11 +15,16 @@ pub struct Long {
 
 impl Resource for Long {
     const KIND: &'static str = "std/long";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Unwatch::NUMBER];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = LongOperations;
     type Configuration = ();
     type Event = LongEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len()))
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

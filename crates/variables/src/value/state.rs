@@ -3,13 +3,10 @@
 
 use std::time::Duration;
 
-use atomix_resource::fencing::{Fences, Guarded};
+use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
-    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation, QueryContext, Resource, SessionId, Slice, TimerId, Ttl, StateSize, decode_as};
 use serde::{Deserialize, Serialize};
 
 use super::op::{
@@ -32,11 +29,22 @@ pub struct Value {
 
 impl Resource for Value {
     const KIND: &'static str = "std/value";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Unwatch::NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, EndTurn::NUMBER];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = ValueOperations;
     type Configuration = ();
     type Event = ValueEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        let bytes = self.held.as_ref().map_or(0, |held| held.value.len());
+        Some(StateSize::new(self.held.iter().count(), bytes).with_requests(self.watchers.len()))
+    }
+
+    fn is_removal(command: u16, body: &Bytes) -> bool {
+        decode_as::<Set>(command, body).is_some_and(|set| set.value.is_none())
+            || decode_as::<SetKeeping>(command, body).is_some_and(|set| set.value.is_none())
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

@@ -9,24 +9,23 @@ mod items;
 mod schedules;
 mod snapshot;
 mod task;
+mod task_map;
 mod tasks;
 mod waiting;
 
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
-use atomix_resource::{
-    BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Resource, Sequence, SessionId,
-    Slice, TimerId,
-};
+use atomix_resource::{BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Resource, Sequence, SessionId, Slice, TimerId, StateSize};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use self::grants::Grant;
 use self::task::Task;
+use self::task_map::TaskMap;
 use self::waiting::WaitingTasks;
 use super::op::{
-    BATCH_TASKS, Done, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned,
+    self, BATCH_TASKS, Done, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned,
     ScheduleRecord, Unwatch, Watch,
 };
 use super::settings::QueueSettings;
@@ -42,8 +41,8 @@ pub struct Queue {
     settings: QueueSettings,
     waiting: WaitingTasks,
     /// Invariant: each of these tasks has an owner.
-    in_hand: OrdMap<Index, Task>,
-    dead: OrdMap<Index, Task>,
+    in_hand: TaskMap,
+    dead: TaskMap,
     /// The requests that own a task. If the task waits, its owner is late, and can still finish it.
     grants: OrdMap<Caller, Grant>,
     /// The owner of each task. Invariant: derived from `grants`, one to one.
@@ -91,6 +90,8 @@ struct Extension {
 
 impl Resource for Queue {
     const KIND: &'static str = "std/queue";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[op::Pop::NUMBER, op::Take::NUMBER, Done::NUMBER, Leave::NUMBER, op::Remove::NUMBER, op::Clear::NUMBER, op::Discard::NUMBER, Unwatch::NUMBER, op::Declare::NUMBER, op::Claim::NUMBER, op::Extend::NUMBER, Fail::NUMBER, op::Cancel::NUMBER, op::Unschedule::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[op::Revive::NUMBER, op::Configure::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const KEEPS_CONFIGURATION: bool = true;
     const NOTES_CLOSING: bool = true;
@@ -99,6 +100,12 @@ impl Resource for Queue {
     type Operations = QueueOperations;
     type Configuration = Option<QueueSettings>;
     type Event = QueueEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
+        let requests = self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
+        Some(StateSize::new(self.len(), bytes).with_requests(requests))
+    }
 
     fn create(settings: Option<QueueSettings>) -> Result<Self, BadConfiguration> {
         Ok(Queue { settings: settings.unwrap_or_default(), ..Queue::default() })

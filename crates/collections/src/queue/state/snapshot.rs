@@ -132,7 +132,7 @@ impl<'de> Deserialize<'de> for Queue {
         if queue.grants.len() != queue.owners.len() {
             return Err(D::Error::custom("a task has two owners"));
         }
-        let alive = queue.waiting.tasks().iter().chain(&queue.in_hand);
+        let alive = queue.waiting.tasks().iter().chain(queue.in_hand.iter());
         queue.keys = alive.filter_map(|(id, task)| Some((task.key()?.to_owned(), *id))).collect();
         Ok(queue)
     }

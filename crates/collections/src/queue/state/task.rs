@@ -102,8 +102,13 @@ impl Task {
 
     /// Returns about how many bytes the task has in a reply.
     pub(super) fn bytes(&self) -> usize {
+        self.stored_bytes() + 40
+    }
+
+    /// Returns about how many bytes the task has in a snapshot.
+    pub(super) fn stored_bytes(&self) -> usize {
         let errors: usize = self.errors().iter().map(|(_, error)| error.text.len() + 16).sum();
-        self.item.value.len() + self.key().map_or(0, str::len) + errors + 64
+        self.item.value.len() + self.key().map_or(0, str::len) + errors + 24
     }
 
     /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that

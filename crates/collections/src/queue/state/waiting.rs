@@ -12,6 +12,7 @@ use atomix_resource::{ClusterTime, Index};
 use imbl::{OrdMap, OrdSet};
 
 use super::task::{Decliners, Task};
+use super::task_map::TaskMap;
 use crate::queue::op::Reader;
 
 /// The place of a task in the order.
@@ -43,7 +44,7 @@ impl SortKey {
 /// The tasks that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WaitingTasks {
-    tasks: OrdMap<Index, Task>,
+    tasks: TaskMap,
     /// Invariant: derived from `tasks`.
     order: OrdSet<SortKey>,
 }
@@ -51,6 +52,11 @@ pub(super) struct WaitingTasks {
 impl WaitingTasks {
     pub(super) fn len(&self) -> usize {
         self.tasks.len()
+    }
+
+    /// Returns about the bytes that the tasks have in a snapshot.
+    pub(super) fn bytes(&self) -> usize {
+        self.tasks.bytes()
     }
 
     /// Returns all tasks by their ids.

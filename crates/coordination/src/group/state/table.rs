@@ -165,6 +165,11 @@ impl Load {
 }
 
 impl Tasks {
+    /// Returns the size of all tasks, including the held ones.
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.bytes + self.indexes.held_bytes
+    }
+
     pub(super) fn add(&mut self, index: Index, task: Task) {
         if task.stage != TaskStage::Held {
             self.bytes += task.size();

@@ -6,10 +6,7 @@ use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
-    QueryContext, Resource, Right, SessionId, Slice, TimerId, limits,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation, QueryContext, Resource, Right, SessionId, Slice, TimerId, limits, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Acquire, Acquired, Cancel, Inspect, Inspection, LockEvent, LockOperations, Release, Wait};
@@ -52,11 +49,17 @@ impl LockState {
 
 impl Resource for LockState {
     const KIND: &'static str = "lock";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Release::NUMBER, Cancel::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER];
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] = &[Release::NUMBER, Cancel::NUMBER];
     type Operations = LockOperations;
     type Configuration = ();
     type Event = LockEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(StateSize::of_requests(self.holder.iter().count() + self.queue.len()))
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

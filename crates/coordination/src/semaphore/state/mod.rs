@@ -5,10 +5,7 @@
 pub(super) mod limit;
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Verdict};
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
-    serve_grants,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right, serve_grants, StateSize};
 use serde::{Deserialize, Serialize};
 
 use self::limit::Limit;
@@ -23,12 +20,18 @@ pub struct Semaphore(Grants<Limit>);
 
 impl Resource for Semaphore {
     const KIND: &'static str = "std/semaphore";
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER, SetPermits::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
     type Operations = SemaphoreOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;
+
+    fn state_size(&self) -> Option<StateSize> {
+        Some(self.0.size())
+    }
 
     fn create(permits: Option<u32>) -> Result<Self, BadConfiguration> {
         Ok(Semaphore(Grants::new(Limit::new(permits.ok_or(BadConfiguration)?))))

@@ -208,6 +208,13 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         &self.capacity
     }
 
+    /// Returns the size of the holders and the waiters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn size(&self) -> crate::StateSize {
+        crate::StateSize::of_requests(self.held.len() + self.queue.len())
+    }
+
     /// Ends all present grants. Others get what they hold only after their clients have given them back, or
     /// have lost their sessions.
     pub fn revoke(&mut self, cx: &mut Context<'_>) {

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use atomix_resource::Index;
+use atomix_resource::{Index, ordered};
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::de::Visitor;
@@ -18,39 +18,84 @@ use crate::map::table::span::Span;
 
 /// Longest key that needs no more room than a pointer to it would.
 const SHORT: usize = 22;
+/// Bytes of an entry in a snapshot beside its key and its value: two lengths and the version.
+const ENTRY_BYTES: usize = 7;
 
 /// Entries by key. They own their bytes, and don't keep the command in memory that brought them.
 ///
 /// They are encoded like a map from [`Bytes`] to [`Entry`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(super) struct Entries(#[serde(with = "atomix_resource::ordered")] OrdMap<Key, StoredEntry>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Entries {
+    map: OrdMap<Key, StoredEntry>,
+    /// Length of all keys. Invariant: derived from `map`.
+    key_bytes: usize,
+    /// Length of all values. Invariant: derived from `map`.
+    value_bytes: usize,
+}
+
+impl Serialize for Entries {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        ordered::serialize(&self.map, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Entries {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let map: OrdMap<Key, StoredEntry> = ordered::deserialize(deserializer)?;
+        let mut entries = Entries::default();
+        for (key, stored) in &map {
+            entries.key_bytes += key.bytes().len();
+            entries.value_bytes += stored.value.len();
+        }
+        Ok(Entries { map, ..entries })
+    }
+}
 
 impl Entries {
+    /// Returns about the bytes that the entries have in a snapshot, if `expiring` of them have a deadline.
+    pub(super) fn stored_bytes(&self, expiring: usize) -> usize {
+        let entries = self.key_bytes + self.value_bytes + self.len() * ENTRY_BYTES;
+        if expiring == 0 {
+            return entries;
+        }
+        // Each deadline repeats its key.
+        entries + expiring * (self.key_bytes.div_ceil(self.len().max(1)) + ENTRY_BYTES)
+    }
+
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.map.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.map.is_empty()
     }
 
     pub(super) fn contains_key(&self, key: &[u8]) -> bool {
-        self.0.contains_key(key)
+        self.map.contains_key(key)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Entry> {
-        self.0.get(key).cloned().map(Entry::from)
+        self.map.get(key).cloned().map(Entry::from)
     }
 
     pub(super) fn insert(&mut self, key: &[u8], entry: &Entry) -> Option<Entry> {
-        self.0
-            .insert(key.into(), StoredEntry { value: entry.value[..].into(), version: entry.version })
-            .map(Entry::from)
+        self.key_bytes += key.len();
+        self.value_bytes += entry.value.len();
+        let stored = StoredEntry { value: entry.value[..].into(), version: entry.version };
+        let replaced = self.map.insert(key.into(), stored)?;
+        Some(self.count_out(key, replaced))
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        self.0.remove(key).map(Entry::from)
+        let removed = self.map.remove(key)?;
+        Some(self.count_out(key, removed))
+    }
+
+    /// Subtracts the bytes of an entry that has left the map.
+    fn count_out(&mut self, key: &[u8], stored: StoredEntry) -> Entry {
+        self.key_bytes -= key.len();
+        self.value_bytes -= stored.value.len();
+        stored.into()
     }
 
     pub(super) fn range<'a>(
@@ -59,7 +104,7 @@ impl Entries {
     ) -> impl DoubleEndedIterator<Item = (Bytes, Entry)> + use<'a> {
         // A client can ask for a range that ends before it begins.
         let to = to.as_ref().map_or(Bound::Unbounded, |to| Bound::Excluded(&to.max(from)[..]));
-        let range = self.0.range::<_, [u8]>((Bound::Included(&from[..]), to));
+        let range = self.map.range::<_, [u8]>((Bound::Included(&from[..]), to));
         range.map(|(key, stored)| (Bytes::copy_from_slice(key.bytes()), stored.clone().into()))
     }
 }

@@ -10,13 +10,10 @@ use std::marker::PhantomData;
 use std::mem;
 use std::time::Duration;
 
-use atomix_resource::fencing::{Fences, Guarded};
+use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::Deadlines;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
-use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
-    QueryContext, Resource, SessionId, Slice, TimerId, Ttl,
-};
+use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation, QueryContext, Resource, SessionId, Slice, TimerId, Ttl, StateSize, decode_as};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -82,11 +79,22 @@ pub struct Table<K: TableKind = Maps> {
 
 impl<K: TableKind> Resource for Table<K> {
     const KIND: &'static str = K::KIND;
+    const COMMANDS_THAT_FREE: &'static [u16] = &[Clear::NUMBER, Clear::FENCED_NUMBER, RemoveRange::NUMBER, RemoveRange::FENCED_NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, Unwatch::NUMBER, EndTurn::NUMBER];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = TableOperations;
     type Configuration = ();
     type Event = MapEvent;
+
+    fn state_size(&self) -> Option<StateSize> {
+        let bytes = self.entries.stored_bytes(self.expiry.len());
+        Some(StateSize::new(self.entries.len(), bytes).with_requests(self.watchers.len()))
+    }
+
+    fn is_removal(command: u16, body: &Bytes) -> bool {
+        decode_as::<Write>(command, body).is_some_and(|write| write.value.is_none())
+            || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

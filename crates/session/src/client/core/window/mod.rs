@@ -266,6 +266,7 @@ impl Window {
         match self.command_mut(sequence) {
             // No caller could submit this command again, so it is never skipped for a temporary cause.
             Some(command) if command.is_reserved && is_temporary(reason) => false,
+            Some(command) if command.is_reserved && reason == NotLogged::Limit(Limit::StateBytes) => false,
             Some(command) if waits && !command.reported => false,
             Some(command) if command.sent && command.answer.is_none() && command.refused.is_none() => {
                 command.refused = Some(reason);
@@ -412,6 +413,7 @@ pub(super) fn not_logged(reason: NotLogged) -> SessionError {
         NotLogged::Limit(Limit::LogRate) => NotDone::TooFast,
         NotLogged::Limit(Limit::Resources) => NotDone::TooManyResources,
         NotLogged::Limit(Limit::Handles) => NotDone::TooManyHandles,
+        NotLogged::Limit(Limit::StateBytes) => NotDone::OverQuota,
         NotLogged::Busy | NotLogged::Limit(_) => NotDone::Busy,
         NotLogged::TooLarge => NotDone::TooLarge,
         NotLogged::Forbidden => NotDone::Forbidden,

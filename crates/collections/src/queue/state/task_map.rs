@@ -1,0 +1,50 @@
+//! Tasks by their ids, with the sum of their sizes.
+
+use std::ops::Deref;
+
+use atomix_resource::Index;
+use imbl::OrdMap;
+
+use super::task::Task;
+
+/// Tasks by their ids.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TaskMap {
+    tasks: OrdMap<Index, Task>,
+    /// Invariant: the sum of [`Task::stored_bytes`].
+    bytes: usize,
+}
+
+impl TaskMap {
+    pub(super) fn insert(&mut self, id: Index, task: Task) {
+        self.bytes += task.stored_bytes();
+        self.bytes -= self.tasks.insert(id, task).map_or(0, |replaced| replaced.stored_bytes());
+    }
+
+    pub(super) fn remove(&mut self, id: &Index) -> Option<Task> {
+        self.tasks.remove(id).inspect(|task| self.bytes -= task.stored_bytes())
+    }
+
+    /// Returns about the bytes that the tasks have in a snapshot.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Deref for TaskMap {
+    type Target = OrdMap<Index, Task>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.tasks
+    }
+}
+
+impl FromIterator<(Index, Task)> for TaskMap {
+    fn from_iter<I: IntoIterator<Item = (Index, Task)>>(tasks: I) -> Self {
+        let mut map = TaskMap::default();
+        for (id, task) in tasks {
+            map.insert(id, task);
+        }
+        map
+    }
+}

@@ -1,0 +1,133 @@
+//! How large resources are, and how much space a server's storage has.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+use crate::envelope::OperationStatus;
+
+/// Tag of a [`ListSizes`].
+const LIST_SIZES: u8 = 48;
+
+/// Query for the sizes of the resources at a path and below it, in the order of their paths.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListSizes {
+    /// The path, or `/` for all resources.
+    pub under: String,
+    /// The last path that the client has received. Empty for the first page.
+    pub after: String,
+}
+
+/// A resource with its size.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ResourceSize {
+    /// Path of the resource.
+    pub path: String,
+    /// Kind of the resource.
+    pub kind: String,
+    /// Number of keys, items, tasks, members, or holders and waiters. For a program's own kind, the number of
+    /// items in the outermost collections of its state.
+    pub entries: u64,
+    /// About the bytes that the resource has in a snapshot. In memory it needs more.
+    pub bytes: u64,
+    /// Whether the resource has stopped, and takes no operations.
+    pub is_stopped: bool,
+}
+
+/// The answer to a [`ListSizes`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SizesPage {
+    /// The next resources.
+    pub resources: Vec<ResourceSize>,
+    /// Whether further resources follow.
+    pub has_more: bool,
+}
+
+/// The space of a server's storage, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Space {
+    /// Size of the storage's files.
+    pub used: u64,
+    /// Free space of the volume.
+    pub free: u64,
+    /// Size of the volume.
+    pub total: u64,
+    /// What log and state may still grow, together, before the storage has no room.
+    pub headroom: u64,
+    /// Size of the largest snapshot that the storage could take now.
+    pub snapshot_room: u64,
+    /// Size of the log and the snapshots that a new snapshot would replace.
+    pub replaceable: u64,
+}
+
+impl ListSizes {
+    /// Creates the query for the page that follows the path `after`.
+    #[must_use]
+    pub fn new(under: &str, after: &str) -> Self {
+        ListSizes { under: under.into(), after: after.into() }
+    }
+
+    /// Encodes the body of the query.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::tagged(LIST_SIZES, self, &[])
+    }
+
+    /// Decodes the body of a query. `None` if it is another query.
+    #[must_use]
+    pub fn decode(bytes: &Bytes) -> Option<Self> {
+        let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == LIST_SIZES)?;
+        codec::from_bytes(&rest).ok()
+    }
+}
+
+impl SizesPage {
+    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::to_bytes(&(OperationStatus::Ok, self))
+    }
+
+    /// Decodes the answer. `None` if it is malformed. Later versions may append bytes, which are ignored.
+    #[must_use]
+    pub fn decode(answer: &Bytes) -> Option<Self> {
+        let ((status, page), _) = codec::take_from_bytes::<(OperationStatus, Self)>(answer).ok()?;
+        (status == OperationStatus::Ok).then_some(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::Limit;
+    use crate::client::NotLogged;
+    use crate::envelope::Envelope;
+    use crate::question::List;
+
+    #[test]
+    fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
+        let query = ListSizes::new("/a", "/a/b");
+        assert_eq!(query.encode()[..], *b"\x30\x02/a\x04/a/b");
+        assert!(Envelope::decode(&query.encode()).is_err() && List::decode(&query.encode()).is_none());
+        assert_eq!(ListSizes::decode(&query.encode()), Some(query));
+
+        let size =
+            ResourceSize { path: "/a".into(), kind: "map".into(), entries: 2, bytes: 300, is_stopped: false };
+        let page = SizesPage { resources: [size].into(), has_more: true };
+        assert_eq!(page.encode()[..], *b"\x00\x01\x02/a\x03map\x02\xac\x02\x00\x01");
+        assert_eq!(SizesPage::decode(&[&page.encode()[..], b"later"].concat().into()), Some(page));
+        assert_eq!(SizesPage::decode(&codec::to_bytes(&OperationStatus::Malformed)), None);
+    }
+
+    #[test]
+    fn golden_bytes_of_the_refusal_at_the_quota() {
+        assert_eq!(codec::to_bytes(&NotLogged::Limit(Limit::StateBytes))[..], [6, 7]);
+    }
+}

@@ -1,0 +1,232 @@
+//! The sizes of resources, their sum, and which commands make them larger. None of this is replicated.
+//!
+//! Atomix's own kinds count their bytes with each change. Other resources are measured after a change, on
+//! another thread. So no request waits while a large state is encoded.
+
+use std::io::{self, Write};
+use std::mem;
+
+use atomix_protocol::envelope::{Envelope, OpenResource, Operation};
+use atomix_protocol::sizes::{ListSizes, ResourceSize, SizesPage};
+use atomix_protocol::{ResourceId, SessionId};
+use atomix_session::{Growth, Measured, Measurement, Sizes};
+use bytes::Bytes;
+use imbl::OrdSet;
+
+use super::Registry;
+use super::machine::Machine;
+use super::state::{Slot, State};
+use super::stopped::guarded;
+use crate::fencing::wire;
+use crate::state::resource::kind_name;
+use crate::state::size::StateSize;
+use crate::unwritten;
+
+/// Bytes of a resource in a snapshot, beside its path, its kind and its state.
+const HEADER_BYTES: usize = 32;
+/// Bytes of paths and numbers after which a page ends.
+const PAGE_BYTES: u64 = 128 << 10;
+/// Largest state that a query measures itself, so that its answer shows the latest change.
+const SMALL: u64 = 64 << 10;
+/// Bytes that one page measures before it ends.
+const MEASURED_PER_PAGE: u64 = 512 << 10;
+/// Longest command that counts as a release, although no resource says so.
+const RELEASE_BYTES: usize = 1 << 10;
+
+/// The sum of all sizes, and the resources whose sizes are out of date.
+#[derive(Clone, Default)]
+pub(crate) struct Totals {
+    /// Invariant: the sum of [`Slot::bytes`].
+    bytes: u64,
+    /// Changes since the latest measurement began.
+    changed: Changes,
+    /// Changes that the present measurement covers.
+    measuring: Changes,
+}
+
+#[derive(Clone, Default)]
+struct Changes {
+    resources: OrdSet<ResourceId>,
+    /// Bytes of their commands.
+    bytes: u64,
+}
+
+impl Slot {
+    /// Returns about the bytes that this resource adds to a snapshot.
+    fn bytes(&self) -> u64 {
+        self.header_bytes() + self.size.bytes
+    }
+
+    fn header_bytes(&self) -> u64 {
+        (self.path.len() + self.kind.len() + HEADER_BYTES) as u64
+    }
+}
+
+impl Totals {
+    pub(crate) fn add(&mut self, resource: ResourceId, slot: &mut Slot) {
+        self.bytes += slot.bytes();
+        self.update(resource, slot);
+    }
+
+    pub(crate) fn remove(&mut self, resource: ResourceId, slot: &Slot) {
+        self.bytes -= slot.bytes();
+        self.changed.resources.remove(&resource);
+    }
+
+    /// Follows a call that may have changed a resource.
+    pub(crate) fn update(&mut self, resource: ResourceId, slot: &mut Slot) {
+        match slot.machine.counted_size() {
+            Some(size) => self.resize(slot, size),
+            None if self.changed.resources.contains(&resource) => {}
+            None => {
+                self.changed.resources.insert(resource);
+            }
+        }
+    }
+
+    /// Notes the bytes of a command that was applied to a resource.
+    pub(crate) fn note_command(&mut self, resource: ResourceId, bytes: usize) {
+        if self.changed.resources.contains(&resource) {
+            self.changed.bytes += bytes as u64;
+        }
+    }
+
+    fn resize(&mut self, slot: &mut Slot, size: StateSize) {
+        self.bytes = self.bytes - mem::replace(&mut slot.size, size).bytes + size.bytes;
+    }
+
+    fn is_out_of_date(&self, resource: ResourceId) -> bool {
+        self.changed.resources.contains(&resource) || self.measuring.resources.contains(&resource)
+    }
+}
+
+impl State {
+    /// Returns the next sizes of the resources at a path and below it.
+    pub(crate) fn list_sizes(&self, query: &ListSizes) -> SizesPage {
+        let mut page = SizesPage::default();
+        let mut page_bytes = 0;
+        let mut measured_bytes = 0;
+        for (resource, slot) in self.resources_under(&query.under, &query.after) {
+            if page_bytes >= PAGE_BYTES || measured_bytes >= MEASURED_PER_PAGE {
+                page.has_more = true;
+                break;
+            }
+            let mut size = slot.size;
+            if size.bytes <= SMALL && self.totals.is_out_of_date(resource) {
+                size = measure(&*slot.machine, SMALL);
+                measured_bytes += size.bytes;
+            }
+            let mut listed = ResourceSize::default();
+            listed.path = slot.path.to_string();
+            listed.kind = kind_name(slot.kind).into();
+            listed.entries = size.entries;
+            listed.bytes = slot.header_bytes() + size.bytes;
+            listed.is_stopped = self.stopped.contains_key(&resource);
+            page.resources.push(listed);
+            page_bytes += slot.header_bytes();
+        }
+        page
+    }
+}
+
+/// Encodes a state to learn its size. Stops after `most` bytes.
+fn measure(machine: &dyn Machine, most: u64) -> StateSize {
+    let mut counter = ByteCounter { bytes: 0, most };
+    // A state that can't be written is reported when a snapshot is due.
+    let _ = guarded(|| machine.write(&mut counter));
+    StateSize { entries: guarded(|| machine.count_entries()).unwrap_or(0), bytes: counter.bytes }
+}
+
+struct ByteCounter {
+    bytes: u64,
+    most: u64,
+}
+
+impl Write for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.bytes > self.most {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.bytes += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Registry {
+    fn growth_by_opening(&self, command: &Bytes, open: &OpenResource) -> Growth {
+        // An unknown kind creates nothing.
+        let Some(kind) = self.kinds.get(open.kind.as_str()) else { return Growth::Reads };
+        let goes_unused =
+            kind.is_removed_unused || (kind.is_removed_unwritten && unwritten::is_marked(command, open));
+        if goes_unused || self.state.paths.contains_key(open.path.as_str()) {
+            Growth::Reads
+        } else {
+            Growth::Stores
+        }
+    }
+
+    /// Returns `None` if the operation finds no resource.
+    fn growth_by_operation(&self, session: SessionId, operation: Operation, body: Bytes) -> Option<Growth> {
+        // The opening of the instance may not be applied yet.
+        let Some(resource) = self.state.instance_of(session, operation.instance) else {
+            return Some(Growth::Stores);
+        };
+        let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
+        let (number, body) = wire::innermost(operation.number, body);
+        Some((kind.growth)(number, &body))
+    }
+}
+
+impl Sizes for Registry {
+    fn state_bytes(&self) -> u64 {
+        self.state.totals.bytes
+    }
+
+    fn unmeasured_bytes(&self) -> Option<u64> {
+        let Totals { changed, measuring, .. } = &self.state.totals;
+        let is_up_to_date = changed.resources.is_empty() && measuring.resources.is_empty();
+        (!is_up_to_date).then_some(changed.bytes + measuring.bytes)
+    }
+
+    fn growth(&self, session: SessionId, command: &Bytes) -> Growth {
+        let known = match Envelope::decode(command) {
+            Ok(Envelope::Open(open)) => Some(self.growth_by_opening(command, &open)),
+            Ok(Envelope::Operation(operation, body)) => self.growth_by_operation(session, operation, body),
+            Ok(Envelope::Delete(_) | Envelope::Exists(_)) | Err(_) => None,
+        };
+        // What is left are deletions, other commands of operators, and releases at deleted resources.
+        known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })
+    }
+
+    fn begin_measuring(&mut self) -> Measurement {
+        let State { totals, resources, .. } = &mut self.state;
+        totals.measuring = mem::take(&mut totals.changed);
+        let changed = totals.measuring.resources.clone();
+        let resources = resources.clone();
+        Measurement::new(move || {
+            let copies: Vec<_> =
+                changed.iter().filter_map(|id| Some((*id, resources.get(id)?.machine.clone()))).collect();
+            // A change of a resource must copy it as long as this thread shares it.
+            drop(resources);
+            let sizes = copies.into_iter().map(|(resource, machine)| {
+                let StateSize { entries, bytes } = measure(&*machine, u64::MAX);
+                Measured::new(resource, entries, bytes)
+            });
+            sizes.collect()
+        })
+    }
+
+    fn end_measuring(&mut self, measured: &[Measured]) {
+        let State { totals, resources, .. } = &mut self.state;
+        let awaited = mem::take(&mut totals.measuring).resources;
+        for size in measured.iter().filter(|size| awaited.contains(&size.resource)) {
+            if let Some(slot) = resources.get_mut(&size.resource) {
+                totals.resize(slot, StateSize { entries: size.entries, bytes: size.bytes });
+            }
+        }
+    }
+}
