@@ -32,6 +32,7 @@ pub use server::digests::Traced;
 pub use server::interventions::Intervention;
 pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels};
 pub use server::participants::{Participants, Participation, ResourceParticipants, Since};
+pub use server::sizes::{Growth, Measured, Measurement, Sizes};
 pub use server::state_machine::{
     Context, Publication, Published, QueryContext, RestoreError, Savepoint, Slice, SnapshotSource,
     StateMachine,

@@ -7,6 +7,7 @@ use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::overview::{ListParticipants, ListSessions};
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::question::{Delivered, List};
+use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::Resume;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{Access, Action, Scope, Usage};
@@ -130,6 +131,7 @@ impl Registry {
                 Delivered::decode(body).is_some_and(|_| is_query)
                     || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
                     || Progress::decode(body).is_some_and(|progress| may(Right::Manage, progress.path()))
+                    || ListSizes::decode(body).is_some_and(|list| may(Right::Read, &list.under))
                     || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
             }
         }

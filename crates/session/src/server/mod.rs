@@ -10,6 +10,7 @@ pub(crate) mod interventions;
 pub(crate) mod levels;
 pub mod liveness;
 pub(crate) mod participants;
+pub(crate) mod sizes;
 pub(crate) mod state_machine;
 pub mod table;
 mod tally;

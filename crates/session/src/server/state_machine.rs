@@ -19,6 +19,7 @@ use crate::server::digests::Traced;
 use crate::server::interventions::Intervention;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
 use crate::server::participants::ResourceParticipants;
+use crate::server::sizes::Sizes;
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
 
@@ -112,6 +113,17 @@ pub trait StateMachine: Send {
 
     /// Returns why this state machine has expelled a session with [`Context::intervene`], if it knows.
     fn expulsion(&self, _session: SessionId) -> Option<Expulsion> {
+        None
+    }
+
+    /// Returns the sizes of the state. `None`, the default, if this state machine does not know them. The size
+    /// of the newest snapshot then stands for that of the state, and no quota applies.
+    fn sizes(&self) -> Option<&dyn Sizes> {
+        None
+    }
+
+    /// Returns the same as [`StateMachine::sizes`], for a measurement.
+    fn sizes_mut(&mut self) -> Option<&mut dyn Sizes> {
         None
     }
 
