@@ -27,6 +27,8 @@ pub enum Input {
     Closed(LinkId),
     /// The write with that number is durable.
     Written(u64),
+    /// Answer to [`Output::Probe`](crate::Output::Probe): whether the device has completed a write for it.
+    Probed(bool),
     /// Answer to [`Output::Fetch`](crate::Output::Fetch).
     Fetched {
         /// The follower that needs the entries.

@@ -16,6 +16,7 @@
 //! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
 //! | `reads` | queries, and links that only read |
 //! | `readiness` | whether this member has caught up, and has its vote |
+//! | `disk_watch`, `elections` | whether the disk is slow or hangs, and why recent terms began |
 //! | `snapshots` | own and received snapshots, and backups for clients |
 //! | `digests` | hashes of a program's own resources, in which the leader looks for a divergence |
 //!
@@ -39,6 +40,8 @@ mod access;
 mod connections;
 mod digests;
 mod disk;
+mod disk_watch;
+mod elections;
 mod engine;
 mod forming;
 mod input;
@@ -59,6 +62,7 @@ mod status;
 mod storage;
 
 pub use atomix_raft::{ChunkOutcome, Role};
+pub use disk_watch::DiskChange;
 pub use engine::Engine;
 pub use input::Input;
 pub use options::Options;

@@ -63,6 +63,8 @@ pub struct Options {
     pub snapshot_log_bytes: u64,
     /// Whether memory drops the entries that storage may compact, even if it has room for them.
     pub releases_compactable: bool,
+    /// Time without a write after which the server tests its disk. `None` for no tests.
+    pub probe_interval: Option<Duration>,
     /// Hash of the program. Only servers with equal programs compare their states. With zero, this server
     /// compares with none.
     pub program: u64,
@@ -101,6 +103,7 @@ impl Options {
             reply_bytes: limits::REPLY_BYTES,
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
             releases_compactable: false,
+            probe_interval: None,
             limits: BTreeMap::new(),
             superusers: Vec::new(),
             certificate: Origin::default(),

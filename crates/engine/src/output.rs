@@ -42,6 +42,8 @@ pub enum Output {
     Close(LinkId),
     /// Make a batch durable, then report `Written` or `NotWritten`. At most one write is outstanding.
     Write(u64, WriteBatch),
+    /// Test the idle disk, on the storage thread; report `Probed`.
+    Probe,
     /// Read entries for a follower; report `Fetched`.
     Fetch {
         /// The follower.
@@ -112,6 +114,7 @@ impl Output {
     pub(crate) fn is_for_disk(&self) -> bool {
         match self {
             Output::Write(..)
+            | Output::Probe
             | Output::Fetch { .. }
             | Output::TakeSnapshot(..)
             | Output::Publish(_)
@@ -266,6 +269,8 @@ pub enum Notice {
     },
     /// Only the reserve of the disk is left, or there is room again.
     Full(bool),
+    /// The disk hangs or is slow, or has recovered from that.
+    Disk(crate::DiskChange),
     /// The disk has failed, and this server no longer takes part in the cluster.
     Failed {
         /// The cause.
@@ -303,6 +308,7 @@ impl fmt::Debug for Output {
             Output::Answer { link, not_after, .. } => write!(f, "Answer({link}, until {not_after:?})"),
             Output::Close(link) => write!(f, "Close({link})"),
             Output::Write(token, batch) => write!(f, "Write({token}, {} entries)", batch.entries.len()),
+            Output::Probe => write!(f, "Probe"),
             Output::Fetch { to, from, through, .. } => write!(f, "Fetch(for {to}, {from}..={through})"),
             Output::TakeSnapshot(meta, _) => write!(f, "TakeSnapshot({:?})", meta.last),
             Output::Publish(meta) => write!(f, "Publish({:?})", meta.last),

@@ -47,7 +47,8 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
         status.time = raft.cluster_time(now);
     }
     status.counters = all_counters(node);
-    if let Some(warning) = access::exposure(node) {
+    let disk = node.disk_watch.notice(now);
+    for warning in disk.as_deref().into_iter().chain(access::exposure(node)) {
         if !status.notice.is_empty() {
             status.notice += "; ";
         }
@@ -68,7 +69,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         (format!("{}_refusals_total", limit.name().replace('-', "_")), refusals)
     });
     let own = own.into_iter().map(|(name, value)| (name.into(), value));
-    own.chain(limits).collect()
+    own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()
 }
 
 /// Returns the counters of consensus together with those of this crate.

@@ -9,6 +9,7 @@ pub(crate) const KINDS: u8 = 6;
 pub(crate) const DIGEST_REPORT: u8 = 7;
 pub(crate) const REPLACE: u8 = 8;
 pub(crate) const TOKEN: u8 = 9;
+pub(crate) const RESIGNATION: u8 = 11;
 pub(crate) const PRE_VOTE: u8 = 16;
 pub(crate) const PRE_VOTE_REPLY: u8 = 17;
 pub(crate) const REQUEST_VOTE: u8 = 18;

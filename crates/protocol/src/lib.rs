@@ -13,6 +13,7 @@
 //! | [`entry`] | one entry of the replicated log |
 //! | [`durable`] | what a server writes to disk |
 //! | [`peer`] | messages between servers |
+//! | [`election`] | why a term began |
 //! | [`handshake`] | the first frame in each direction |
 //! | [`access`] | rights and limits of clients |
 //! | [`bootstrap`] | messages that form a cluster of empty servers |
@@ -44,6 +45,7 @@ pub mod codec;
 pub mod digest;
 pub mod durable;
 mod effect;
+pub mod election;
 pub mod entry;
 pub mod envelope;
 pub mod handshake;

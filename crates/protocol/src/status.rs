@@ -73,9 +73,14 @@ impl Status {
     pub const CATCHING_UP: &str = "catching up";
     /// First words of the part of [`Status::notice`] that reports a server that waits for its vote.
     pub const NO_VOTE_YET: &str = "no vote yet";
+    /// First words of the part of [`Status::notice`] that reports a disk that completes no write.
+    pub const DISK_HANGS: &str = "the disk hangs";
+    /// First words of the part of [`Status::notice`] that reports a slow disk.
+    pub const DISK_IS_SLOW: &str = "the disk is slow";
 
     /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
-    /// a leader, has caught up with it, and has room on its disk. If it is to vote, it votes.
+    /// a leader, has caught up with it, and has a disk that responds and has room. If it is to vote, it
+    /// votes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.is_serving() && self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET)
@@ -84,7 +89,20 @@ impl Status {
     /// Returns whether the server is [ready](Status::is_ready), apart from its vote.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        self.leader.is_some() && !self.full && self.role != "removed" && !self.reports(Self::CATCHING_UP)
+        let can_store = !self.full && !self.disk_hangs();
+        self.leader.is_some() && can_store && self.role != "removed" && !self.reports(Self::CATCHING_UP)
+    }
+
+    /// Returns whether the server's disk has left a write unanswered for several seconds.
+    #[must_use]
+    pub fn disk_hangs(&self) -> bool {
+        self.reports(Self::DISK_HANGS)
+    }
+
+    /// Returns whether most recent writes of the server have taken 200 ms or more.
+    #[must_use]
+    pub fn disk_is_slow(&self) -> bool {
+        self.reports(Self::DISK_IS_SLOW)
     }
 
     /// The notice carries these facts, because earlier programs would refuse a status with a new field.

@@ -23,6 +23,7 @@
 //! | `repair` | repair of a damaged log, during which the server does not vote |
 //! | `membership`, `quorum` | what a change makes of a configuration, and majorities of its voters |
 //! | `progress`, `pipeline`, `chunks` | what a leader knows of one follower, and what is in flight to it |
+//! | `ack_timer`, `patience` | slow disks: how fast those of followers are, and how elections wait for them |
 //! | `lease` | promises of followers, and the leader's lease that follows from them |
 //! | `timer`, `clock` | timeouts, and cluster time |
 //! | `invariant` | checks after every step |
@@ -33,6 +34,7 @@
 
 extern crate alloc;
 
+mod ack_timer;
 mod chunks;
 mod clock;
 mod commit;
@@ -45,6 +47,7 @@ mod lease;
 mod log;
 mod membership;
 mod output;
+mod patience;
 mod pipeline;
 mod progress;
 mod quorum;

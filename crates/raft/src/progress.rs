@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 use atomix_protocol::{EntryId, Index, LocalTime, Round};
 
 use crate::Config;
+use crate::ack_timer::AckTimer;
 use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
@@ -62,6 +63,8 @@ pub(crate) struct Progress {
     pub(crate) promised: Round,
     /// Whether it has answered in this term.
     pub(crate) answered: bool,
+    /// How long it needs to make entries durable.
+    pub(crate) acks: AckTimer,
     /// Whether its disk has free space, according to its last reply.
     pub(crate) room: bool,
     /// Whether it is repairing a damaged log and does not vote, according to its last reply.
@@ -151,6 +154,11 @@ impl Progress {
             _ => {}
         }
         increased
+    }
+
+    /// Completes the timing of an acknowledgement, after `match_index` has increased.
+    pub(crate) fn time_ack(&mut self, now: LocalTime) {
+        self.acks.on_durable(now, self.match_index, self.next_index.previous());
     }
 
     /// Processes a reply to `round` that the follower has no entry `prev`. `hint` is its last entry that

@@ -204,7 +204,7 @@ impl Raft {
     /// Continues what waited for a write that is now durable: messages, the own vote, acknowledgements,
     /// commits.
     fn on_written(&mut self, now: LocalTime, token: u64) {
-        if !self.server.on_written(token) {
+        if !self.server.on_written(now, token) {
             return;
         }
         self.count_own_vote(now);

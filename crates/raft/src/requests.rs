@@ -2,6 +2,7 @@
 //! roles refuse.
 
 use atomix_protocol::change::{Change, ChangeRefused, Plan, TransferRefused};
+use atomix_protocol::election::Resignation;
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Address, Configuration, EntryId, EntryKind, LocalTime, ServerId, Term};
 use bytes::Bytes;
@@ -142,13 +143,13 @@ impl Raft {
 
     /// Begins to hand leadership over to `to`, and returns the successor.
     ///
-    /// With `None` the successor is a voter that answers. Free disk space, then the highest priority, then
-    /// the longest log decide. The successor starts its election when it holds the leader's whole log
-    /// durably.
+    /// With `None` the successor is a voter that answers. Free disk space, then a disk that is not slow, then
+    /// the highest priority, then the longest log decide. The successor starts its election when it holds the
+    /// leader's whole log durably.
     ///
     /// Until another server leads, this one refuses proposals, and confirms reads by rounds only. After the
     /// longest election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
-    /// continues to lead.
+    /// continues to lead. A successor with a slow disk gets more time.
     ///
     /// # Errors
     /// If the transfer was not begun. [`TransferRefused::Nobody`] also means that the server named does not
@@ -167,6 +168,11 @@ impl Raft {
     #[must_use]
     pub fn abdicate(mut self, now: LocalTime) -> Option<(ServerId, PeerMessage)> {
         self.leader_context(now)?.abdicate()
+    }
+
+    /// Returns why this server has begun to hand over or has stepped down, if it did since the last call.
+    pub fn take_resignation(&mut self) -> Option<Resignation> {
+        self.server.resignation.take()
     }
 
     /// Begins to send the newest snapshot to a follower whose state is wrong and which waits for it.

@@ -1,7 +1,9 @@
 //! What a server keeps in every role: log, term, vote, configuration, and what its disk holds.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
+use atomix_protocol::election::{ElectionCause, Resignation};
 use atomix_protocol::peer::{PeerMessage, SnapshotMeta};
 use atomix_protocol::status::Counters;
 use atomix_protocol::{
@@ -15,6 +17,7 @@ use crate::clock::Clock;
 use crate::durability::Durability;
 use crate::lease::Promise;
 use crate::log::{Log, later};
+use crate::patience::Patience;
 use crate::snapshot::Snapshots;
 use crate::timer::Timers;
 use crate::{Config, Output, Stats, quorum};
@@ -49,6 +52,10 @@ pub(crate) struct Server {
     pub(crate) hard_state: HardState,
     pub(crate) log: Log,
     pub(crate) durability: Durability,
+    /// How long the last completed write took.
+    pub(crate) last_write: Duration,
+    /// Why this server last began to give up its leadership, until the caller asks.
+    pub(crate) resignation: Option<Resignation>,
     /// Set while a damaged log is repaired: this server does not vote until its log is whole through this
     /// index.
     ///
@@ -103,6 +110,9 @@ pub(crate) struct LeaderView {
     pub(crate) answered: Round,
     /// An acknowledgement waits until the entries are durable.
     pub(crate) ack_due: bool,
+    /// A TimeoutNow caused the election of this term.
+    pub(crate) by_transfer: bool,
+    pub(crate) patience: Patience,
 }
 
 impl Server {
@@ -168,6 +178,8 @@ impl Server {
             clock: Clock::default(),
             timers: Timers::new(now),
             outputs: Vec::new(),
+            last_write: Duration::ZERO,
+            resignation: None,
             counters: Counters::default(),
             stats: Stats::default(),
         }
@@ -184,8 +196,14 @@ impl Server {
 
     /// Records that a write is durable, and sends the messages that waited for it. Returns false for an
     /// unknown token.
-    pub(crate) fn on_written(&mut self, token: u64) -> bool {
+    pub(crate) fn on_written(&mut self, now: LocalTime, token: u64) -> bool {
+        let took = self.durability.outstanding_for(now).unwrap_or_default();
+        let was_vote_durable = self.is_vote_durable();
         let Some(entries) = self.durability.complete(token) else { return false };
+        if !was_vote_durable && self.is_vote_durable() {
+            self.await_other_votes(now, took);
+        }
+        self.last_write = took;
         self.counters.syncs += 1;
         self.counters.entries_synced += entries;
         self.end_repair();
@@ -225,10 +243,10 @@ impl Server {
         quorum::votes(latest, self.id) || before.is_some_and(|before| quorum::votes(before, self.id))
     }
 
-    /// Whether this server, which does not lead, may campaign: it is eligible, and no promise to a leader
-    /// binds it.
+    /// Whether this server, which does not lead, may campaign: it is eligible, no promise to a leader binds
+    /// it, and it waits for no slow election.
     pub(crate) fn may_campaign(&self, now: LocalTime) -> bool {
-        self.is_eligible(now) && !self.promise.binds(now, None)
+        self.is_eligible(now) && !self.promise.binds(now, None) && !self.awaits_election(now)
     }
 
     /// Draws a new election timeout. A server with a full disk waits longer, so that others campaign first.
@@ -252,6 +270,11 @@ impl Server {
     pub(crate) fn on_room(&mut self, room: bool) {
         self.room = room;
         self.durability.try_again();
+    }
+
+    /// Records why this leader hands over or steps down.
+    pub(crate) fn resign(&mut self, cause: ElectionCause) {
+        self.resignation = Some(Resignation::new(self.hard_state.term, cause));
     }
 
     /// Appends an entry of this term, stamped with cluster time. Only a leader does.

@@ -27,6 +27,9 @@ pub(crate) struct Ballot {
     pub(crate) refused: BTreeSet<ServerId>,
     /// Set when a TimeoutNow caused the election (§3.10): its sender, and the round that it named.
     pub(crate) transfer: Option<(ServerId, Round)>,
+    /// Votes of a pre-candidate's own election in the current term, which has timed out. Voters with slow
+    /// disks may still make it the winner.
+    pub(crate) election: Option<Box<Ballot>>,
 }
 
 impl Raft {

@@ -46,9 +46,9 @@ pub struct Stats {
     pub hand_over_begun: u64,
     /// The successor was not elected in time.
     pub hand_over_failed: u64,
-    /// A leader handed over because its disk did not respond.
+    /// A leader handed over because its disk was much slower than others, or hung.
     pub stalled_hand_over: u64,
-    /// A leader stepped down because its disk did not respond.
+    /// A leader stepped down because that hand-over failed.
     pub stalled_step_down: u64,
     /// A leader handed over to a server of higher priority.
     pub priority_hand_over: u64,

@@ -57,6 +57,11 @@ impl Timers {
         self.election = now + between((shortest, longest), rng);
     }
 
+    /// Draws an election timeout of one or two heartbeats.
+    pub(crate) fn hasten_election(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
+        self.election = now + between((config.heartbeat, config.heartbeat * 2), rng);
+    }
+
     /// Schedules early pre-votes, because the link to the leader closed.
     pub(crate) fn start_fast(&mut self, now: LocalTime, is_first: bool, rng: &mut Xoshiro256PlusPlus) {
         let delay = if is_first { FIRST_DELAY } else { fast_delay(rng) };

@@ -70,6 +70,18 @@ impl Raft {
         if view.lost { None } else { view.leader }
     }
 
+    /// Whether this server knows that a transfer of leadership began the current term.
+    #[must_use]
+    pub fn began_by_transfer(&self) -> bool {
+        self.server.leader_view.by_transfer
+    }
+
+    /// Returns how long the last completed write took.
+    #[must_use]
+    pub fn last_write_time(&self) -> Duration {
+        self.server.last_write
+    }
+
     /// Returns the last entry of the log.
     #[must_use]
     pub fn last(&self) -> EntryId {

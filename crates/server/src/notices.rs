@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use atomix_engine::{Notice, Role};
+use atomix_engine::{DiskChange, Notice, Role};
 use atomix_protocol::LocalTime;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::status::Status;
@@ -186,6 +186,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             );
         }
         Notice::Full(false) => info!(server, term, "the disk has free space again"),
+        Notice::Disk(change) => log_disk_change(server, term, *change),
         Notice::Failed { why, told } => {
             let successor = told.map_or(0, |id| id.0);
             error!(
@@ -196,6 +197,27 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             );
         }
         other => error!(server, term, notice = ?other, "a notice without a log message"),
+    }
+}
+
+fn log_disk_change(server: u64, term: u64, change: DiskChange) {
+    match change {
+        DiskChange::Hangs(waited) => error!(
+            server,
+            term,
+            waited_ms = waited.as_millis(),
+            "the disk hangs, so this server can neither store entries nor vote: check the device, and keep the other servers running"
+        ),
+        DiskChange::Responds(waited) => {
+            info!(server, term, waited_ms = waited.as_millis(), "the disk responds again")
+        }
+        DiskChange::Slow(write) => warn!(
+            server,
+            term,
+            write_ms = write.as_millis(),
+            "the disk is slow, and delays each commit that needs it: look for throttling and for other programs that use the device"
+        ),
+        DiskChange::Fast => info!(server, term, "the disk is no longer slow"),
     }
 }
 

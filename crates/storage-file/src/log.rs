@@ -348,6 +348,22 @@ impl Log {
         Ok(())
     }
 
+    /// Writes the bytes of the mark again, and syncs them. A sync alone may never reach the device. The same
+    /// bytes can't tear anything. Returns false if there is no mark yet.
+    ///
+    /// # Errors
+    /// [`StorageError::Full`] if the file system needs room to overwrite. Otherwise the device refused.
+    pub(crate) fn rewrite_mark(&self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        if self.mark_bytes < MARK_BYTES {
+            return Ok(false);
+        }
+        let mut bytes = vec![0; MARK_BYTES as usize];
+        let read = disk.read_at(names::MARK, 0, &mut bytes).map_err(failed("read", names::MARK))?;
+        disk.write_at(names::MARK, 0, &[&bytes[..read]]).map_err(failed_or_full("write", names::MARK))?;
+        disk.sync(names::MARK).map_err(failed_or_full("sync", names::MARK))?;
+        Ok(true)
+    }
+
     /// Removes the oldest segments, as long as all their entries are at or before `through`. Does nothing
     /// while damaged segments are kept, because the numbers of the segments between show which segment
     /// follows which.

@@ -291,6 +291,13 @@ impl Storage for FileStorage {
         })
     }
 
+    fn probe(&mut self) -> Result<bool, StorageError> {
+        match self.run(|disk, open| open.log.rewrite_mark(disk)) {
+            Err(StorageError::Full(_)) => Ok(false),
+            result => result,
+        }
+    }
+
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.run(|disk, open| {
             let disk = disk.fork().map_err(failed("open", "the data directory"))?;

@@ -159,6 +159,17 @@ pub trait Storage: Send {
         Ok(true)
     }
 
+    /// Makes the device complete a write, without a change of the stored state. Returns whether it did.
+    ///
+    /// An idle server calls this every few seconds, so that it notices a slow or hanging disk before it needs
+    /// that disk. The default does nothing.
+    ///
+    /// # Errors
+    /// If the device refused for another reason than lack of room.
+    fn probe(&mut self) -> Result<bool, StorageError> {
+        Ok(false)
+    }
+
     /// Creates the object that writes snapshots on another thread. Only one exists at a time.
     ///
     /// # Errors

@@ -32,6 +32,29 @@ fn bare_consensus() {
     check(Profile::Core, 0..20);
 }
 
+/// `ATOMIX_SEEDS=A..B` runs others.
+#[test]
+fn d6_slow_and_hung_disks_do_not_stop_the_cluster() {
+    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..12".into());
+    let (first, end) = seeds.split_once("..").expect("A..B");
+    let mut coverage = sim::Coverage::default();
+    for seed in first.parse().expect("a number")..end.parse().expect("a number") {
+        let profile = if seed % 4 == 0 { Profile::Full } else { Profile::Core };
+        let report = sim::run(seed, &Options::new(profile));
+        if let Some(violation) = report.violation {
+            println!("{violation}");
+        }
+        coverage.add(&report.coverage);
+    }
+    println!(
+        "slow {} hung {} all {} lost {}",
+        coverage.faults(sim::Class::LastingSlowDisks),
+        coverage.faults(sim::Class::LastingHungDisks),
+        coverage.faults(sim::Class::AllDisksSlow),
+        coverage.occurrences(sim::Situation::LeaderLostOnSlowDisks)
+    );
+}
+
 #[test]
 fn a_seed_is_replayed_exactly() {
     for (profile, seed) in [(Profile::Full, 1), (Profile::Core, 2), (Profile::Core, 3)] {

@@ -7,6 +7,7 @@ use atomix_session::table::Effect;
 
 use super::Engine;
 use crate::connections::{self, identity};
+use crate::elections;
 use crate::leader::Leader;
 use crate::output::{Notice, Output};
 
@@ -19,6 +20,7 @@ impl Engine {
             if let Some(leader) = &mut self.leader {
                 leader.lead(&mut self.node);
             }
+            elections::announce_resignation(&mut self.node);
             let Some(raft) = &mut self.node.raft else { return };
             let outputs = raft.drain(self.node.now);
             if outputs.is_empty() {
@@ -37,7 +39,10 @@ impl Engine {
         let node = &mut self.node;
         match output {
             Asked::Send { to, message } => node.send_to(to, message),
-            Asked::Write { token, batch } => node.push(Output::Write(token, batch)),
+            Asked::Write { token, batch } => {
+                node.disk_watch.on_write(node.now);
+                node.push(Output::Write(token, batch));
+            }
             Asked::Committed { entries } => self.apply(&entries),
             Asked::ReadsReady { reads, index, lease } => {
                 self.reads.confirm(node, &reads, index, lease);
@@ -135,6 +140,7 @@ impl Engine {
 
     fn on_role_changed(&mut self, role: Role, term: Term, leader: Option<ServerId>) {
         self.node.notice(Notice::Role { role, term, leader });
+        elections::on_role_changed(&mut self.node, term, leader);
         self.forming.confirm_cluster(&self.node);
         // This leadership has begun already.
         if role == Role::Leader && self.node.leads_in == Some(term) {

@@ -30,6 +30,7 @@ impl Engine {
         }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
+            Err(_) if crate::elections::on_frame(node, id, bytes) => return,
             Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
         };
         if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {

@@ -22,7 +22,7 @@ use crate::output::Output;
 use crate::reads::Reads;
 use crate::snapshots::{self, Snapshots, backups};
 use crate::storage::Recovered;
-use crate::{disk, limits};
+use crate::{disk, disk_watch, elections, limits};
 
 /// One server.
 pub struct Engine {
@@ -88,7 +88,9 @@ impl Engine {
             return;
         }
         node.now = node.now.max(now);
+        disk_watch::on_input(node, &input);
         match input {
+            Input::Probed(_) => {}
             Input::Tick => node.consensus(Consensus::Tick),
             Input::Dialed(link) => probing::on_dialed(node, link),
             Input::Accepted(link) => probing::on_accepted(node, link),
@@ -161,6 +163,7 @@ impl Engine {
             self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
             self.reads.next_deadline(),
             self.digests.next,
+            disk_watch::next_deadline(node),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -178,6 +181,7 @@ impl Engine {
         self.forming.repeat_join(node);
         self.members.report_address(node);
         probing::dial_due(node);
+        disk_watch::on_time(node);
         if self.digests.take_due(node) {
             match &mut self.leader {
                 Some(leader) => {
@@ -202,6 +206,7 @@ impl Engine {
             return;
         }
         let status = self.status(self.node.now);
+        elections::on_disk_failed(&mut self.node);
         disk::on_failed(&mut self.node, status, why);
         self.snapshots = Snapshots::default();
         self.step_down();

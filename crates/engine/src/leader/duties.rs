@@ -46,7 +46,11 @@ impl Leader {
 
     /// Proposes the entries that are due. After a refusal the next attempt follows one heartbeat later.
     pub(crate) fn lead(&mut self, node: &mut Node) {
-        self.duties.silent.extend(self.liveness.due(node.now));
+        // No contact counts before the no-op is applied, which takes long on slow disks. For sessions, that
+        // time passes like a stall of this process.
+        if node.is_established() {
+            self.duties.silent.extend(self.liveness.due(node.now));
+        }
         if self.duties.retry_at.is_some_and(|at| at > node.now) {
             return;
         }
@@ -104,7 +108,8 @@ impl Leader {
 
     /// Returns the earliest time at which [`Leader::lead`] will have something to do.
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
-        let earliest = self.liveness.next_deadline().into_iter().chain(self.next_time_entry(node)).min();
+        let expiry = self.liveness.next_deadline().filter(|_| node.is_established());
+        let earliest = expiry.into_iter().chain(self.next_time_entry(node)).min();
         // After a refusal, nothing is proposed before the next attempt.
         earliest.max(self.duties.retry_at)
     }

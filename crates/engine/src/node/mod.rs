@@ -27,6 +27,8 @@ use self::levels::Levels;
 use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
+use crate::disk_watch::DiskWatch;
+use crate::elections::Elections;
 use crate::options::Options;
 use crate::output::{Notice, Output, StopReason};
 use crate::readiness::Lag;
@@ -51,6 +53,8 @@ pub(crate) struct Node {
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) levels: Levels,
     pub(crate) disk: Disk,
+    pub(crate) disk_watch: DiskWatch,
+    pub(crate) elections: Elections,
     pub(crate) lag: Lag,
     pub(crate) links: Links,
     pub(crate) accounts: Accounts,
@@ -79,6 +83,8 @@ impl Node {
             levels: Levels::new(machine.kinds(), machine.further_levels()),
             machine,
             disk: Disk::new(recovered, now),
+            disk_watch: DiskWatch::new(now),
+            elections: Elections::new(recovered.hard_state.term),
             lag: Lag::default(),
             links: Links::default(),
             accounts: Accounts::default(),
@@ -124,6 +130,7 @@ impl Node {
     /// Writes a batch before there is consensus. Afterwards consensus numbers all writes.
     pub(crate) fn write_own(&mut self, batch: WriteBatch) {
         assert!(self.raft.is_none(), "server {}: only consensus writes once it runs", self.options.address);
+        self.disk_watch.on_write(self.now);
         self.push(Output::Write(0, batch));
     }
 

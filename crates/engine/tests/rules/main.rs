@@ -31,6 +31,7 @@ mod restored_cluster;
 mod retired_certificates;
 mod revocation;
 mod sessions;
+mod slow_disk;
 mod snapshots;
 mod support;
 mod transfer;

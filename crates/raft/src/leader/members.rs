@@ -63,7 +63,9 @@ impl Leader {
             // leader or of the link, the last reply may be old, and the server may have lost its log since.
             !progress.repairing && self.is_recent(now, progress.round, longest)
         };
-        let holds = matched >= self.last_before(shortest);
+        // With slow disks no server holds so much. A server that holds all that is committed delays nothing.
+        let keeps_up_with_slow_disks = server.last_write > shortest / 2 && matched >= server.commit_index;
+        let holds = matched >= self.last_before(shortest) || keeps_up_with_slow_disks;
         if holds && progress.is_some_and(may_vote) && self.answers(server, now, id) {
             return Ok(());
         }

@@ -11,7 +11,9 @@ mod snapshots;
 mod transfer;
 
 use alloc::collections::{BTreeMap, VecDeque};
+use core::time::Duration;
 
+use atomix_protocol::election::ElectionCause;
 use atomix_protocol::{Entry, EntryKind, Index, LocalTime, Round, ServerId};
 
 use crate::lease::Lease;
@@ -43,7 +45,9 @@ pub(crate) struct Leader {
     predecessor: Option<ServerId>,
     /// The transfer of leadership under way.
     pub(crate) transfer: Option<Transfer>,
-    /// When its disk was found not to respond.
+    /// Time without an answer after which a follower counts as silent.
+    silence: Duration,
+    /// Set while other voters should take over because their disks are better: when this leader steps down.
     stalled: Option<LocalTime>,
     /// Earliest time for the next hand-over to a server of higher priority.
     yield_at: LocalTime,
@@ -92,6 +96,7 @@ impl Leader {
             since: now,
             predecessor,
             transfer: None,
+            silence: server.config.election_timeout.0,
             stalled: None,
             yield_at: now,
         };
@@ -173,6 +178,7 @@ impl LeaderContext<'_> {
         }
         if self.leader.has_lost_quorum(self.server, self.now) {
             self.server.stats.check_quorum_step_down += 1;
+            self.server.resign(ElectionCause::QuorumLost);
             return true;
         }
         self.resend_chunks();

@@ -20,6 +20,9 @@ impl Leader {
         round: Round,
     ) -> Option<&mut Progress> {
         let progress = self.progress.get_mut(&from)?;
+        if now.since(progress.contact) >= self.silence {
+            progress.acks.restart(now);
+        }
         progress.contact = now;
         progress.answered = true;
         // An answer to a round that was not begun is invalid, and must confirm no read.
@@ -87,6 +90,7 @@ impl LeaderContext<'_> {
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
         let Some(last) = entries.last() else { return };
         progress.sent(last.id.index, entries.iter().map(Entry::weight).sum());
+        progress.acks.on_sent(self.now, last.id.index);
         self.server.stats.served_from_tail += u64::from(prev.index < self.server.snapshots.published_index());
         let counters = &mut self.server.counters;
         counters.appends_sent += 1;
@@ -183,6 +187,7 @@ impl LeaderContext<'_> {
         match reply.outcome {
             AppendOutcome::Durable(index) => {
                 if progress.durable(index) {
+                    progress.time_ack(self.now);
                     self.advance_commit();
                     self.compact_log();
                     self.pursue_transfer();

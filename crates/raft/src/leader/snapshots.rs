@@ -184,6 +184,9 @@ impl LeaderContext<'_> {
             && let Some(progress) = self.leader.progress.get_mut(&from)
         {
             progress.installed(last.index);
+            // The transfer took its time on the network too, and says nothing about the follower's syncs.
+            progress.acks.restart(self.now);
+            progress.time_ack(self.now);
         }
         self.advance_commit();
         self.compact_log();

@@ -1,16 +1,18 @@
 //! Transfer of leadership to another voter (§3.10).
 //!
-//! Causes: an operator or a removed leader requests it, the own disk does not respond, is full or has failed,
-//! or another voter has a higher priority.
+//! Causes: an operator or a removed leader requests it, the own disk is worse than others, is full or has
+//! failed, or another voter has a higher priority.
 
 use core::cmp::Reverse;
+use core::time::Duration;
 
 use atomix_protocol::change::TransferRefused;
+use atomix_protocol::election::ElectionCause;
 use atomix_protocol::peer::{PeerMessage, TimeoutNow};
 use atomix_protocol::{Index, LocalTime, MemberKind, ServerId};
 
-use crate::Output;
 use crate::leader::{Leader, LeaderContext};
+use crate::{Output, quorum};
 
 /// Shortest leadership before a hand-over to a higher priority, in multiples of the longest election timeout.
 ///
@@ -18,6 +20,14 @@ use crate::leader::{Leader, LeaderContext};
 const SETTLED: u32 = 5;
 /// Pause between two hand-overs for priority or for disk space, in multiples of the longest election timeout.
 const PAUSE: u32 = 20;
+/// A disk is better than the leader's if it is this many times as fast. On equal disks, one write may take
+/// several times as long as another: it may begin a segment, or wait behind a snapshot and a compaction.
+const BETTER: u32 = 10;
+/// Age of a write after which the leader counts on the votes of silent voters, in multiples of the longest
+/// election timeout.
+const HUNG: u32 = 8;
+/// Writes of a slow successor for which a transfer waits: the rest of the log, and then term and vote.
+const SUCCESSOR_WRITES: u32 = 5;
 
 /// A transfer of leadership under way.
 #[derive(Debug)]
@@ -39,17 +49,21 @@ struct Successor {
     priority: u8,
     durable: Index,
     room: bool,
+    /// How long it needs to make entries durable.
+    lag: Duration,
+    /// Whether its disk is slow, and clearly slower than the leader's.
+    is_slower: bool,
 }
 
 impl Successor {
     /// Order of preference if the leader can wait until the successor has the whole log.
     fn for_long(&self) -> impl Ord + use<> {
-        (self.room, self.priority, self.durable, Reverse(self.id))
+        (self.room, !self.is_slower, self.priority, self.durable, Reverse(self.id))
     }
 
     /// Order of preference if this leader cannot continue.
     fn at_once(&self) -> impl Ord + use<> {
-        (self.durable, self.room, self.priority, Reverse(self.id))
+        (self.durable, self.room, !self.is_slower, self.priority, Reverse(self.id))
     }
 }
 
@@ -77,7 +91,7 @@ impl LeaderContext<'_> {
         }
         let eligible = self.successors().filter(|other| to.is_none_or(|to| to == other.id));
         let best = eligible.max_by_key(Successor::for_long).ok_or(TransferRefused::Nobody)?;
-        self.begin_transfer(best.id, true);
+        self.begin_transfer(best.id, ElectionCause::Planned, true);
         Ok(best.id)
     }
 
@@ -89,12 +103,28 @@ impl LeaderContext<'_> {
             let durable = progress.match_index();
             let room = progress.room;
             let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.repairing;
-            eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room })
+            let lag = progress.acks.lag(self.now);
+            let (shortest, longest) = self.server.config.election_timeout;
+            let is_slower = progress.acks.recent_lag(self.now, longest * SETTLED)
+                > shortest.max(self.server.last_write * 2);
+            eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room, lag, is_slower })
         })
     }
 
-    fn begin_transfer(&mut self, to: ServerId, requested: bool) {
-        let until = self.now + self.server.config.election_timeout.1;
+    /// Returns how long a successor may take to be elected: the longest election timeout, and more if its
+    /// disk is slow.
+    fn transfer_time(&self, to: ServerId) -> Duration {
+        let longest = self.server.config.election_timeout.1;
+        let write = self.leader.progress.get(&to).map_or(Duration::ZERO, |progress| progress.acks.last());
+        if write <= self.server.config.heartbeat {
+            return longest;
+        }
+        longest + (write * SUCCESSOR_WRITES).min(longest * PAUSE)
+    }
+
+    fn begin_transfer(&mut self, to: ServerId, cause: ElectionCause, requested: bool) {
+        let until = self.now + self.transfer_time(to);
+        self.server.resign(cause);
         self.leader.transfer = Some(Transfer { to, until, requested, sent: false });
         self.server.stats.hand_over_begun += 1;
         self.pursue_transfer();
@@ -129,30 +159,48 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Hands over to the voter with the furthest durable log if the own disk does not respond. Returns
-    /// whether the leader steps down, which it does if no successor takes over in time.
+    /// Hands over if the own disk is slow or hangs, and those of others are better. Returns whether the
+    /// leader steps down, which it does if the successor does not take over in time.
     ///
     /// Neither needs the disk, since term and vote stay the same. Until then entries are committed by the
-    /// copies of others (§10.2.1). The only voter continues to lead.
+    /// copies of others (§10.2.1).
     pub(super) fn check_disk(&mut self) -> bool {
-        let others = self.server.log.configuration().voters().any(|id| id != self.server.id);
-        if !(others && self.server.is_disk_stalled(self.now)) {
+        let Some(best) = self.successor_with_better_disk() else {
             self.leader.stalled = None;
             return false;
-        }
-        // A successor gets one election timeout to take over.
-        let since = *self.leader.stalled.get_or_insert(self.now);
-        if self.now.since(since) >= self.server.config.election_timeout.1 {
+        };
+        let until = self.now + self.transfer_time(best);
+        if self.now >= *self.leader.stalled.get_or_insert(until) {
             self.server.stats.stalled_step_down += 1;
+            self.server.resign(ElectionCause::SlowDisk);
             return true;
         }
-        if self.leader.transfer.is_none()
-            && let Some(best) = self.successors().max_by_key(Successor::at_once)
-        {
+        if self.leader.transfer.is_none() {
             self.server.stats.stalled_hand_over += 1;
-            self.begin_transfer(best.id, false);
+            self.begin_transfer(best, ElectionCause::SlowDisk, false);
         }
         false
+    }
+
+    /// Returns the voter that should lead instead, because the own write takes too long.
+    ///
+    /// The voters with better disks must be a quorum. Otherwise the election and every commit would wait for
+    /// a slow disk anyway. A leader that stays can at least answer reads and keep sessions alive.
+    fn successor_with_better_disk(&self) -> Option<ServerId> {
+        if !self.server.is_disk_stalled(self.now) {
+            return None;
+        }
+        let waited = self.server.durability.outstanding_for(self.now)?;
+        let own = self.server.durability.index();
+        let better = || self.successors().filter(|other| other.durable > own && other.lag * BETTER <= waited);
+        // A voter that does not answer this leader may still reach the successor.
+        let hangs = waited >= self.server.config.election_timeout.1 * HUNG;
+        let may_vote = |id| {
+            let is_silent = !self.leader.answers(self.server, self.now, id);
+            (hangs && is_silent) || better().any(|other| other.id == id)
+        };
+        let best = better().max_by_key(Successor::at_once)?;
+        quorum::holds(self.server.log.configuration(), may_vote).then_some(best.id)
     }
 
     /// Hands over to a caught-up voter with free disk space, since a leader with a full disk accepts no
@@ -170,7 +218,7 @@ impl LeaderContext<'_> {
         let Some(best) = roomy.max_by_key(Successor::for_long) else { return };
         self.server.yield_full_at = self.now + self.server.config.election_timeout.1 * PAUSE;
         self.server.stats.full_hand_over += 1;
-        self.begin_transfer(best.id, false);
+        self.begin_transfer(best.id, ElectionCause::FullDisk, false);
     }
 
     /// Whether nothing else is under way that a hand-over would disturb.
@@ -189,14 +237,14 @@ impl LeaderContext<'_> {
         let own = self.server.log.configuration().member(self.server.id).map(|m| m.priority);
         let Some(own) = own else { return };
         let preferred = self.successors().filter(|other| {
-            let is_ready = other.durable >= self.server.commit_index && other.room;
+            let is_ready = other.durable >= self.server.commit_index && other.room && !other.is_slower;
             let is_predecessor = Some(other.id) == self.leader.predecessor;
             other.priority > own && is_ready && !is_predecessor
         });
         let Some(best) = preferred.max_by_key(Successor::for_long) else { return };
         self.leader.yield_at = self.now + longest * PAUSE;
         self.server.stats.priority_hand_over += 1;
-        self.begin_transfer(best.id, false);
+        self.begin_transfer(best.id, ElectionCause::Planned, false);
     }
 
     /// Returns a last TimeoutNow for the most suitable voter, after the own disk has failed.

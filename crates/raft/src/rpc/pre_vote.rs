@@ -3,6 +3,7 @@
 //! It changes neither term nor vote of the receiver, so a server that was cut off does not disturb the
 //! cluster when it returns.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use atomix_protocol::peer::{PeerMessage, PreVote, PreVoteReply};
@@ -26,12 +27,13 @@ impl Raft {
     pub(crate) fn start_pre_vote(&mut self, now: LocalTime) {
         self.server.leader_view.lost = true;
         self.server.abandon_snapshot();
-        let refused = match &mut self.state {
-            State::PreCandidate(before) => core::mem::take(&mut before.refused),
-            _ => BTreeSet::new(),
+        let (refused, election) = match core::mem::replace(&mut self.state, State::Follower) {
+            State::PreCandidate(before) => (before.refused, before.election),
+            State::Candidate(election) => (BTreeSet::new(), Some(Box::new(election))),
+            State::Follower | State::Leader(_) => (BTreeSet::new(), None),
         };
         let granted = [self.server.id].into();
-        self.state = State::PreCandidate(Ballot { granted, refused, transfer: None });
+        self.state = State::PreCandidate(Ballot { granted, refused, transfer: None, election });
         for to in quorum::log_holders(self.server.log.configuration()) {
             self.server.send_pre_vote(to);
         }
@@ -41,7 +43,10 @@ impl Raft {
 
     pub(crate) fn on_pre_vote(&mut self, now: LocalTime, from: ServerId, message: &PreVote) {
         let bound = self.is_bound(now, None);
-        let sticky = bound || self.is_sticky(now, from);
+        if message.term > self.server.hard_state.term {
+            self.server.note_pre_vote(from);
+        }
+        let sticky = bound || self.is_sticky(now, from) || self.server.awaits_election(now);
         let server = &mut self.server;
         let eligible = message.term > server.hard_state.term && server.is_up_to_date(message.last);
         if eligible && sticky {

@@ -40,7 +40,7 @@ impl Raft {
         }
         server.counters.elections += 1;
         server.hard_state = HardState { term, voted_for: Some(server.id) };
-        server.leader_view = LeaderView::default();
+        server.leader_view = LeaderView { by_transfer: transfer.is_some(), ..LeaderView::default() };
         server.snapshots.abandon();
         server.timers.stop_fast();
         server.restart_election(now);
@@ -66,6 +66,7 @@ impl Raft {
         }
         let server = &mut self.server;
         let same_term = message.term == server.hard_state.term;
+        server.leader_view.by_transfer |= same_term && message.transfer.is_some();
         let vote_is_free = server.hard_state.voted_for.is_none_or(|candidate| candidate == from);
         let log_is_current = server.is_up_to_date(message.last);
         let deserves_vote = same_term && vote_is_free && log_is_current && !bound;
@@ -91,14 +92,21 @@ impl Raft {
 
     /// Counts a candidate's own vote once term and vote are durable.
     pub(crate) fn count_own_vote(&mut self, now: LocalTime) {
-        if self.server.durability.hard_state() == self.server.hard_state {
+        if self.server.is_vote_durable() {
             self.count_vote(now, self.server.id);
         }
     }
 
     /// Counts a vote, and makes the candidate leader if a quorum has voted for it (§3.4).
+    ///
+    /// A vote counts for as long as its term lasts, even if the candidate asks for pre-votes again.
     fn count_vote(&mut self, now: LocalTime, from: ServerId) {
-        if let State::Candidate(ballot) = &mut self.state {
+        let ballot = match &mut self.state {
+            State::Candidate(ballot) => Some(ballot),
+            State::PreCandidate(pre_votes) => pre_votes.election.as_deref_mut(),
+            State::Follower | State::Leader(_) => None,
+        };
+        if let Some(ballot) = ballot {
             ballot.granted.insert(from);
             if quorum::holds(self.server.log.configuration(), |id| ballot.granted.contains(&id)) {
                 let predecessor = ballot.transfer.map(|(leader, _)| leader);

@@ -1,6 +1,7 @@
-//! Consensus with damaged, full and failed disks.
+//! Consensus with damaged, full, failed and slow disks.
 
 mod damaged;
 mod failed;
 mod full;
 mod repairing;
+mod slow;

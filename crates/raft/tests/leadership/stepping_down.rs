@@ -1,6 +1,9 @@
 //! Leaders that step down because their disk hangs, and returning servers that could disturb a leader (fault
 //! N7). There is one test per rule, and one per bug in other implementations.
 
+use std::time::Duration;
+
+use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{HardState, Term};
 use atomix_raft::{Config, Role};
 
@@ -41,17 +44,22 @@ fn hashicorp_raft_503_a_leader_whose_disk_hangs_hands_over() {
 #[test]
 fn d6_a_leader_with_a_hung_disk_steps_down_if_no_voter_takes_over() {
     let mut cluster = three();
-    (1..=3).for_each(|id| cluster.hang(id, true));
+    cluster.hang(1, true);
     cluster.propose(1, "command").unwrap();
-    cluster.run(300);
-    assert_eq!(cluster.leader(), Some(1));
-    cluster.run(800);
-    assert_eq!((cluster.leader(), told_to_campaign(&mut cluster)), (None, vec![]));
-    assert_eq!(cluster.raft(1).stats().stalled_step_down, 1);
-    cluster.run(3_000);
-    assert_eq!(cluster.leader(), None, "no server can make a vote durable");
-    (1..=3).for_each(|id| cluster.hang(id, false));
-    assert!(cluster.elect().is_some());
+    // Each TimeoutNow is lost.
+    for _ in 0..1_000 {
+        cluster.tick(Duration::from_millis(1));
+        for other in [2, 3] {
+            let is_timeout_now = |message: &PeerMessage| matches!(message, PeerMessage::TimeoutNow(_));
+            while let Some(position) = cluster.queued(1, other).iter().position(is_timeout_now) {
+                cluster.drop_message(1, other, position);
+            }
+        }
+        cluster.settle();
+    }
+    assert!(!told_to_campaign(&mut cluster).is_empty());
+    assert_eq!((role(&cluster, 1), cluster.raft(1).stats().stalled_step_down), (Role::Follower, 1));
+    assert!(cluster.elect_but(1).is_some());
 }
 
 #[test]

@@ -169,7 +169,7 @@ impl Cluster {
         self.tick_one(id);
     }
 
-    /// Advances the time. Links and disks work without delay.
+    /// Advances the time. Links work without delay, and so do disks unless they are slow.
     pub(crate) fn run(&mut self, millis: u64) {
         for _ in 0..millis {
             self.tick(Duration::from_millis(1));
@@ -185,8 +185,8 @@ impl Cluster {
             let is_paused = |id| self.servers.get(&id).is_some_and(|server| server.paused);
             links.retain(|(from, to, _)| !self.held.contains(&(*from, *to)) && !is_paused(*to));
             links.iter().for_each(|(from, to, _)| self.deliver_link(*from, *to));
-            let writing: Vec<u64> =
-                self.all().into_iter().filter(|id| self.servers[id].is_writing()).collect();
+            let ends = |server: &Server| server.is_writing() && server.write_ends <= self.now;
+            let writing: Vec<u64> = self.all().into_iter().filter(|id| ends(&self.servers[id])).collect();
             writing.iter().for_each(|id| self.persist(*id));
             if links.is_empty() && writing.is_empty() {
                 return;
@@ -453,6 +453,8 @@ impl Cluster {
                 let index = batch.entries.first().map(|entry| entry.id.index.previous());
                 let before = index.and_then(|at| Some(EntryId::new(self.raft(id).entry_term(at)?, at)));
                 self.checker.wrote(id, batch.truncate_after.or(before), &batch.entries);
+                let syncs = if batch.hard_state.is_some() { 2 } else { 1 };
+                self.server_mut(id).write_ends = self.now + self.server(id).sync * syncs;
                 let outstanding = self.server_mut(id).write.replace((token, batch));
                 assert!(outstanding.is_none(), "{id} writes while a write is outstanding");
             }

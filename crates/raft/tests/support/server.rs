@@ -13,6 +13,10 @@ pub(crate) struct Server {
     pub(super) paused: bool,
     /// Whether the disk completes no write by itself.
     pub(super) hung: bool,
+    /// Time of one sync. Term and vote need two.
+    pub(crate) sync: Duration,
+    /// Real time at which the incomplete write can end.
+    pub(super) write_ends: Duration,
     pub(super) raft: Option<Raft>,
     pub(super) disk: MemoryStorage,
     writer: Box<dyn SnapshotWriter>,
@@ -44,6 +48,8 @@ impl Server {
             rate: 100,
             paused: false,
             hung: false,
+            sync: Duration::ZERO,
+            write_ends: Duration::ZERO,
             raft: None,
             disk,
             writer,

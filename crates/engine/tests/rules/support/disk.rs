@@ -111,6 +111,7 @@ impl Disk {
                 let (_, bytes) = self.snapshot.as_ref().expect("published");
                 vec![Input::Restored(meta.last, restoring.read(bytes))]
             }
+            Output::Probe => vec![Input::Probed(true)],
             Output::Retire(_) => Vec::new(),
             other => panic!("not for the disk: {other:?}"),
         }

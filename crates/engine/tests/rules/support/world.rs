@@ -21,6 +21,8 @@ pub(crate) use crate::support::users::words;
 
 const LATENCY: Duration = Duration::from_micros(500);
 const WRITE: Duration = Duration::from_micros(300);
+/// Interval between two looks at a disk that hangs.
+const HUNG: Duration = Duration::from_millis(100);
 
 pub(crate) type Ending = Result<Outcome, SessionError>;
 
@@ -42,6 +44,10 @@ pub(crate) struct Server {
     /// The servers of the cluster to join, instead of a list.
     pub(crate) join: Vec<Address>,
     pub(crate) disk: Disk,
+    /// Additional time of one sync. Term and vote need two.
+    pub(crate) sync: Duration,
+    /// Whether the disk completes nothing.
+    pub(crate) hangs: bool,
     pub(crate) engine: Option<Engine>,
     pub(crate) notices: Vec<Notice>,
     pub(crate) stopped: Option<StopReason>,
@@ -91,6 +97,8 @@ impl World {
             list: list.clone(),
             join: Vec::new(),
             disk: Disk::default(),
+            sync: Duration::ZERO,
+            hangs: false,
             engine: None,
             notices: Vec::new(),
             stopped: None,
@@ -367,6 +375,7 @@ impl World {
             Event::Frame(end, frame) if self.links.contains_key(&end) => self.deliver(end, frame),
             Event::Frame(..) => {}
             Event::Closed(end) => self.closed(end),
+            Event::Wrote { server, .. } if self.servers[server].hangs => self.schedule(HUNG, event),
             Event::Wrote { server, start, output } => {
                 if self.servers[server].starts == start && self.servers[server].engine.is_some() {
                     let answers = self.servers[server].disk.carry_out(output);
@@ -463,7 +472,11 @@ impl World {
                 self.crash(server);
                 self.servers[server].stopped = Some(reason);
             }
-            output => self.schedule(WRITE, Event::Wrote { server, start, output }),
+            output => {
+                let votes = matches!(&output, Output::Write(_, batch) if batch.hard_state.is_some());
+                let syncs = self.servers[server].sync * if votes { 2 } else { 1 };
+                self.schedule(WRITE + syncs, Event::Wrote { server, start, output });
+            }
         }
     }
 

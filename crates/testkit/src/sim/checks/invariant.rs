@@ -104,6 +104,9 @@ invariants! {
     /// When all servers have the newest version, the levels follow.
     CommandLiveness
         "Without faults, a new session executes a command in time.";
+    /// A leader gives up for its disk only if others are better. A leader whose disk hangs is replaced.
+    SlowDiskProgress
+        "While disks are slow or a minority of them hangs, the cluster elects leaders and commits in time.";
     Convergence
         "Without faults, all servers reach equal logs and states in time.";
     OperationLiveness

@@ -26,6 +26,7 @@ pub(crate) mod no_early_deadline;
 pub(crate) mod no_vote_during_repair;
 pub(crate) mod server_identity;
 pub(crate) mod size_limits;
+pub(crate) mod slow_disk_progress;
 pub(crate) mod state_machine_safety;
 pub(crate) mod term_stability;
 pub(crate) mod version_safety;

@@ -71,6 +71,12 @@ classes! {
     TornWrite "D2" "torn writes" BOTH Rate;
     /// Slow and hung disks.
     SlowDisk "D13" "slow and hung disks" BOTH Single;
+    /// All disks are slow at once.
+    AllDisksSlow "D19" "all disks slow" BOTH Single;
+    /// After the other faults, some or all disks are slow until the cluster has shown progress.
+    LastingSlowDisks "D20" "lasting slow disks" BOTH Rate;
+    /// After the other faults, a minority of the disks hangs until the cluster has shown progress.
+    LastingHungDisks "D21" "lasting hung disks" BOTH Rate;
     /// Clocks drift against each other.
     ClockDrift "C2" "clock drift" BOTH Single;
     /// A machine is suspended with its disk.

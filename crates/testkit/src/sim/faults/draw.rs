@@ -75,6 +75,10 @@ pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
         | Class::DirectoryLoss => restart(Restart::Fail { loss }),
         Class::SlowDisk if r.chance(0.6) => disk(DiskFault::Slow { slower: r.scale(10, 1_000) }),
         Class::SlowDisk => disk(DiskFault::Hang),
+        Class::AllDisksSlow => {
+            let how = DiskFault::Throttle { sync: r.scale(election / 10, 2 * election) };
+            Fault::AllDisks { how, lasts: r.range(election, 12 * election) }
+        }
         Class::CrashDuringFileChange => {
             let moment =
                 one_of(r, &[WriteKind::Roll, WriteKind::Compact, WriteKind::Publish, WriteKind::Snapshot]);

@@ -68,6 +68,8 @@ pub(crate) enum Fault {
     Restart { victim: Target, how: Restart, down: Time },
     /// A disk works badly, but loses nothing.
     Disk { victim: Target, how: DiskFault, lasts: Time },
+    /// All disks work badly in the same way.
+    AllDisks { how: DiskFault, lasts: Time },
     /// A disk loses data. If the process goes on running, `down` is the time until it ends.
     Damage { victim: Target, how: Damage, down: Time },
     /// A client fails.
@@ -102,6 +104,8 @@ pub(crate) enum DiskFault {
     Hang,
     /// All storage threads are slower by a factor.
     Slow { slower: u64 },
+    /// Each sync of the log's thread takes this much longer. Term and vote need two.
+    Throttle { sync: Time },
     /// One storage thread is slower than the others.
     Lane { lane: usize, slower: u64 },
     /// The process can't open more files.

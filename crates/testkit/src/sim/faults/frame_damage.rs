@@ -4,6 +4,7 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::election::Resignation;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -86,7 +87,8 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    Frame::decode(&damaged).is_err().then_some(damaged)
+    let is_valid = Frame::decode(&damaged).is_ok() || Resignation::decode(&damaged).is_some();
+    (!is_valid).then_some(damaged)
 }
 
 #[cfg(test)]

@@ -118,6 +118,12 @@ impl World {
                 self.coverage.faults_of(class, u64::from(counts));
                 self.hinder_disk(class, server, how, lasts);
             }
+            Fault::AllDisks { how, lasts } => {
+                self.coverage.fault(class);
+                for server in 0..self.servers.len() {
+                    self.hinder_disk(class, server, how, lasts);
+                }
+            }
             Fault::Damage { victim, how, down } => self.damage(class, self.victim(victim), how, down, random),
             Fault::Client { client, how } => self.inject_into_client(class, client, how, random),
         }
@@ -145,6 +151,7 @@ impl World {
         match how {
             DiskFault::Hang => at.hung += 1,
             DiskFault::Slow { slower } => at.slower = slower,
+            DiskFault::Throttle { sync } => at.faults.sync = sync,
             DiskFault::Lane { lane, slower } => at.faults.lanes[lane % LANES] = Some(slower),
             DiskFault::Shortage => at.faults.shortages += 1,
             DiskFault::Fill { more } => at.disk.lock().limit(Some(more)),
@@ -156,6 +163,7 @@ impl World {
             match how {
                 DiskFault::Hang => at.hung -= 1,
                 DiskFault::Slow { .. } => at.slower = 1,
+                DiskFault::Throttle { .. } => at.faults.sync = 0,
                 DiskFault::Lane { lane, .. } => at.faults.lanes[lane % LANES] = None,
                 DiskFault::Shortage => at.faults.shortages -= 1,
                 DiskFault::Fill { .. } => at.disk.lock().limit(None),
@@ -235,7 +243,8 @@ impl World {
     /// Completes the tasks that a slow or hanging disk has delayed.
     fn release_disk(&mut self, server: Node) {
         let at = &self.servers[server];
-        let Some(process) = at.process.as_ref().filter(|_| at.hung == 0 && at.slower == 1) else { return };
+        let is_sound = at.hung == 0 && at.slower == 1 && at.faults.sync == 0;
+        let Some(process) = at.process.as_ref().filter(|_| is_sound) else { return };
         let wait = self.settings.disk_latency.0;
         for (lane, job) in process.threads.running() {
             if self.servers[server].faults.lanes[lane].is_none() {

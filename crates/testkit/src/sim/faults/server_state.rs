@@ -35,6 +35,8 @@ pub(crate) struct ServerFaults {
     pub(crate) panics: Option<(Index, PlannedCrash)>,
     /// Slowdown factor of each storage thread, if it is slow.
     pub(crate) lanes: [Option<u64>; LANES],
+    /// Additional time of each sync of the log's thread.
+    pub(crate) sync: Time,
     /// Number of active faults that prevent new files.
     pub(crate) shortages: u32,
     /// Number of logged bytes after which the next process takes snapshots.

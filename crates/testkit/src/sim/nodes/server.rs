@@ -226,6 +226,7 @@ impl Server {
         options.raft = Self::raft_config(settings);
         options.handshake_timeout = settings.handshake_timeout;
         options.program = u64::from(self.version.map) << 16 | u64::from(self.version.lock) | 1 << 32;
+        options.probe_interval = Some(4 * settings.election_timeout.1);
         options.read_wait = settings.read_wait;
         options.session_timeouts =
             (Duration::from_micros(LEAST_GRANTED), Duration::from_micros(settings.longest_granted));

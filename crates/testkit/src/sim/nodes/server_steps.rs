@@ -15,7 +15,7 @@ use crate::sim::faults::Class;
 use crate::sim::faults::divergence::with_error;
 use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::{Input, Machine, Process, server_at};
-use crate::sim::nodes::storage_threads::{WriteKind, lane_of};
+use crate::sim::nodes::storage_threads::{Task, WriteKind, lane_of};
 use crate::sim::operator::upgrades::catch_old_version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
@@ -270,6 +270,7 @@ impl World {
         self.may_damage_read(server, lane);
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
+        let syncs = process.threads.next(lane).map_or(0, Task::syncs);
         let started = process.threads.start(lane);
         self.look_for_stray(server);
         self.look_for_room(server);
@@ -282,7 +283,7 @@ impl World {
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let (least, mean) = self.settings.disk_latency;
         let wait = (least + self.randoms.storage.exponential(mean)).saturating_mul(at.slower);
-        let wait = wait.saturating_mul(at.faults.lanes[lane].unwrap_or(1));
+        let wait = wait.saturating_mul(at.faults.lanes[lane].unwrap_or(1)) + syncs * at.faults.sync;
         if let Some(armed) = at.armed.take_if(|armed| process.threads.is_at(lane, armed.moment)) {
             let early = Random::of(armed.seed).below(wait + 1);
             self.crash_after(early, server, armed);

@@ -33,7 +33,7 @@ pub(crate) enum Task {
 /// Returns the thread for an output, unless the output is not for the storage.
 pub(crate) fn lane_of(output: &Output) -> Option<usize> {
     match output {
-        Output::Write(..) | Output::Publish(_) | Output::Compact(_) => Some(LOG),
+        Output::Write(..) | Output::Probe | Output::Publish(_) | Output::Compact(_) => Some(LOG),
         Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
         Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
         Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
@@ -42,6 +42,15 @@ pub(crate) fn lane_of(output: &Output) -> Option<usize> {
 }
 
 impl Task {
+    /// Number of syncs of the log's thread that a throttled disk delays.
+    pub(crate) fn syncs(&self) -> u64 {
+        match self {
+            Task::Do(Output::Write(_, batch)) if batch.hard_state.is_some() => 2,
+            Task::Do(output) => u64::from(lane_of(output) == Some(LOG)),
+            Task::Look => 0,
+        }
+    }
+
     /// The kind of write, if the task writes.
     pub(crate) fn moment(&self) -> Option<WriteKind> {
         match self {
@@ -243,6 +252,7 @@ impl Threads {
                 self.storage.compact(through)?;
                 self.publish_again();
             }
+            Task::Do(Output::Probe) => run.reports.push(Input::Probed(self.storage.probe()?)),
             Task::Look => {
                 // The server repeats a refused write when it gets any such input.
                 let Shortage { is_full, refused, .. } = &mut self.shortage;

@@ -207,6 +207,10 @@ situations! {
     BeyondRepair "only voter damaged, and stopped" FULL;
     /// A leader with a full disk handed over to another server.
     FullHandOver "hand-over for a full disk" BOTH;
+    /// A leader handed over because the disks of others were better.
+    SlowHandOver "hand-over for a slow disk" BOTH;
+    /// A leader was lost while disks were slow, and the others had to elect the next one.
+    LeaderLostOnSlowDisks "leader lost on slow disks" BOTH;
     /// A command was refused because disks are full.
     FullRefused "command refused, disk full" FULL;
     /// A leader whose disk had failed handed over leadership before it stopped.

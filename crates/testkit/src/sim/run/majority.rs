@@ -82,7 +82,7 @@ impl World {
         order.get(..count).map(|kept| kept.iter().copied().collect())
     }
 
-    fn decides(&self, kept: &[Node]) -> bool {
+    pub(crate) fn decides(&self, kept: &[Node]) -> bool {
         let ids: BTreeSet<ServerId> = self.sound_rafts(kept).map(Raft::server).collect();
         // A server that is left out may already have sent its last configuration.
         let decided = |used: &Configuration| has_quorum(used, |member| ids.contains(&member.id));

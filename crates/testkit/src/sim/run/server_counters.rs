@@ -40,6 +40,7 @@ impl World {
                 RefusedPending change_refused_pending;
                 RefusedNoQuorum change_refused_no_quorum;
                 FullHandOver full_hand_over;
+                SlowHandOver stalled_hand_over;
                 VoteWithheld vote_abstained;
                 MatchWentBack match_went_back;
             }

@@ -1,5 +1,6 @@
 //! How long a cluster without faults may take. `docs/internals/testing.md` lists the limits.
 
+use atomix_raft::Raft;
 use atomix_storage_file::Disk;
 
 use crate::sim::faults::Class;
@@ -44,7 +45,13 @@ impl World {
             Profile::Full => self.slack(),
             Profile::Core => SECOND + self.longest_transfer() + put_off,
         };
-        self.now + 10 * self.settings.longest_election() + slack + self.longest_backlog()
+        self.now + 10 * self.settings.longest_election() + slack + self.longest_backlog() + self.patience()
+    }
+
+    /// Time for which a server may still wait for an election, because its last write was slow.
+    fn patience(&self) -> Time {
+        let slowest = self.servers.iter().filter_map(Server::raft).map(Raft::last_write_time).max();
+        2 * slowest.unwrap_or_default().as_micros() as Time
     }
 
     /// Time limit for a new command.

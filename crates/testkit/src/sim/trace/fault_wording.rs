@@ -50,6 +50,7 @@ pub(crate) fn fault(fault: &Fault, name: impl Fn(Target) -> String) -> String {
         Fault::Disk { victim, how, lasts } => {
             format!("the disk of {} {} for {:?}", name(victim), disk(how), span(lasts))
         }
+        Fault::AllDisks { how, lasts } => format!("each disk {} for {:?}", disk(how), span(lasts)),
         Fault::Damage { victim, how, .. } => format!("on the disk of {}, {}", name(victim), damage(how)),
         Fault::Client { client: number, how } => format!("{} {}", Actor::Client(number), client(how)),
     }
@@ -135,6 +136,7 @@ fn disk(how: DiskFault) -> String {
     match how {
         DiskFault::Hang => "hangs".into(),
         DiskFault::Slow { slower } => format!("is {slower} times slower"),
+        DiskFault::Throttle { sync } => format!("needs {:?} for a sync", span(sync)),
         DiskFault::Lane { lane, slower } => {
             let work = match lane % LANES {
                 LOG => "writes of the log",

@@ -7,6 +7,7 @@ use atomix_engine::{Notice, Output};
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::election::Resignation;
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
@@ -127,6 +128,7 @@ fn frame(bytes: &Bytes) -> String {
         Ok(Frame::Response(ClientResponse::Event(header, _))) => format!("Event of index {}", header.index),
         Ok(Frame::Response(response)) => brief(&response),
         Ok(other) => brief(&other),
+        Err(_) if let Some(resignation) = Resignation::decode(bytes) => brief(&resignation),
         Err(_) => format!("a damaged frame of {} bytes", bytes.len()),
     }
 }

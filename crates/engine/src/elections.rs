@@ -1,0 +1,146 @@
+//! The terms that began recently, each with its cause, for operators.
+//!
+//! Only a leader knows why it gives up, so it tells the other members. If it has not, it has fallen silent.
+
+use core::time::Duration;
+use std::collections::VecDeque;
+
+use atomix_protocol::election::{ElectionCause, Resignation};
+use atomix_protocol::handshake::OPERATORS;
+use atomix_protocol::{LinkId, LocalTime, ServerId, Term};
+use atomix_raft::Raft;
+use bytes::Bytes;
+
+use crate::node::Node;
+use crate::output::Output;
+
+/// Time for which an election counts as recent.
+const RECENT: Duration = Duration::from_mins(10);
+/// Limit on the elections that are kept.
+const KEPT: usize = 1_024;
+/// Time after which a hand-over has failed for certain, and so explains no later election.
+const HAND_OVER: Duration = Duration::from_secs(30);
+
+/// The elections that this server has seen.
+#[derive(Debug)]
+pub(crate) struct Elections {
+    /// Latest term seen.
+    term: Term,
+    /// Whether a leader of that term was known.
+    had_leader: bool,
+    /// Whether this server has seen neither a leader nor a new term since its start.
+    is_starting: bool,
+    /// The last resignation of a leader, and when this server learned of it.
+    resignation: Option<(Resignation, LocalTime)>,
+    /// The oldest first.
+    recent: VecDeque<Election>,
+}
+
+#[derive(Debug)]
+struct Election {
+    at: LocalTime,
+    term: Term,
+    cause: ElectionCause,
+}
+
+impl Elections {
+    pub(crate) fn new(term: Term) -> Self {
+        Elections { term, had_leader: false, is_starting: true, resignation: None, recent: VecDeque::new() }
+    }
+
+    /// Returns the number of recent elections that were not planned, and the number for each cause.
+    pub(crate) fn gauges(&self, now: LocalTime) -> impl Iterator<Item = (String, u64)> {
+        let recent = self.recent.iter().filter(move |election| now.since(election.at) < RECENT);
+        let causes = recent.map(|election| election.cause);
+        let all = causes.clone().filter(|cause| *cause != ElectionCause::Planned).count();
+        let by_cause = ElectionCause::FAULTS.iter().map(move |(fault, name)| {
+            (format!("recent_elections_{name}"), causes.clone().filter(|cause| cause == fault).count() as u64)
+        });
+        [("recent_elections".into(), all as u64)].into_iter().chain(by_cause)
+    }
+
+    fn on_resignation(&mut self, now: LocalTime, resignation: Resignation) {
+        self.resignation = Some((resignation, now));
+        // The successor's request for votes comes on another link, and may have been faster.
+        if let Some(election) = self.recent.back_mut().filter(|last| last.term == resignation.term.next()) {
+            election.cause = resignation.cause;
+        }
+    }
+
+    /// Returns the cause that the leader of the latest term has given.
+    fn announced_cause(&self, now: LocalTime) -> Option<ElectionCause> {
+        let (Resignation { term, cause, .. }, at) = self.resignation?;
+        // A leader without a quorum has stepped down, and may learn of the next term much later.
+        let is_current = cause == ElectionCause::QuorumLost || now.since(at) < HAND_OVER;
+        (term == self.term && is_current).then_some(cause)
+    }
+}
+
+/// Records the term and the leader that consensus has reported.
+pub(crate) fn on_role_changed(node: &mut Node, term: Term, leader: Option<ServerId>) {
+    if term > node.elections.term {
+        let election = Election { at: node.now, term, cause: cause_of_new_term(node) };
+        let elections = &mut node.elections;
+        if !core::mem::take(&mut elections.is_starting) {
+            if elections.recent.len() == KEPT {
+                elections.recent.pop_front();
+            }
+            elections.recent.push_back(election);
+        }
+        elections.term = term;
+        elections.had_leader = false;
+    }
+    if leader.is_some() {
+        node.elections.had_leader = true;
+        node.elections.is_starting = false;
+    }
+}
+
+fn cause_of_new_term(node: &Node) -> ElectionCause {
+    if let Some(cause) = node.elections.announced_cause(node.now) {
+        return cause;
+    }
+    let Some(raft) = &node.raft else { return ElectionCause::Other };
+    if raft.began_by_transfer() {
+        // A leader of an earlier version gives no cause.
+        ElectionCause::Planned
+    } else if node.elections.had_leader {
+        ElectionCause::LeaderSilent
+    } else if raft.last_write_time() > node.options.raft.election_timeout.0 {
+        ElectionCause::SlowDisk
+    } else {
+        ElectionCause::NoWinner
+    }
+}
+
+/// Tells the members why this server gives up its leadership, if consensus has just decided so.
+pub(crate) fn announce_resignation(node: &mut Node) {
+    if let Some(resignation) = node.raft.as_mut().and_then(Raft::take_resignation) {
+        announce(node, resignation);
+    }
+}
+
+/// Tells the members that this server's disk has failed, if it leads.
+pub(crate) fn on_disk_failed(node: &mut Node) {
+    if let Some(term) = node.leads_in {
+        announce(node, Resignation::new(term, ElectionCause::FailedDisk));
+    }
+}
+
+fn announce(node: &mut Node, resignation: Resignation) {
+    node.elections.on_resignation(node.now, resignation);
+    let knows_frame = |id: &LinkId| node.links.link(*id).is_some_and(|link| link.feature_level >= OPERATORS);
+    let links: Vec<LinkId> = node.peers.outgoing.values().copied().filter(knows_frame).collect();
+    for link in links {
+        node.push(Output::Send(link, resignation.encode()));
+    }
+}
+
+/// Takes a frame if it is the resignation of a member. Returns whether it was.
+pub(crate) fn on_frame(node: &mut Node, id: LinkId, bytes: &Bytes) -> bool {
+    let Some(resignation) = node.links.peer(id).and_then(|_| Resignation::decode(bytes)) else {
+        return false;
+    };
+    node.elections.on_resignation(node.now, resignation);
+    true
+}
