@@ -132,7 +132,7 @@ pub enum Frame {
     Response(ClientResponse),
 }
 
-const FIXED: usize = 9;
+pub(crate) const FIXED: usize = 9;
 
 #[derive(Serialize, Deserialize)]
 struct AppendEntriesHeader {

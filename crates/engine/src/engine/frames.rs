@@ -43,6 +43,7 @@ impl Engine {
             {
                 return overview::on_query_count(node, self.leader.as_ref(), count);
             }
+            Err(_) if crate::elections::on_frame(node, id, bytes) => return,
             Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
         };
         if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {

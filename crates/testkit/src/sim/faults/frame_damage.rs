@@ -5,6 +5,7 @@
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::introduction::{Introduction, QueryCount};
+use atomix_protocol::election::Resignation;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -87,7 +88,8 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    (Frame::decode(&damaged).is_err() && !is_about_client(&damaged)).then_some(damaged)
+    (let is_valid = Frame::decode(&damaged).is_ok() || Resignation::decode(&damaged).is_some();
+    (!is_valid) && !is_about_client(&damaged)).then_some(damaged)
 }
 
 /// Whether this is an intact frame that describes a client or its traffic. [`Frame`] has no variant for these.

@@ -8,6 +8,7 @@ use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::introduction::{Introduction, QueryCount};
+use atomix_protocol::election::Resignation;
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
@@ -132,6 +133,7 @@ fn frame(bytes: &Bytes) -> String {
             format!("Introduction of {introduction}")
         }
         Err(_) if let Some(count) = QueryCount::decode(bytes) => brief(&count),
+        Err(_) if let Some(resignation) = Resignation::decode(bytes) => brief(&resignation),
         Err(_) => format!("a damaged frame of {} bytes", bytes.len()),
     }
 }
