@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse};
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Address, Index};
+use atomix_protocol::status::Status;
+use atomix_protocol::{Address, Index, MemberKind};
 use atomix_transport::Transport;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::ClientError;
 use crate::dialogue::{Dialogue, Failure, is_name};
-use crate::status::fittest;
+use crate::status::{fittest, status_on};
 
 /// Pause between two requests while the server takes the snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Reads a snapshot of one server's state. Every member has one, except reserve members.
+/// Reads a snapshot of one server's state. A reserve member has none, and relays to a voter.
 #[derive(Debug)]
 pub struct Backup {
     dialogue: Dialogue,
@@ -49,6 +50,9 @@ impl Backup {
                 Some(dialogue) => dialogue,
                 None => Dialogue::open(&*transport, address).await?.0,
             };
+            if dialogue.offers_relay() && is_reserve(&status_on(&mut dialogue).await?) {
+                dialogue.relay_to_leader().await?;
+            }
             loop {
                 match ask(&mut dialogue, BackupRequest::Begin(index)).await? {
                     (BackupAnswer::Begins(meta), _) => return Ok((dialogue, meta)),
@@ -86,6 +90,10 @@ impl Backup {
         };
         Err(ClientError::Unreachable { tried: vec![self.address.clone()], reason })
     }
+}
+
+fn is_reserve(status: &Status) -> bool {
+    status.members.iter().any(|member| Some(member.id) == status.server && member.kind == MemberKind::Reserve)
 }
 
 async fn ask(dialogue: &mut Dialogue, asked: BackupRequest) -> Result<(BackupAnswer, Bytes), Failure> {

@@ -11,6 +11,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
+use atomix_protocol::relay::{self, Destination, RelayFrame};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, BootNonce, GroupId, limits};
 use atomix_transport::{Connection, Transport, TransportError};
@@ -60,6 +61,7 @@ pub(crate) struct Dialogue {
     connection: Connection,
     received: VecDeque<Bytes>,
     handshake_done: bool,
+    offers_relay: bool,
 }
 
 impl Dialogue {
@@ -95,16 +97,53 @@ impl Dialogue {
         }
     }
 
-    async fn greet(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
+    /// Connects once, and waits for the server's handshake without a time limit.
+    pub(crate) async fn greet(
+        transport: &dyn Transport,
+        address: &Address,
+    ) -> Result<(Self, Hello), Failure> {
         let connection = transport.connect(address.as_str()).await.map_err(|error| error.to_string())?;
-        let mut dialogue = Dialogue { connection, received: VecDeque::new(), handshake_done: false };
-        dialogue.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;
+        let mut dialogue =
+            Dialogue { connection, received: VecDeque::new(), handshake_done: false, offers_relay: false };
+        let hello = dialogue.handshake().await?;
+        Ok((dialogue, hello))
+    }
+
+    async fn handshake(&mut self) -> Result<Hello, Failure> {
+        self.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;
         loop {
-            if let Frame::Hello(hello) = dialogue.next().await? {
-                dialogue.handshake_done = true;
-                return Ok((dialogue, hello));
+            if let Frame::Hello(hello) = self.next().await? {
+                self.handshake_done = true;
+                self.offers_relay = relay::is_offered(&hello);
+                return Ok(hello);
             }
         }
+    }
+
+    pub(crate) fn offers_relay(&self) -> bool {
+        self.offers_relay
+    }
+
+    /// Asks a server that offers relays for one. The handshake with the destination must follow.
+    pub(crate) async fn relay(&mut self, to: Destination) -> Result<(), Failure> {
+        self.send_bytes(RelayFrame::Request(to).encode()).await?;
+        loop {
+            let bytes = self.next_bytes().await?;
+            if RelayFrame::decode(&bytes) == Some(RelayFrame::Granted) {
+                return Ok(());
+            }
+            self.read(&bytes)?;
+        }
+    }
+
+    /// Goes on with the leader, through a server that offers relays. A reserve member leads to any voter.
+    pub(crate) async fn relay_to_leader(&mut self) -> Result<Hello, Failure> {
+        self.relay(Destination::Leader).await?;
+        self.handshake().await
+    }
+
+    pub(crate) fn into_connection(self) -> Connection {
+        self.connection
     }
 
     /// Sends a request, and returns the first answer that `pick` finds in a response. Servers also send
@@ -129,16 +168,24 @@ impl Dialogue {
     }
 
     async fn next(&mut self) -> Result<Frame, Failure> {
+        let bytes = self.next_bytes().await?;
+        self.read(&bytes)
+    }
+
+    fn read(&self, bytes: &Bytes) -> Result<Frame, Failure> {
+        match Frame::decode(bytes).map_err(|error| self.unreadable(&error.to_string()))? {
+            Frame::Refusal(refusal) => {
+                Err(format!("the server refused the connection: {}", refusal.detail).into())
+            }
+            Frame::Response(ClientResponse::Denied(denial)) => Err(Failure::Denied(denial)),
+            frame => Ok(frame),
+        }
+    }
+
+    async fn next_bytes(&mut self) -> Result<Bytes, Failure> {
         loop {
             if let Some(bytes) = self.received.pop_front() {
-                let frame = Frame::decode(&bytes).map_err(|error| self.unreadable(&error.to_string()))?;
-                return match frame {
-                    Frame::Refusal(refusal) => {
-                        Err(format!("the server refused the connection: {}", refusal.detail).into())
-                    }
-                    Frame::Response(ClientResponse::Denied(denial)) => Err(Failure::Denied(denial)),
-                    frame => Ok(frame),
-                };
+                return Ok(bytes);
             }
             let mut frames = Vec::new();
             let goes_on = match self.connection.receiver.receive(&mut frames).await {
@@ -163,7 +210,10 @@ impl Dialogue {
     }
 
     async fn send(&mut self, frame: &Frame) -> Result<(), String> {
-        let mut frames = vec![frame.encode(GroupId::DEFAULT)];
-        self.connection.sender.send(&mut frames).await.map_err(|error| error.to_string())
+        self.send_bytes(frame.encode(GroupId::DEFAULT)).await
+    }
+
+    async fn send_bytes(&mut self, frame: Bytes) -> Result<(), String> {
+        self.connection.sender.send(&mut vec![frame]).await.map_err(|error| error.to_string())
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::ClientError;
 use crate::dialogue::{Dialogue, Failure};
+use crate::relays::with_relays;
 use crate::server_list::read_addresses;
 
 /// Pause between two rounds through all servers while no leader was found.
@@ -21,14 +22,15 @@ const HANDSHAKE: Duration = Duration::from_secs(2);
 const DENIALS: usize = 8;
 /// Most repetitions of a request that the leader refuses only until its next commits.
 const REPETITIONS: usize = 10;
-/// Ticket of the request. Each connection carries only one.
+/// Ticket of the request. Each connection carries only one at a time.
 const TICKET: u64 = 1;
 
 /// Sends a request to the leader: preview or make a membership change, or transfer leadership. Needs no
 /// session.
 ///
-/// Searches for the leader at `addresses`, and at the addresses that these servers name. `time_limit` bounds
-/// the search and the wait for the answer.
+/// Searches for the leader at `addresses`, and at the addresses that these servers name. If the leader's
+/// address does not answer, one of `addresses` relays the request. `time_limit` bounds the search and the
+/// wait for the answer.
 ///
 /// - A change or transfer is sent again only after a server has reported that it did not do it. If an answer
 ///   is lost, the outcome is [`ManageOutcome::Unknown`], and the caller must look at the configuration. A
@@ -53,7 +55,7 @@ pub async fn manage(
         return Err(ClientError::Settings("no server address was given".into()));
     }
     let mut search = Search {
-        transport,
+        transport: with_relays(transport, addresses),
         action,
         may_be_done: false,
         refusal: None,
@@ -153,6 +155,19 @@ impl Search {
             Ok(dialogue) => dialogue?,
             Err(_) => return Err(format!("{address} did not answer within {} s", HANDSHAKE.as_secs()).into()),
         };
+        let answer = self.send(&mut dialogue).await?;
+        // A reserve member knows no leader. And the leader's address may lead elsewhere in this network.
+        let is_dead_end = matches!(&answer, Answer::NotLeader(leader) if leader.as_ref().is_none_or(|leader| leader == address));
+        if is_dead_end
+            && dialogue.offers_relay()
+            && let Ok(Ok(_)) = timeout(HANDSHAKE, dialogue.relay_to_leader()).await
+        {
+            return self.send(&mut dialogue).await;
+        }
+        Ok(answer)
+    }
+
+    async fn send(&mut self, dialogue: &mut Dialogue) -> Result<Answer, Failure> {
         self.may_be_done = !matches!(self.action, ManageAction::Plan(_));
         let request = ClientRequest::Manage(Manage { ticket: TICKET, action: self.action.clone() });
         let answer = dialogue.ask(request, answer_in).await?;

@@ -60,12 +60,16 @@ pub(crate) async fn fittest(
 
 async fn ask_status(transport: &dyn Transport, address: &Address) -> Result<(Dialogue, Status), Failure> {
     let (mut dialogue, _) = Dialogue::open(transport, address).await?;
+    let status = status_on(&mut dialogue).await?;
+    Ok((dialogue, status))
+}
+
+pub(crate) async fn status_on(dialogue: &mut Dialogue) -> Result<Status, Failure> {
     let pick = |response| match response {
         ClientResponse::Status(status) => Some(*status),
         _ => None,
     };
-    let status = dialogue.ask(ClientRequest::Status, pick).await?;
-    Ok((dialogue, status))
+    dialogue.ask(ClientRequest::Status, pick).await
 }
 
 /// Requests the names and values of the counters that [`Status`] lacks. A server of an earlier version has

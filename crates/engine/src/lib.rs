@@ -10,7 +10,7 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | `connections` | dialling, handshakes, and closing links that are dead or no longer allowed |
+//! | `connections` | dialling, handshakes, relays for clients, and closing links that are dead or no longer allowed |
 //! | `forming` | forming a cluster, joining one, and checking that the directory belongs to it |
 //! | `members` | changes of the configuration, of the leader, and of members' addresses |
 //! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
@@ -61,6 +61,7 @@ mod storage;
 pub use atomix_raft::{ChunkOutcome, Role};
 pub use engine::Engine;
 pub use input::Input;
+pub use node::links::LinkUse;
 pub use options::Options;
 pub use origin::Origin;
 pub use output::{Notice, Output, StopReason};

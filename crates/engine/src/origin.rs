@@ -17,6 +17,9 @@ pub struct Origin {
     pub(crate) cluster: Option<ClusterId>,
     /// `@` and the host. No name of a client begins with `@`.
     pub(crate) host: Arc<str>,
+    /// The authenticated name and the address, as the transport has reported them. A relay passes them on.
+    pub(crate) peer: Option<Arc<str>>,
+    pub(crate) remote: Arc<str>,
     /// The token, and the name of its client while the cluster knows the token.
     pub(crate) token: Option<(AccessToken, Option<Arc<str>>)>,
 }
@@ -61,7 +64,7 @@ impl Origin {
         };
         let id = clusters.first().filter(|cluster| cluster.len() == 32);
         let cluster = id.and_then(|id| u128::from_str_radix(id, 16).ok()).map(ClusterId);
-        Origin { proof, cluster, host, token: None }
+        Origin { proof, cluster, host, peer: peer.map(Arc::from), remote: remote.into(), token: None }
     }
 
     /// Returns the name under which rules and limits know the other end. A token takes the place of a

@@ -34,6 +34,8 @@ pub struct Stats {
     pub not_logged: u64,
     /// Links of a session that a later link has replaced.
     pub links_replaced: u64,
+    /// Connections of clients that this server has relayed to another one.
+    pub relays: u64,
     /// Reads that had to wait for an entry, or for a command of their session.
     pub reads_waited: u64,
     /// Reads redirected to another server.

@@ -60,6 +60,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
 pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
     let own = [
         ("connections", node.links.len()),
+        ("relayed_connections_total", node.stats.relays),
         ("requests_denied_total", node.stats.denied),
         ("commands_refused_total", node.stats.not_logged),
     ];

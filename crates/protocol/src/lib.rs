@@ -20,6 +20,7 @@
 //! | [`envelope`] | how a command names its resource |
 //! | [`question`] | queries that the session layer or the registry answers |
 //! | [`client`] | frames between clients and servers |
+//! | [`relay`] | frames with which a server relays a client to another one |
 //! | [`status`] | the status report of a server |
 //! | [`stop`] | replies of a resource that has stopped after a panic |
 //! | [`oversize`] | what replaces a reply that fits no frame |
@@ -55,6 +56,7 @@ pub mod oversize;
 mod parts;
 pub mod peer;
 pub mod question;
+pub mod relay;
 pub mod session;
 pub mod status;
 pub mod stop;

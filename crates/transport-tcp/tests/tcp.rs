@@ -157,19 +157,20 @@ async fn incomplete_frames_of_one_host_share_a_limit() {
     let frame =
         [b"AtxF", &30_000u32.to_le_bytes(), &crc32c::crc32c(&payload).to_le_bytes(), &payload[..]].concat();
     let mut sockets = Vec::new();
-    for (link, host) in (0..).zip(["a", "a", "a", "b"]) {
+    for (link, host) in (0..).zip(["a", "a", "a", "b", "a"]) {
         let mut socket = TcpStream::connect(listener.address()).await.expect("listening");
         links.adopt(
             link,
             Connection { remote: format!("{host}:{link}"), ..listener.accept().await.expect("connected") },
         );
         links.prefer(0);
+        links.exempt(4);
         socket.write_all(&frame[..frame.len() - 1]).await.expect("sent");
         sockets.push(socket);
     }
     let LinkEvent::Closed(closed @ (1 | 2), error) = links.next().await else { panic!("another event") };
     assert!(error.to_string().contains("more than 50000 bytes"), "{error}");
-    for link in [0, 3 - closed, 3] {
+    for link in [0, 3 - closed, 3, 4] {
         sockets[link as usize].write_all(&[7]).await.expect("sent");
         assert!(matches!(links.next().await, LinkEvent::Frames(from, _) if from == link));
     }

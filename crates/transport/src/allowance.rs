@@ -38,7 +38,7 @@ impl Allowance {
     /// # Errors
     /// If the client has exceeded its limit. The receiver returns the error, which ends the connection.
     pub fn hold(&mut self, bytes: usize) -> Result<(), TransportError> {
-        let own = if bytes <= FREE || self.inbox.is_preferred() { 0 } else { bytes };
+        let own = if bytes <= FREE || self.inbox.is_exempt() { 0 } else { bytes };
         let before = std::mem::replace(&mut self.own, own);
         if own < before {
             self.total.fetch_sub(before - own, Relaxed);

@@ -57,11 +57,14 @@ struct State {
     reports: VecDeque<Report>,
     notifier: mpsc::UnboundedSender<Notice>,
     preferred: bool,
+    /// Whether incomplete frames count for no allowance.
+    exempt: bool,
 }
 
 impl Inbox {
     pub(crate) fn new(link: u64, queue: &Queue) -> Arc<Self> {
-        let state = State { reports: VecDeque::new(), notifier: queue.notifier.clone(), preferred: false };
+        let notifier = queue.notifier.clone();
+        let state = State { reports: VecDeque::new(), notifier, preferred: false, exempt: false };
         Arc::new(Inbox { link, room: Semaphore::new(ROOM), state: Mutex::new(state) })
     }
 
@@ -84,6 +87,7 @@ impl Inbox {
     pub(crate) fn prefer(&self, queue: &Queue) {
         let mut state = self.state();
         state.preferred = true;
+        state.exempt = true;
         state.notifier = queue.notifier.clone();
         for _ in &state.reports {
             let _ = state.notifier.send(Notice::Link(self.link));
@@ -93,6 +97,14 @@ impl Inbox {
 
     pub(crate) fn is_preferred(&self) -> bool {
         self.state().preferred
+    }
+
+    pub(crate) fn exempt(&self) {
+        self.state().exempt = true;
+    }
+
+    pub(crate) fn is_exempt(&self) -> bool {
+        self.state().exempt
     }
 
     pub(crate) fn close(&self) {

@@ -249,6 +249,14 @@ impl Links {
         self.waiting.set(link, entry, 0);
     }
 
+    /// Exempts a link from [`Links::limit_incomplete`], because its other end applies that limit to each of
+    /// its own clients. Does nothing if the link does not exist.
+    pub fn exempt(&mut self, link: u64) {
+        if let Some(entry) = self.links.get(&link) {
+            entry.inbox.exempt();
+        }
+    }
+
     /// Queues a frame, which the next [`Links::flush`] writes. Does nothing if the link does not exist.
     pub fn send(&mut self, link: u64, frame: Bytes) {
         let Some(entry) = self.links.get_mut(&link) else { return };

@@ -32,7 +32,7 @@ pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
 
 /// Runs the command.
 pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
-    let transport = cluster.identity.transport()?;
+    let transport = atomix::with_relays(cluster.identity.transport()?, &cluster.cluster);
     let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
     let mut text = as_text(&answers);

@@ -4,12 +4,13 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::limits::{KINDS, MEMBERS, PATH_BYTES};
+use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::{DecodeError, LinkId, ServerId};
 use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, probing};
+use super::{Connections, probing, relayed};
 use crate::forming::{Forming, bootstrap};
 use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
@@ -29,7 +30,12 @@ impl Connections {
     ) {
         let Some(link) = node.links.link(id) else { return };
         let dialed = link.dialed.is_some();
+        let is_relayed = link.relayed.is_some();
         match Frame::decode_first(bytes) {
+            // The client behind a relay must not become a server, or show another token.
+            Ok(frame) if is_relayed && !matches!(frame, Frame::Hello(Hello { role: Role::Client, .. })) => {
+                node.refuse(id, RefusalReason::WrongRole, "only a client's handshake may follow a relay's");
+            }
             // A client asks whether this server serves without TLS, before it shows its token.
             Ok(Frame::Hello(hello)) if !dialed && hello.is_plain_probe() => node.send(id, &Frame::Pong(0)),
             Ok(Frame::Hello(hello)) => self.on_hello(node, forming, id, hello),
@@ -37,6 +43,13 @@ impl Connections {
             Ok(Frame::Token(token)) if !dialed => access::on_token(node, id, token),
             Err(DecodeError::UnknownGroup(group)) => {
                 node.refuse(id, RefusalReason::UnknownGroup, &format!("unknown group {group}"));
+            }
+            Err(_)
+                if !dialed
+                    && !is_relayed
+                    && let Some(hello) = RelayFrame::decode_first(bytes) =>
+            {
+                relayed::on_hello(node, id, &hello);
             }
             Ok(_) => node.reject(id, "the first frame is not a handshake".into()),
             Err(error) => node.reject(id, format!("the first frame is not a handshake: {error}")),
@@ -239,9 +252,7 @@ fn admit_client(node: &mut Node, id: LinkId) {
 
 fn enter_stage(node: &mut Node, id: LinkId, stage: LinkStage) {
     node.links.set_deadline(id, None);
-    if let Some(link) = node.links.link_mut(id) {
-        link.stage = stage;
-    }
+    node.links.set_stage(id, stage);
 }
 
 /// Returns the links of other processes that show the same server id.

@@ -3,6 +3,7 @@
 use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind, ServerId};
 
+use super::{relay, relayed};
 use crate::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -155,6 +156,8 @@ pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
 /// Checks a link again after a change of the configuration. A server accepted without a record may now turn
 /// out to use the id of another directory, or to answer at a wrong address.
 pub(crate) fn check_link(node: &mut Node, id: LinkId) {
+    relay::check_link(node, id);
+    relayed::check_link(node, id);
     if shows_anothers_id(node, id) {
         refuse_id(node, id);
     } else if is_elsewhere(node, id) {

@@ -4,12 +4,15 @@
 pub(crate) mod handshake;
 pub(crate) mod identity;
 pub(crate) mod probing;
+pub(crate) mod relay;
+mod relayed;
 
 use std::collections::BTreeMap;
 
 use atomix_protocol::{Index, LinkId};
 use atomix_session::Action;
 
+use self::relay::Relays;
 use crate::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -24,6 +27,7 @@ pub(crate) struct Connections {
     /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may
     /// still open resources.
     again_at: Option<Index>,
+    pub(crate) relays: Relays,
 }
 
 impl Connections {
@@ -32,6 +36,7 @@ impl Connections {
         match stage {
             LinkStage::Peer(peer) => self.settle_contests(node, peer.server),
             LinkStage::Contested(_) => self.contests.retain(|_, contested| *contested != id),
+            LinkStage::Relay(stage) => self.relays.forget(node, id, *stage),
             _ => {}
         }
     }

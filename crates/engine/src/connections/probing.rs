@@ -6,10 +6,10 @@ use atomix_protocol::LinkId;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason, Role};
 
-use super::identity;
+use super::{identity, relay};
 use crate::limits;
 use crate::node::Node;
-use crate::node::links::LinkStage;
+use crate::node::links::{LinkStage, RelayStage};
 use crate::node::membership::Membership;
 use crate::output::{Notice, Output};
 
@@ -33,8 +33,10 @@ pub(crate) fn dial_due(node: &mut Node) {
 /// A dialled link is open. This end sends its handshake first.
 pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link_mut(id) else { return };
-    if !matches!(link.stage, LinkStage::Dialing) {
-        return;
+    match link.stage {
+        LinkStage::Dialing => {}
+        LinkStage::Relay(RelayStage::Calling { .. }) => return relay::on_dialed(node, id),
+        _ => return,
     }
     link.stage = LinkStage::Greeting;
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));

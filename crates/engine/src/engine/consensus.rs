@@ -136,6 +136,8 @@ impl Engine {
     fn on_role_changed(&mut self, role: Role, term: Term, leader: Option<ServerId>) {
         self.node.notice(Notice::Role { role, term, leader });
         self.forming.confirm_cluster(&self.node);
+        connections::relay::on_leader_changed(&mut self.node, leader);
+        self.follow_up();
         // This leadership has begun already.
         if role == Role::Leader && self.node.leads_in == Some(term) {
             return;

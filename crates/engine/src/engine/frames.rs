@@ -4,11 +4,12 @@ use atomix_protocol::LinkId;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::relay::RelayFrame;
 use atomix_raft::Role;
 use bytes::Bytes;
 
 use super::Engine;
-use crate::connections::{handshake, identity, probing};
+use crate::connections::{handshake, identity, probing, relay};
 use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::members::joins;
@@ -28,8 +29,17 @@ impl Engine {
         if matches!(link.stage, LinkStage::Greeting) {
             return self.connections.on_first_frame(node, &mut self.forming, id, bytes);
         }
+        if let LinkStage::Relay(stage) = link.stage {
+            return self.connections.relays.on_frame(node, id, stage, bytes);
+        }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
+            Err(_)
+                if matches!(link.stage, LinkStage::Client(_))
+                    && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) =>
+            {
+                return self.connections.relays.on_request(node, id, &to, self.members.waiting_on(id) > 0);
+            }
             Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
         };
         if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {
@@ -194,6 +204,7 @@ impl Engine {
                 }
             }
             LinkStage::Client(_) => readers::on_attach_deadline(node, id),
+            LinkStage::Relay(stage) => relay::on_deadline(node, id, *stage),
             LinkStage::Dialing => {}
         }
     }
@@ -231,6 +242,8 @@ impl Engine {
                 }
                 self.reads.redirect_link(node, id);
                 node.respond(id, response.clone());
+            } else if relay::close_soon(node, id) {
+                continue;
             }
             node.close(id);
         }

@@ -75,6 +75,12 @@ impl Engine {
         self.node.links.peer(link).is_some()
     }
 
+    /// Returns how a driver must treat a link.
+    #[must_use]
+    pub fn link_use(&self, link: LinkId) -> crate::LinkUse {
+        self.node.links.link(link).map_or(crate::LinkUse::Other, |link| link.usage())
+    }
+
     /// Returns the links to and from a member, for checkers.
     #[must_use]
     pub fn links_with(&self, server: ServerId) -> Vec<LinkId> {

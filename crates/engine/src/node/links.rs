@@ -29,12 +29,23 @@ pub(crate) struct Link {
     pub(crate) feature_level: u32,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
+    /// Set if a member has introduced the client of this link. `origin` is then the client's.
+    pub(crate) relayed: Option<Relayed>,
     deadline: Option<LocalTime>,
 }
 
 impl Link {
     pub(crate) fn has_deadline(&self) -> bool {
         self.deadline.is_some()
+    }
+
+    pub(crate) fn usage(&self) -> LinkUse {
+        match self.stage {
+            LinkStage::Peer(_) => LinkUse::Member,
+            LinkStage::Relay(_) => LinkUse::Relaying,
+            _ if self.relayed.is_some() => LinkUse::Relayed,
+            _ => LinkUse::Other,
+        }
     }
 }
 
@@ -54,6 +65,43 @@ pub(crate) enum LinkStage {
     Peer(PeerLink),
     /// From a client.
     Client(ClientLink),
+    /// Part of a relay, in which a server passes the frames of a client on to a member.
+    Relay(RelayStage),
+}
+
+/// Progress of a relay. `server` is its destination.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RelayStage {
+    /// From a client that has asked for a relay. `call` is the link to the destination, once it is dialled.
+    Waiting { server: ServerId, as_leader: bool, call: Option<LinkId> },
+    /// To the destination, which has not sent its handshake yet.
+    Calling { server: ServerId, client: LinkId },
+    /// Either link of a complete relay. Its frames leave on the other one.
+    Forwarding { server: ServerId, other: LinkId },
+    /// At the destination, from a member that has not introduced its client yet.
+    Called { by: ServerId },
+}
+
+/// How a relayed client reaches this server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Relayed {
+    /// The member at the other end of the link.
+    pub(crate) by: ServerId,
+    /// Number of relays on the way.
+    pub(crate) relays: u8,
+}
+
+/// How a driver treats a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkUse {
+    /// To or from a member, for consensus.
+    Member,
+    /// One of the two links with which this server relays a client.
+    Relaying,
+    /// From a client that a member relays.
+    Relayed,
+    /// Any other link, or none.
+    Other,
 }
 
 /// A link to a member.
@@ -130,6 +178,7 @@ impl Links {
             account: None,
             feature_level: 0,
             unanswered: 0,
+            relayed: None,
             deadline: None,
         };
         self.map.insert(id, link);
@@ -151,6 +200,19 @@ impl Links {
 
     pub(crate) fn stage(&self, id: LinkId) -> Option<&LinkStage> {
         self.link(id).map(|link| &link.stage)
+    }
+
+    pub(crate) fn set_stage(&mut self, id: LinkId, stage: LinkStage) {
+        if let Some(link) = self.map.get_mut(&id) {
+            link.stage = stage;
+        }
+    }
+
+    pub(crate) fn relay(&self, id: LinkId) -> Option<RelayStage> {
+        match self.stage(id)? {
+            LinkStage::Relay(stage) => Some(*stage),
+            _ => None,
+        }
     }
 
     /// Returns the ids of all links, so that the caller can close links while it goes through them.

@@ -27,6 +27,7 @@ mod reader_openings;
 mod readers;
 mod readiness;
 mod reads;
+mod relays;
 mod restored_cluster;
 mod retired_certificates;
 mod revocation;

@@ -9,11 +9,13 @@
 //! | `connections` | back-pressure, bursts and broken connections, as a bus sees them |
 //! | `disks` | power cuts, full disks and large snapshots |
 //! | `forming` | a server that is lost just after the cluster has formed |
+//! | `relays` | clients behind a tunnel or a load balancer |
 
 mod clients;
 mod connections;
 mod disks;
 mod forming;
+mod relays;
 
 use std::time::Duration;
 

@@ -95,7 +95,8 @@ impl Operator {
     /// Fails if the servers in `--cluster` belong to different clusters.
     pub(super) async fn look(&mut self) -> Result<View> {
         let within = self.cluster.timeout.min(STATUS_TIMEOUT);
-        let answers = status::query_all(&self.transport, &self.addresses, within).await?;
+        let transport = atomix::with_relays(self.transport.clone(), &self.cluster.cluster);
+        let answers = status::query_all(&transport, &self.addresses, within).await?;
         if let Some(different) = status::different_clusters(&self.cluster.cluster, &answers) {
             return Err(Error::from(different).into());
         }

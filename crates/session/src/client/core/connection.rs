@@ -5,14 +5,14 @@ use std::time::Duration;
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::OVERSIZE_REPLIES;
+use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason};
 use atomix_protocol::text::brief;
-use atomix_protocol::{Address, GroupId, LinkId, LocalTime, Sequence};
+use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay};
 use bytes::Bytes;
 
 use super::handshake::{self, HandshakeOutcome};
 use super::link::{Link, LinkStage};
-use super::{Core, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
+use super::{Core, Input, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
 use crate::client::session::SessionEnd;
 
 /// Lower bound of the time that a server may leave a request without response.
@@ -75,9 +75,10 @@ impl Core {
                 self.reader = Some(self.dial(server, now + self.options.connect_timeout));
             }
         }
+        self.advance_scout(now);
     }
 
-    fn dial(&mut self, server: Address, give_up: LocalTime) -> Link {
+    pub(super) fn dial(&mut self, server: Address, give_up: LocalTime) -> Link {
         self.last_link += 1;
         let id = LinkId(self.last_link);
         self.outputs.push(Output::Dial(id, server.clone()));
@@ -104,15 +105,28 @@ impl Core {
 
     pub(super) fn on_dialed(&mut self, now: LocalTime, link: LinkId) {
         let Some(role) = self.role_of(link) else {
-            return;
+            return self.on_scout_input(now, &Input::Dialed(link));
         };
-        let give_up = self.handshake_deadline(now, role);
-        if let Some(link) = self.link_mut(role).filter(|link| link.stage == LinkStage::Dialing) {
-            link.stage = LinkStage::Handshake;
-            link.give_up = give_up;
-            let link = link.id;
-            self.send(link, &handshake::hello(self.cluster, self.options.attempt));
+        if self.link_mut(role).is_some_and(|link| link.stage == LinkStage::Dialing) {
+            self.greet(now, role);
         }
+    }
+
+    /// Sends the client's handshake.
+    pub(super) fn greet(&mut self, now: LocalTime, role: LinkRole) {
+        let give_up = self.handshake_deadline(now, role);
+        let Some(link) = self.link_mut(role) else { return };
+        link.stage = LinkStage::Handshake;
+        link.give_up = give_up;
+        let id = link.id;
+        let server = link.to.clone();
+        self.send(id, &handshake::hello(self.expected_cluster(&server), self.options.attempt));
+    }
+
+    /// Returns the cluster that must answer at an address. In this client's network, an address that a server
+    /// has named may belong to another cluster.
+    pub(super) fn expected_cluster(&self, server: &Address) -> Option<ClusterId> {
+        self.cluster.or(self.router.cluster_at(server))
     }
 
     pub(super) fn on_closed(&mut self, now: LocalTime, link: LinkId) {
@@ -127,13 +141,13 @@ impl Core {
                 self.count_closing_of_queries(link, self.closings.limit());
                 self.read_link_gone(now);
             }
-            None => {}
+            None => self.on_scout_input(now, &Input::Closed(link)),
         }
     }
 
     pub(super) fn on_frame(&mut self, now: LocalTime, link: LinkId, bytes: &Bytes) {
         let Some(role) = self.role_of(link) else {
-            return;
+            return self.on_scout_input(now, &Input::Frame(link, bytes.clone()));
         };
         let stage = self.link_mut(role).map(|link| link.stage);
         match (stage, Frame::decode(bytes)) {
@@ -145,13 +159,19 @@ impl Core {
             (Some(LinkStage::Binding | LinkStage::Bound), Ok(Frame::Ping(token))) => {
                 self.send(link, &Frame::Pong(token));
             }
+            (Some(LinkStage::Relaying), _) => self.on_relay_answer(now, bytes),
             // The frame does not decode, or does not belong to this stage.
             _ => self.leave(now, role),
         }
     }
 
     /// Processes the first frame of a server.
-    fn on_handshake(&mut self, now: LocalTime, role: LinkRole, frame: &Frame) {
+    pub(super) fn on_handshake(&mut self, now: LocalTime, role: LinkRole, frame: &Frame) {
+        let Some(server) = self.link_mut(role).map(|link| link.to.clone()) else { return };
+        let outcome = handshake::evaluate(frame, self.expected_cluster(&server));
+        if role == LinkRole::Main {
+            self.note_answer(frame, outcome);
+        }
         match frame {
             _ if role == LinkRole::Reader => {}
             Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
@@ -163,11 +183,10 @@ impl Core {
         if let Frame::Hello(hello) = frame {
             self.closings.replaces_replies = hello.feature_level >= OVERSIZE_REPLIES;
         }
-        let expected = self.cluster;
         let Some(link) = self.link_mut(role) else {
             return;
         };
-        match (handshake::evaluate(frame, expected), role) {
+        match (outcome, role) {
             (HandshakeOutcome::Accepted { cluster, compares }, _) => {
                 link.cluster = cluster;
                 if compares {
@@ -178,8 +197,7 @@ impl Core {
                 self.bind(now, role);
             }
             (HandshakeOutcome::Foreign, LinkRole::Main) => {
-                let server = link.to.clone();
-                if self.router.is_lost(&server) {
+                if self.router.is_lost(&server) && self.cluster.is_some() {
                     self.gave_up = true;
                     self.finish(SessionEnd::ClusterReplaced);
                 } else {
@@ -190,6 +208,25 @@ impl Core {
                 self.leave(now, role)
             }
         }
+    }
+
+    /// Notes what the first frame of a server shows about the main link.
+    fn note_answer(&mut self, frame: &Frame, outcome: HandshakeOutcome) {
+        let Some(link) = &mut self.link else { return };
+        match (frame, outcome) {
+            (Frame::Hello(hello), HandshakeOutcome::Accepted { cluster, .. }) => {
+                link.server = hello.server;
+                link.offers_relay = relay::is_offered(hello);
+                if link.relays == 0 {
+                    self.router.answered(&link.to, cluster, link.offers_relay);
+                }
+            }
+            // The server would refuse a relayed client too.
+            (Frame::Response(ClientResponse::Denied(_)), _) => {}
+            (Frame::Refusal(refusal), _) if refusal.reason == RefusalReason::Busy => {}
+            _ => return,
+        }
+        link.has_answered = true;
     }
 
     /// Opens the session, or attaches the link to it.
@@ -366,6 +403,7 @@ impl Core {
     fn main_link_gone(&mut self, now: LocalTime, next: LocalTime) {
         if let Some(link) = self.link.take() {
             self.queries.link_lost(now, link.id);
+            self.note_end(now, &link);
         }
         self.round_trip = None;
         self.contacts.pause();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_protocol::{Address, ClusterId, LinkId, LocalTime};
+use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 
 /// Progress of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub(super) enum LinkStage {
     Handshake,
     /// The client has sent the request to open the session or to attach the link.
     Binding,
+    /// The client has asked the server for a relay. The handshake with the next server follows.
+    Relaying,
     /// The link is in use.
     Bound,
 }
@@ -26,6 +28,16 @@ pub(super) struct Link {
     pub(super) stage: LinkStage,
     /// Cluster that the server reported in its handshake.
     pub(super) cluster: Option<ClusterId>,
+    /// Id of that server.
+    pub(super) server: Option<ServerId>,
+    /// Whether that server understands a request for a relay.
+    pub(super) offers_relay: bool,
+    /// Whether a server of the cluster has answered at the dialled address.
+    pub(super) has_answered: bool,
+    /// Number of relays that the client has asked for on this link.
+    pub(super) relays: u8,
+    /// The leader's address, as the last of these relays has named it.
+    pub(super) leader: Option<Address>,
     /// Time limit of the current stage, until the link is in use.
     pub(super) give_up: LocalTime,
     /// Since when a request has had no response of any kind.
@@ -34,6 +46,7 @@ pub(super) struct Link {
     /// another reply.
     probed: bool,
     /// Whether a keep-alive was confirmed on the link: its server is the leader, and a quorum follows it.
+    /// A direct link that replaces a relayed one to the same server inherits this.
     pub(super) confirmed: bool,
 }
 

@@ -15,6 +15,8 @@ mod interface;
 mod keep_alive;
 mod link;
 mod queries;
+mod reach;
+mod relay;
 mod responses;
 mod router;
 #[cfg(test)]
@@ -34,6 +36,7 @@ pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
 use self::queries::Queries;
+use self::relay::Scouts;
 use self::router::Router;
 use self::window::{Ending, Window};
 use crate::client::outcome::{NotDone, SessionError};
@@ -53,6 +56,7 @@ pub struct Core {
     /// When to dial the read link next.
     reader_at: Option<LocalTime>,
     reader_failures: u32,
+    scouts: Scouts,
     /// The last link id used.
     last_link: u64,
     /// Main links given up because their server did not respond, since a leader last confirmed a keep-alive.
@@ -134,6 +138,7 @@ impl Core {
             reader: None,
             reader_at: Some(now),
             reader_failures: 0,
+            scouts: Scouts::default(),
             last_link: 0,
             unresponsive_links: 0,
             round_trip: None,
@@ -304,6 +309,7 @@ impl Core {
             deadline(&self.link, connection::LinkRole::Main),
             deadline(&self.reader, connection::LinkRole::Reader),
             self.dial_at,
+            self.scout_deadline(),
             self.reader_at.filter(|_| self.wants_reader()),
             self.window.next_deadline(),
             self.resend.due.map(|(at, _)| at),
@@ -428,7 +434,7 @@ impl Core {
         if self.state.is_final() {
             return;
         }
-        let confirmed = self.link.as_ref().is_some_and(|link| link.is_bound() && link.confirmed);
+        let confirmed = self.link.as_ref().is_some_and(|link| link.confirmed);
         let state = if confirmed && now < self.contacts.valid_until() {
             SessionState::Connected
         } else {
@@ -472,7 +478,7 @@ impl Core {
         for number in self.queries.abandon() {
             self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::SessionEnded))));
         }
-        for link in self.link.take().into_iter().chain(self.reader.take()) {
+        for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.scouts.link.take()) {
             self.outputs.push(Output::Close(link.id));
         }
         self.end = Some(end);

@@ -62,10 +62,7 @@ impl Core {
             (ClientResponse::Gap { expected }, _, true) => self.on_gap(now, expected),
             (ClientResponse::Event(header, bodies), _, true) => self.on_event(now, &header, &bodies),
             (ClientResponse::Confirmed { contact }, _, true) => self.on_confirmed(now, contact),
-            (ClientResponse::NotLeader { leader, .. }, _, _) => {
-                let next = self.router.redirected(now, leader);
-                self.leave_until(now, role, next);
-            }
+            (ClientResponse::NotLeader { leader, .. }, _, _) => self.on_not_leader(now, leader),
             (ClientResponse::Ended { session, reason }, _, _) => self.on_ended(session, reason),
             (ClientResponse::Status(status), _, _) => {
                 self.status_wanted = false;
@@ -230,6 +227,7 @@ impl Core {
         if self.contacts.confirm(contact, self.timeout) {
             self.unresponsive_links = 0;
             self.router.found();
+            self.note_way();
             if let Some(link) = &mut self.link {
                 link.confirmed = true;
             }

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_protocol::client::Servers;
-use atomix_protocol::{Address, Index, LocalTime, limits};
+use atomix_protocol::{Address, ClusterId, Index, LocalTime, limits};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
+
+use super::reach::Reach;
 
 /// Longest pause before the first attempt after the link to a leader is lost. It spreads the attempts of many
 /// clients.
@@ -46,6 +48,11 @@ pub(super) struct Router {
     failures: u32,
     /// Servers that have reported another cluster since then.
     foreign: BTreeSet<Address>,
+    /// Cluster of the last server that has accepted the client.
+    cluster: Option<ClusterId>,
+    pub(super) reach: Reach,
+    /// Position of the next reported server for a scout.
+    scout_turn: usize,
     random: Xoshiro256PlusPlus,
 }
 
@@ -65,6 +72,9 @@ impl Router {
             avoided: None,
             failures: 0,
             foreign: BTreeSet::new(),
+            cluster: None,
+            reach: Reach::default(),
+            scout_turn: turn,
             random,
         }
     }
@@ -106,8 +116,14 @@ impl Router {
             self.avoided = Some((server.clone(), picks - 1));
         }
         let is_avoided = |server: &Address| avoided.as_ref().is_some_and(|(avoided, _)| avoided == server);
-        if let Some(hint) = self.hint.take().filter(|hint| !is_avoided(hint)) {
-            return Some(hint);
+        let gateway = self.reach.take_return();
+        if let Some(first) = self.hint.take().into_iter().chain(gateway).find(|server| !is_avoided(server)) {
+            return Some(first);
+        }
+        if self.is_outside()
+            && let Some(next) = self.next_entrance()
+        {
+            return if is_avoided(&next) { self.next_entrance() } else { Some(next) };
         }
         let next = self.next_in_turn()?;
         if is_avoided(&next) { self.next_in_turn() } else { Some(next) }
@@ -118,6 +134,61 @@ impl Router {
         let server = self.servers.get(self.turn % count)?.clone();
         self.turn = (self.turn + 1) % count;
         Some(server)
+    }
+
+    /// Returns the next address in turn of those that may answer a client that is outside.
+    fn next_entrance(&mut self) -> Option<Address> {
+        let count = self.servers.len();
+        let mut places = (0..count).map(|step| (self.turn + step) % count);
+        let place = places.find(|place| self.reach.is_entrance(&self.servers[*place], self.reported()))?;
+        self.turn = place + 1;
+        Some(self.servers[place].clone())
+    }
+
+    /// Returns the reported address that a scout tries next. Those that were never tried come first. Unless the
+    /// scout looks for the leader, it passes over those that have answered.
+    pub(super) fn pick_for_scout(&mut self, looks_for_leader: bool) -> Option<Address> {
+        let count = self.reported;
+        let places = (0..count).map(|step| (self.scout_turn + step) % count);
+        let open = places.filter(|place| looks_for_leader || !self.reach.has_answered(&self.servers[*place]));
+        let place = open.min_by_key(|place| self.reach.was_tried(&self.servers[*place]))?;
+        self.scout_turn = place + 1;
+        Some(self.servers[place].clone())
+    }
+
+    fn reported(&self) -> &[Address] {
+        &self.servers[..self.reported]
+    }
+
+    /// Returns whether a reported address was never tried.
+    pub(super) fn has_untried(&self) -> bool {
+        self.reported().iter().any(|server| !self.reach.was_tried(server))
+    }
+
+    /// As [`Reach::is_outside`].
+    pub(super) fn is_outside(&self) -> bool {
+        self.reach.is_outside(self.reported())
+    }
+
+    /// As [`Reach::needs_relay`].
+    pub(super) fn needs_relay(&self, leader: Option<&Address>) -> bool {
+        self.reach.needs_relay(leader, self.reported())
+    }
+
+    /// As [`Reach::found`].
+    pub(super) fn found_at(&mut self, server: &Address, is_relayed: bool) {
+        self.reach.found(server, is_relayed, &self.servers[..self.reported]);
+    }
+
+    /// Notes that the server at an address has accepted the client.
+    pub(super) fn answered(&mut self, server: &Address, cluster: Option<ClusterId>, relays: bool) {
+        self.cluster = cluster.or(self.cluster);
+        self.reach.answered(server, relays);
+    }
+
+    /// Returns the cluster that has named an address. `None` if the user has configured it.
+    pub(super) fn cluster_at(&self, server: &Address) -> Option<ClusterId> {
+        self.cluster.filter(|_| !self.named.contains(server))
     }
 
     /// Passes over `server` until the others have been tried, because it did not respond.
@@ -155,6 +226,11 @@ impl Router {
     /// means that the cluster is lost. A single one may have been moved or mistyped.
     pub(super) fn is_lost(&mut self, server: &Address) -> bool {
         self.foreign.insert(server.clone());
+        self.reach.met_foreign(server);
+        if self.reach.knows_only_alias(self.reported()) {
+            // The reported addresses may never have led to the cluster from here.
+            return false;
+        }
         // Only current addresses count. Former addresses of the cluster may belong to any other server now.
         let current = if self.reported > 0 { &self.servers[..self.reported] } else { &self.servers[..] };
         let foreign = current.iter().filter(|server| self.foreign.contains(server)).count();

@@ -75,7 +75,7 @@ impl FollowerFreshness {
         for input in &server.inbox {
             let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
             match Frame::decode(frame) {
-                _ if ended.contains(link) => {}
+                _ if ended.contains(link) || server.relays_on(*link) => {}
                 Err(_) => _ = ended.insert(*link),
                 Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
                     record.last.at = Some(local);

@@ -4,6 +4,7 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::relay::RelayFrame;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -63,7 +64,9 @@ impl World {
         let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
         self.coverage.fault(Class::DamagedFrame);
         self.coverage.count(Situation::DamageRefused, 1);
-        let closed = self.network.other_end(node, link).is_none();
+        // A relay passes frames on unread.
+        let closed = self.network.other_end(node, link).is_none()
+            || self.servers.get(node).is_some_and(|at| at.relays_on(link));
         check!(Invariant::FrameIntegrity, closed, "got a damaged frame on link {link}, and goes on with it")
             .at(self.actor(node))
     }
@@ -86,7 +89,7 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    Frame::decode(&damaged).is_err().then_some(damaged)
+    (Frame::decode(&damaged).is_err() && RelayFrame::decode(&damaged).is_none()).then_some(damaged)
 }
 
 #[cfg(test)]

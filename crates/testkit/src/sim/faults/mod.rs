@@ -24,6 +24,7 @@ pub(crate) mod impostor_state;
 pub(crate) mod injection;
 pub(crate) mod invalid_messages;
 pub(crate) mod leader_loss;
+pub(crate) mod outsiders;
 pub(crate) mod partitions;
 pub(crate) mod restarts;
 pub(crate) mod server_state;

@@ -178,6 +178,9 @@ impl World {
 
     pub(crate) fn dial(&mut self, node: Node, link: LinkId, address: &Address) {
         let Some(to) = server_at(address) else { return };
+        if self.is_beyond_reach(node, to) {
+            return;
+        }
         // Clients find a server by its name, even after a move.
         if node < self.servers.len() && self.servers[to].address() != *address {
             return self.network.dial_in_vain(self.now, node, link);

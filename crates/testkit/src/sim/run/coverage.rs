@@ -53,6 +53,8 @@ situations! {
     RetryAfterRestart "retry answered from the table after a restart" FULL;
     /// A retry was answered from a table that had come from a snapshot.
     RetryAfterSnapshot "retry answered from the table after a snapshot" FULL;
+    /// A server relayed a client to another one.
+    ClientRelayed "client relayed" FULL;
     /// A session expired.
     SessionExpired "session expired" FULL;
     /// A program continued with its handles in the next session of its client.

@@ -58,6 +58,7 @@ impl World {
                 RetryAfterRestart retries_after_restart;
                 RetryAfterSnapshot retries_after_snapshot;
                 DeposedWithRequests deposed_in_flight;
+                ClientRelayed relays;
                 EventResent events_resent;
                 RemovedRefused removed_refused;
                 HandedOverAtShutdown handed_over_at_shutdown;

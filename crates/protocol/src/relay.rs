@@ -1,0 +1,154 @@
+//! Frames with which a server relays a client to a member that the client can't reach (A8).
+//!
+//! ```text
+//! client                relay                 member
+//!   Hello       ───────►
+//!               ◄─────── Hello
+//!   Request     ───────► Hello        ───────►
+//!                                     ◄─────── Hello
+//!               ◄─────── Granted
+//!                        Introduction ───────►
+//! ```
+//!
+//! From then on the relay passes all frames on unchanged, beginning with the client's handshake for the
+//! member. A relay that can't do so sends a [`Refusal`](crate::handshake::Refusal), and closes the connection.
+
+use alloc::string::String;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::access::AccessToken;
+use crate::codec;
+use crate::handshake::{Hello, OPERATORS, Role};
+use crate::ids::{Address, GroupId};
+use crate::kinds::{INTRODUCTION, RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST};
+
+/// Most relays between a client and its server. A reserve member does not know the leader, so a second relay
+/// follows it.
+pub const MOST_RELAYS: u8 = 2;
+
+/// A frame that sets up a relay. Only programs with the feature level [`OPERATORS`] get one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RelayFrame {
+    /// From a client without a session on this connection: asks for a relay.
+    Request(Destination),
+    /// To that client: its next frame reaches the destination.
+    Granted,
+    /// The first frame in each direction between relay and member. It has the role [`Role::Peer`].
+    Hello(Hello),
+    /// From the relay: the connection stands for this client from now on.
+    Introduction(Introduction),
+}
+
+/// The server that a client wants to reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Destination {
+    /// The leader that the relay knows. A reserve member chooses any voter.
+    Leader,
+    /// The member with this address.
+    Member(Address),
+}
+
+/// What a relay knows about its client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Introduction {
+    /// Name that the transport has authenticated.
+    pub peer: Option<String>,
+    /// Address from which the client has connected.
+    pub remote: String,
+    /// Token that the client has shown.
+    pub token: Option<AccessToken>,
+    /// Number of relays before the sender.
+    pub earlier_relays: u8,
+}
+
+impl RelayFrame {
+    /// Encodes the frame for the transport.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let group = GroupId::DEFAULT;
+        match self {
+            RelayFrame::Request(destination) => codec::frame(RELAY_REQUEST, group, destination, &[]),
+            RelayFrame::Granted => codec::frame(RELAY_GRANTED, group, &(), &[]),
+            RelayFrame::Hello(hello) => codec::frame(RELAY_HELLO, group, hello, &[]),
+            RelayFrame::Introduction(client) => codec::frame(INTRODUCTION, group, client, &[]),
+        }
+    }
+
+    /// Decodes a frame. `None` if it has another kind, or is malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (kind, rest) = bytes.split_first()?;
+        let (group, rest) = rest.split_first_chunk()?;
+        let (length, header) = rest.split_first_chunk()?;
+        let is_whole = u32::from_le_bytes(*length) as usize == header.len();
+        if u32::from_le_bytes(*group) != GroupId::DEFAULT.0 || !is_whole {
+            return None;
+        }
+        let frame = match *kind {
+            RELAY_REQUEST => codec::from_bytes(header).map(RelayFrame::Request),
+            RELAY_GRANTED => codec::from_bytes(header).map(|()| RelayFrame::Granted),
+            RELAY_HELLO => codec::from_bytes(header).map(RelayFrame::Hello),
+            INTRODUCTION => codec::from_bytes(header).map(RelayFrame::Introduction),
+            _ => return None,
+        };
+        frame.ok()
+    }
+
+    /// Decodes the first frame of a link, if it is a [`RelayFrame::Hello`]. The bytes of any other frame are
+    /// not parsed.
+    #[must_use]
+    pub fn decode_first(bytes: &[u8]) -> Option<Hello> {
+        match bytes.first() {
+            Some(&RELAY_HELLO) if let Some(RelayFrame::Hello(hello)) = Self::decode(bytes) => Some(hello),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether the server that has answered a client with this handshake understands
+/// [`RelayFrame::Request`].
+#[must_use]
+pub fn is_offered(hello: &Hello) -> bool {
+    hello.role == Role::Server && hello.server.is_some() && hello.feature_level >= OPERATORS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::Frame;
+    use crate::ids::BootNonce;
+
+    #[test]
+    fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
+        let hello = Hello { role: Role::Peer, feature_level: 5, ..Hello::of_client(None, BootNonce(7)) };
+        let client = Introduction {
+            peer: Some("p".into()),
+            remote: "h:1".into(),
+            token: Some(AccessToken::new("t")),
+            earlier_relays: 1,
+        };
+        let golden: [(RelayFrame, &[u8]); 5] = [
+            (RelayFrame::Request(Destination::Leader), b"\x2d\0\0\0\0\x01\0\0\0\0"),
+            (RelayFrame::Request(Destination::Member("a:1".into())), b"\x2d\0\0\0\0\x05\0\0\0\x01\x03a:1"),
+            (RelayFrame::Granted, b"\x44\0\0\0\0\0\0\0\0"),
+            (
+                RelayFrame::Hello(hello),
+                b"\x0a\0\0\0\0\x0e\0\0\0\xd8\x9a\xd1\x8a\x04\x01\x01\0\0\0\0\0\x07\x05",
+            ),
+            (RelayFrame::Introduction(client), b"\x2e\0\0\0\0\x0b\0\0\0\x01\x01p\x03h:1\x01\x01t\x01"),
+        ];
+        for (frame, bytes) in golden {
+            assert_eq!(frame.encode()[..], *bytes, "{frame:?}");
+            assert!(Frame::decode(&frame.encode()).is_err());
+            assert_eq!(RelayFrame::decode(bytes), Some(frame));
+            assert!((0..bytes.len()).all(|length| RelayFrame::decode(&bytes[..length]).is_none()));
+            assert_eq!(RelayFrame::decode(&[bytes, &[0]].concat()), None);
+        }
+        assert_eq!(RelayFrame::decode(&Frame::Replace.encode(GroupId::DEFAULT)), None);
+    }
+}
