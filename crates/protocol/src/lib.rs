@@ -23,6 +23,7 @@
 //! | [`introduction`] | what a client reports of itself |
 //! | [`overview`] | queries for sessions, holders and waiters |
 //! | [`client`] | frames between clients and servers |
+//! | [`relay`] | frames with which a server relays a client to another one |
 //! | [`status`] | the status report of a server |
 //! | [`stop`] | replies of a resource that has stopped after a panic |
 //! | [`oversize`] | what replaces a reply that fits no frame |
@@ -63,6 +64,7 @@ pub mod overview;
 mod parts;
 pub mod peer;
 pub mod question;
+pub mod relay;
 pub mod session;
 pub mod sizes;
 pub mod status;

@@ -6,6 +6,7 @@
 use atomix_protocol::codec::Frame;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::election::Resignation;
+use atomix_protocol::relay::RelayFrame;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -65,7 +66,9 @@ impl World {
         let Some(link) = broken.filter(|_| is_handled) else { return Ok(()) };
         self.coverage.fault(Class::DamagedFrame);
         self.coverage.count(Situation::DamageRefused, 1);
-        let closed = self.network.other_end(node, link).is_none();
+        // A relay passes frames on unread.
+        let closed = self.network.other_end(node, link).is_none()
+            || self.servers.get(node).is_some_and(|at| at.relays_on(link));
         check!(Invariant::FrameIntegrity, closed, "got a damaged frame on link {link}, and goes on with it")
             .at(self.actor(node))
     }
@@ -88,8 +91,8 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    (let is_valid = Frame::decode(&damaged).is_ok() || Resignation::decode(&damaged).is_some();
-    (!is_valid) && !is_about_client(&damaged)).then_some(damaged)
+    (let is_valid = (Frame::decode(&damaged).is_ok() || Resignation::decode(&damaged).is_some();
+    (!is_valid) && !is_about_client(&damaged)) && RelayFrame::decode(&damaged).is_none()).then_some(damaged)
 }
 
 /// Whether this is an intact frame that describes a client or its traffic. [`Frame`] has no variant for these.
