@@ -6,6 +6,8 @@ use std::path::Path;
 use std::path::PathBuf;
 
 use atomix_client::{ClientError, Denial, DifferentClusters};
+#[cfg(unix)]
+use atomix_host::files::{self, Need};
 use atomix_protocol::text::brief;
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
@@ -201,6 +203,16 @@ impl fmt::Display for DirectoryProblem {
 impl Error {
     /// Converts an error from opening or reading a storage. `path` is the data directory, if there is one.
     pub(crate) fn opening(path: Option<&Path>, error: StorageError) -> Self {
+        Error::of_storage(path, Need::WriteDirectory, error)
+    }
+
+    /// The same for a directory that is only read.
+    #[cfg(feature = "file")]
+    pub(crate) fn reading(path: &Path, error: StorageError) -> Self {
+        Error::of_storage(Some(path), Need::ReadDirectory, error)
+    }
+
+    fn of_storage(path: Option<&Path>, need: Need, error: StorageError) -> Self {
         let problem = match &error {
             StorageError::InUse(_) => DirectoryProblem::InUse,
             StorageError::Corrupt(_) | StorageError::BadSnapshot(_) => DirectoryProblem::Corrupt,
@@ -213,7 +225,7 @@ impl Error {
             // `DirectoryProblem` already contains the words "in use" or "corrupt".
             StorageError::InUse(_) => "another process has it open".into(),
             StorageError::Corrupt(detail) => detail,
-            other => other.to_string(),
+            other => path.map_or_else(|| other.to_string(), |path| files::explained(&other, path, need)),
         };
         Error::directory(path, problem, reason)
     }
@@ -248,7 +260,11 @@ impl Error {
                 Error::directory(path, DirectoryProblem::Irreparable, reason)
             }
             ServerError::Storage(error) => Error::DiskFailed(match path {
-                Some(path) => format!("data directory {}: {error}", path.display()),
+                Some(path) => format!(
+                    "data directory {}: {}",
+                    path.display(),
+                    files::explained(&error, path, Need::WriteDirectory)
+                ),
                 None => error.to_string(),
             }),
             error => Error::Stopped(error.to_string()),

@@ -32,7 +32,7 @@ use crate::{Error, Index};
 /// server.
 pub fn directory(path: impl AsRef<Path>) -> Result<Inspection, Error> {
     let path = path.as_ref();
-    let inner = inspect::Inspection::of_directory(path).map_err(|error| Error::opening(Some(path), error))?;
+    let inner = inspect::Inspection::of_directory(path).map_err(|error| Error::reading(path, error))?;
     Ok(Inspection { path: path.into(), inner })
 }
 
@@ -49,7 +49,7 @@ impl Inspection {
     /// # Errors
     /// [`Error::DataDirectory`] if the system refused a read.
     pub fn report(&mut self) -> Result<Report, Error> {
-        self.inner.report().map_err(|error| Error::opening(Some(&self.path), error))
+        self.inner.report().map_err(|error| Error::reading(&self.path, error))
     }
 
     /// Passes the records from index `from` to `through` to `each`, segment by segment, in the order of the
@@ -64,6 +64,6 @@ impl Inspection {
         each: &mut dyn FnMut(Record),
     ) -> Result<(), Error> {
         let read = self.inner.records(from, through, each);
-        read.map_err(|error| Error::opening(Some(&self.path), error))
+        read.map_err(|error| Error::reading(&self.path, error))
     }
 }

@@ -96,6 +96,9 @@ fn refuse(error: &clap::Error) -> ! {
     if error.use_stderr() && !stderr::has_room() {
         std::process::exit(error.exit_code());
     }
+    if error.kind() == clap::error::ErrorKind::MissingRequiredArgument {
+        config::variables::warn(config::variables::Reader::Client);
+    }
     if !crate::output::text::is_plain(error) {
         crate::exit::note(error.to_string().trim_end());
         std::process::exit(error.exit_code());

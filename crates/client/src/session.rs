@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use atomix_session::{
     Completion, CoreSession, EventSink, Locals, Session, SessionEnd, SessionState, Subscription, Task,
@@ -109,6 +110,10 @@ impl Session for RunningSession {
 
     fn valid_until(&self) -> LocalTime {
         self.inner.valid_until()
+    }
+
+    fn missing_right(&self) -> Option<MissingRight> {
+        self.inner.missing_right()
     }
 
     fn settled_at(&self) -> LocalTime {

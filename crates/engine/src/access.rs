@@ -3,7 +3,8 @@
 use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{ACCESS, NON_MEMBERS, RefusalReason, Role};
+use atomix_protocol::handshake::{ACCESS, NON_MEMBERS, OPERATORS, RefusalReason, Role};
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
@@ -11,7 +12,7 @@ use crate::members::retired;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::origin::{Origin, Proof, SERVER};
-use crate::output::Notice;
+use crate::output::{Notice, Output};
 
 /// Warning of a server that other machines can reach without TLS and without rules.
 const OPEN: &str = "warning: no TLS and no rules, so every process that reaches this server can read, change and remove everything: set up TLS, or listen on loopback";
@@ -52,8 +53,23 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
         (_, None) => Denial::Anonymous,
     };
     node.stats.denied += 1;
-    report_denial(node, id, denial);
+    let missing = missing_right(node, id, action, denial);
+    // Only the client of a session expects the frame. Each other request needs `manage` at `/`.
+    if let Some(missing) = &missing
+        && matches!(action, Action::Command(..) | Action::Query(..) | Action::Events(_))
+        && node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS)
+    {
+        node.push(Output::Send(id, missing.encode()));
+    }
+    report(node, id, denial, missing);
     Err(denial)
+}
+
+/// Returns the right that a denied client lacks, unless it lacks a valid name instead.
+fn missing_right(node: &Node, id: LinkId, action: Action<'_>, denial: Denial) -> Option<MissingRight> {
+    let is_plain = matches!(node.links.link(id)?.origin.proof, Proof::Plain);
+    let has_name = denial == Denial::Forbidden || (denial == Denial::Anonymous && is_plain);
+    node.rules().filter(|_| has_name)?.missing_right(name_at(node, id), action)
 }
 
 fn allows(node: &Node, client: &str, action: Action<'_>) -> bool {
@@ -102,10 +118,14 @@ fn retirement(node: &Node, origin: &Origin) -> Option<String> {
 }
 
 pub(crate) fn report_denial(node: &mut Node, id: LinkId, denial: Denial) {
+    report(node, id, denial, None);
+}
+
+fn report(node: &mut Node, id: LinkId, denial: Denial, missing: Option<MissingRight>) {
     let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return };
     let client = origin.name().unwrap_or(ANONYMOUS).into();
     let host = origin.host.trim_start_matches('@').into();
-    node.notice(Notice::Denied { client, host, denial });
+    node.notice(Notice::Denied { client, host, denial, missing });
 }
 
 /// Decides whether a link may use or replace the session of a client id. A session belongs to the name under

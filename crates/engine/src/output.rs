@@ -3,6 +3,7 @@
 use std::fmt;
 
 use atomix_protocol::access::Denial;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
@@ -151,6 +152,8 @@ pub enum Notice {
         host: String,
         /// The reason.
         denial: Denial,
+        /// The right that would have allowed the request.
+        missing: Option<MissingRight>,
     },
     /// Role, term or leader changed.
     Role {

@@ -153,7 +153,9 @@ pub enum Denial {
     #[error("the cluster does not know this token: an operator creates one with `atomix permit token add`")]
     UnknownToken,
     /// No rule allows the request.
-    #[error("no rule allows this client to do that: an operator adds one with `atomix permit add`")]
+    #[error(
+        "no rule allows this client to do that: the server's log names what it lacks, and an operator adds that with `atomix permit add`"
+    )]
     Forbidden,
     /// The client has reached a limit.
     #[error("the client has reached the servers' limit `{0}`: use less, or have an operator raise it")]

@@ -50,3 +50,4 @@ pub(crate) const HISTORY: u8 = 63;
 pub(crate) const BACKUP: u8 = 64;
 pub(crate) const COUNTERS: u8 = 65;
 pub(crate) const DENIED: u8 = 66;
+pub(crate) const MISSING_RIGHT: u8 = 70;

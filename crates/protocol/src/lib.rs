@@ -51,6 +51,7 @@ pub mod ids;
 mod kinds;
 pub mod limits;
 pub mod member;
+pub mod missing_right;
 pub mod oversize;
 mod parts;
 pub mod peer;

@@ -57,6 +57,19 @@ pub fn escape_controls(text: &str, kept: &[char]) -> String {
     out
 }
 
+/// Returns a text as one word of a shell, for a command that a message proposes.
+///
+/// ```
+/// use atomix_protocol::text::shell_word;
+///
+/// assert_eq!([shell_word("/jobs/a-1"), shell_word("/my jobs")], ["/jobs/a-1", "'/my jobs'"]);
+/// ```
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/-_.@:,+".contains(c));
+    if is_plain { text.into() } else { alloc::format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Keeps the beginning and the end of what is written.
 struct Ends {
     head: String,

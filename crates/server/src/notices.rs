@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use atomix_engine::{Notice, Role};
 use atomix_protocol::LocalTime;
+use atomix_protocol::access::Denial;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::status::Status;
 use atomix_protocol::text::brief;
@@ -13,6 +14,9 @@ use tracing::{debug, error, info, warn};
 /// Most lines about refused clients in one period. A client without rights must not fill the disk with them.
 const DENIALS: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(10);
+/// The reason of a denial that concerns no path.
+const NO_RULE: &str =
+    "no rule names this client, or its request is unknown: an operator adds rules with `atomix permit add`";
 
 #[derive(Default)]
 pub(crate) struct NoticeLog {
@@ -27,9 +31,16 @@ impl NoticeLog {
     pub(crate) fn write(&mut self, now: LocalTime, status: &Status, notice: &Notice) {
         let server = status.server.map_or(0, |id| id.0);
         let term = status.term.0;
-        let Notice::Denied { client, host, denial } = notice else { return log(server, term, notice) };
+        let Notice::Denied { client, host, denial, missing } = notice else {
+            return log(server, term, notice);
+        };
         if let Some(suppressed) = self.admit_denial(now) {
-            info!(server, term, client, host, suppressed, "a client was refused: {denial}");
+            let reason = match (missing, denial) {
+                (Some(missing), _) => missing.to_string(),
+                (None, Denial::Forbidden) => NO_RULE.into(),
+                (None, denial) => denial.to_string(),
+            };
+            info!(server, term, client, host, suppressed, "a client was refused: {reason}");
         }
     }
 

@@ -40,6 +40,18 @@ impl Fields {
     }
 }
 
+/// Returns the end of a certificate of any version. Old CAs have version 1, which has no field for the
+/// version.
+pub(crate) fn not_after(der: &[u8]) -> Option<SystemTime> {
+    let parts = |der: &[u8]| yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok();
+    let fields = parts(parts(der)?.first()?)?;
+    const VERSION_TAG: u8 = 0xa0;
+    let has_version = fields.first()?.first() == Some(&VERSION_TAG);
+    // Serial number, algorithm and issuer come first.
+    let validity = parts(fields.get(3 + usize::from(has_version))?)?;
+    yasna::parse_der(validity.get(1)?, read_time).ok()
+}
+
 fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<SystemTime> {
     let time = match reader.lookahead_tag()? {
         TAG_UTCTIME => *reader.read_utctime()?.datetime(),

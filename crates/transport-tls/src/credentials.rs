@@ -1,7 +1,7 @@
 //! Checks the own certificate, and takes replacements.
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rustls::client::{Resumption, verify_server_name};
@@ -10,9 +10,11 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::certificate::{Holder, check_name, host};
+use crate::expiry;
 use crate::failure::{Cause, Failure};
 use crate::files::{Contents, Pem, TlsError, TlsFiles};
 use crate::verifier::{Endpoint, Verifier};
@@ -23,6 +25,8 @@ const EXPIRY: &str = "atomix_tls_certificate_expiry_timestamp_seconds";
 pub(crate) struct Credentials {
     pub(crate) verifier: Verifier,
     pub(crate) own: Option<(Holder, Arc<SingleCertAndKey>)>,
+    /// Earliest end in the chain of the own certificate, if there is one.
+    pub(crate) chain_end: Option<SystemTime>,
 }
 
 impl Credentials {
@@ -45,10 +49,12 @@ impl Credentials {
             .as_ref()
             .map(|(certificate, key)| check_own(&verifier, ca, certificate, key))
             .transpose()?;
-        if let Some((holder, _)) = &own {
-            verifier.cluster = Some(holder.cluster.clone());
-        }
-        Ok(Credentials { verifier, own })
+        let Some((holder, pair)) = own else {
+            return Ok(Credentials { verifier, own: None, chain_end: None });
+        };
+        verifier.cluster = Some(holder.cluster.clone());
+        let end = expiry::of_chain(&pair.cert, holder.expires_at, &ca.certificates()?, &verifier.provider);
+        Ok(Credentials { verifier, own: Some((holder, Arc::new(pair.into()))), chain_end: Some(end) })
     }
 
     pub(crate) fn holder(&self) -> Option<&Holder> {
@@ -86,13 +92,6 @@ impl Credentials {
         config.alpn_protocols = vec![endpoint.protocol().into()];
         Ok(ServerConnection::new(Arc::new(config))?.into())
     }
-
-    fn publish_expiry(&self) {
-        if let Some(holder) = self.holder() {
-            metrics::describe_gauge!(EXPIRY, "End of the own TLS certificate, in seconds since 1970.");
-            metrics::gauge!(EXPIRY).set(holder.expires_at.duration_since(UNIX_EPOCH).unwrap_or_default());
-        }
-    }
 }
 
 /// Checks the own certificate as the other end will.
@@ -101,7 +100,7 @@ fn check_own(
     ca: &Pem,
     certificate: &Pem,
     key: &Pem,
-) -> Result<(Holder, Arc<SingleCertAndKey>), TlsError> {
+) -> Result<(Holder, CertifiedKey), TlsError> {
     let refused = |failure: Failure| {
         let failure = match failure.cause {
             Cause::UNKNOWN_ISSUER => failure.cause.with(format!("it is not signed by the {}", ca.file)),
@@ -134,7 +133,7 @@ fn check_own(
         }
         _ => key.error("the key is damaged or not supported. Use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"),
     })?;
-    Ok((holder, Arc::new(pair.into())))
+    Ok((holder, pair))
 }
 
 /// The credentials in use, and their origin.
@@ -142,6 +141,8 @@ pub(crate) struct Store {
     /// Locked while files are read. `current` has its own lock, so that its readers never wait for a disk.
     origin: Mutex<Origin>,
     pub(crate) current: Mutex<Arc<Credentials>>,
+    /// [`Credentials::chain_end`] of `current`, for listeners.
+    pub(crate) chain_end: watch::Sender<SystemTime>,
 }
 
 struct Origin {
@@ -155,8 +156,21 @@ impl Store {
         let in_use = files.read()?;
         files.provider = Some(in_use.provider.clone());
         let current = Arc::new(Credentials::check(&in_use)?);
-        current.publish_expiry();
-        Ok(Store { origin: Mutex::new(Origin { files, in_use, warned: None }), current: Mutex::new(current) })
+        let origin = Mutex::new(Origin { files, in_use, warned: None });
+        let store = Store { origin, current: Mutex::new(current), chain_end: watch::Sender::new(UNIX_EPOCH) };
+        store.publish_expiry();
+        Ok(store)
+    }
+
+    fn publish_expiry(&self) {
+        if let Some(end) = self.current().chain_end {
+            self.chain_end.send_replace(end);
+            metrics::describe_gauge!(
+                EXPIRY,
+                "Earliest end in the chain of the own TLS certificate, since 1970."
+            );
+            metrics::gauge!(EXPIRY).set(end.duration_since(UNIX_EPOCH).unwrap_or_default());
+        }
     }
 
     pub(crate) fn current(&self) -> Arc<Credentials> {
@@ -172,9 +186,8 @@ impl Store {
             warn!(%error, "can't use the changed TLS files; the previous ones stay in use");
         }
         origin.warned = refused;
-        let current = self.current();
-        current.publish_expiry();
-        current
+        self.publish_expiry();
+        self.current()
     }
 
     pub(crate) fn replace(&self, mut files: TlsFiles) -> Result<(), TlsError> {
@@ -182,7 +195,7 @@ impl Store {
         files.provider.get_or_insert_with(|| origin.in_use.provider.clone());
         self.take(&mut origin, files.read()?)?;
         origin.files = files;
-        self.current().publish_expiry();
+        self.publish_expiry();
         Ok(())
     }
 

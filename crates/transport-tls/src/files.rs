@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use atomix_host::files::{self, Need};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -140,7 +141,10 @@ impl Source {
                 let read =
                     File::open(path).and_then(|file| file.take(FILE_BYTES).read_to_end(&mut pem.bytes));
                 read.map_err(|error| {
-                    pem.error(format!("can't read it: {error}. Check the path and its permissions"))
+                    pem.error(match files::explain(&error, path, Need::Read) {
+                        Some(cause) => format!("can't read it: {error}: {cause}"),
+                        None => format!("can't read it: {error}. Check the path and its permissions"),
+                    })
                 })?;
             }
         }

@@ -15,6 +15,7 @@
 //! | `credentials` | checks the own certificate, and takes replacements |
 //! | `provider` | chooses the implementation of the cryptography |
 //! | `certificate` | names and validity of a certificate |
+//! | `expiry` | the earliest end in the chain of the own certificate |
 //! | `verifier` | decides whether the other end's certificate is accepted |
 //! | `handshake`, `failure` | the handshake, and the causes of its failure |
 //! | `listener` | runs a bounded number of handshakes at once |
@@ -29,6 +30,7 @@
 mod authority;
 mod certificate;
 mod credentials;
+mod expiry;
 mod failure;
 mod files;
 mod handshake;

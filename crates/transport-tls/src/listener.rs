@@ -8,12 +8,12 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, TransportError};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{Id, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -42,6 +42,7 @@ type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct TlsListener {
     address: String,
     name: Option<String>,
+    chain_end: watch::Receiver<SystemTime>,
     accepted: mpsc::Receiver<Accepted>,
     /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the
     /// address at once.
@@ -53,6 +54,7 @@ impl TlsListener {
     pub(crate) fn start(inner: Box<dyn Listener>, transport: TlsTransport) -> Self {
         let address = inner.address();
         let name = transport.store.current().holder().map(|holder| holder.peer.clone());
+        let chain_end = transport.store.chain_end.subscribe();
         let (ready, accepted) = mpsc::channel(16);
         let serving: Serving = Box::pin(async move {
             tokio::select! {
@@ -65,7 +67,7 @@ impl TlsListener {
         let task = tokio::spawn(poll_fn(move |cx| {
             shared.lock().as_mut().map_or(Poll::Ready(()), |serving| serving.as_mut().poll(cx))
         }));
-        TlsListener { address, name, accepted, serving, task }
+        TlsListener { address, name, chain_end, accepted, serving, task }
     }
 }
 
@@ -93,6 +95,10 @@ impl Listener for TlsListener {
         self.name.clone()
     }
 
+    fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
+        Some(self.chain_end.clone())
+    }
+
     fn address(&self) -> String {
         self.address.clone()
     }
@@ -104,8 +110,13 @@ async fn refresh(transport: &TlsTransport) {
         sleep(REFRESH).await;
         let store = transport.store.clone();
         let _ = transport.workers.run(move || Ok(store.refresh())).await;
-        if transport.expires_at().is_some_and(|end| end < std::time::SystemTime::now()) {
+        let has_passed = |end: Option<SystemTime>| end.is_some_and(|end| end < SystemTime::now());
+        if has_passed(transport.expires_at()) {
             tracing::error!("the own TLS certificate has expired, so all connections fail: replace it");
+        } else if has_passed(transport.chain_expires_at()) {
+            tracing::error!(
+                "a CA in the chain of the own TLS certificate has expired, so new connections may fail: replace it"
+            );
         }
     }
 }

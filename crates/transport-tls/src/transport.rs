@@ -44,6 +44,7 @@ use crate::workers::Workers;
 /// server.replace(ca.server(&["one:8701", "two:8701"], Validity::days(90))?.files())?;
 /// assert_eq!(server.server_names(), ["one:8701", "two:8701"]);
 /// assert!(server.expires_at() > client.expires_at());
+/// assert_eq!(server.chain_expires_at(), server.expires_at());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -83,6 +84,13 @@ impl TlsTransport {
     #[must_use]
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.store.current().holder().map(|holder| holder.expires_at)
+    }
+
+    /// Returns the earliest end among the own certificate, its intermediates and its trusted CA. Certificates
+    /// that the chain does not need don't count. Reads no file.
+    #[must_use]
+    pub fn chain_expires_at(&self) -> Option<SystemTime> {
+        self.store.current().chain_end
     }
 
     /// Returns the NAMEs of the own server certificate. Empty for a client.

@@ -10,10 +10,10 @@ use std::future::{Future, poll_fn};
 use std::mem;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::allowance::Allowances;
@@ -97,6 +97,7 @@ pub struct Links {
     /// Links with frames that [`Links::flush`] has not written yet.
     unflushed: Vec<u64>,
     listening: Option<Task>,
+    certificate_expiry: Option<watch::Receiver<SystemTime>>,
     waiting: Waiting,
     allowances: Allowances,
     counters: Counters,
@@ -157,6 +158,7 @@ impl Links {
             links: BTreeMap::new(),
             unflushed: Vec::new(),
             listening: None,
+            certificate_expiry: None,
             waiting: Waiting::default(),
             allowances: Allowances::default(),
             counters: Counters::default(),
@@ -181,6 +183,7 @@ impl Links {
     /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's
     /// overhead.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        let expiry = self.certificate_expiry.as_ref().map(|end| end.borrow().duration_since(UNIX_EPOCH));
         [
             ("links_closed_not_reading_total", self.counters.not_reading),
             ("links_closed_incomplete_total", self.allowances.refusals()),
@@ -189,10 +192,12 @@ impl Links {
             ("received_bytes_total", self.counters.received),
         ]
         .into_iter()
+        .chain(expiry.map(|since| ("certificate_expiry_seconds", since.unwrap_or_default().as_secs())))
     }
 
     /// Accepts connections from `listener` from now on.
     pub fn serve(&mut self, mut listener: Box<dyn Listener>) {
+        self.certificate_expiry = listener.certificate_expiry();
         let notifier = self.ordinary.notifier.clone();
         let room = Arc::new(Semaphore::new(ACCEPTED));
         self.listening = Some(Task::spawn(async move {

@@ -1,9 +1,11 @@
 //! The transport traits.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use tokio::sync::watch;
 
 use crate::{Allowance, TransportError};
 
@@ -72,6 +74,12 @@ pub trait Listener: Send {
     /// Authenticated name of this end, as other ends find it in [`Connection::peer`]. `None`, the default, if
     /// it has none.
     fn authenticated_name(&self) -> Option<String> {
+        None
+    }
+
+    /// Earliest end in the chain of this end's certificate. It follows replacements. `None`, the default, if
+    /// there is no certificate.
+    fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
         None
     }
 }

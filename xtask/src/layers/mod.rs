@@ -58,7 +58,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("session", Only("protocol"), Small(SESSION)),
     ("storage", Only("protocol"), Small("bytes crc32c parking_lot thiserror")),
     ("transport-tcp", Only("transport"), Full(DRIVER)),
-    ("transport-tls", Only("protocol transport"), Full(TLS)),
+    ("transport-tls", Only("host protocol transport"), Full(TLS)),
     ("engine", Only("protocol raft session"), Small("bytes rand thiserror")),
     ("storage-file", Only("protocol storage"), Full(DRIVER)),
     ("storage-redb", Only("protocol storage"), Full("bytes crc32c parking_lot redb rustix serde")),
@@ -70,7 +70,11 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("collections", Only("resource"), Small(COLLECTIONS)),
     ("variables", Only("resource"), Small(FAMILY)),
     // A guard asks tokio which task uses it, and logs why a request waits. It starts no task.
-    ("coordination", Only("resource"), Full("futures-core imbl parking_lot serde thiserror tokio tracing")),
+    (
+        "coordination",
+        Only("host resource"),
+        Full("futures-core imbl parking_lot serde thiserror tokio tracing"),
+    ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
     ("atomix", AllBut("cli sim storage-redb testkit tests xtask"), Full(DRIVER)),

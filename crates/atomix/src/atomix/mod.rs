@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use atomix_client::{Client, ClientOptions};
 use atomix_protocol::Address;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_resource::management::{Deleted, Listed, Resumed, delete, exists, list, resume};
 use atomix_resource::{Resource, ResourceError, ResourceHandle, Sharing, open};
 use atomix_session::{ClientState, Session, SessionEnd};
@@ -289,6 +290,22 @@ impl Atomix {
             *end == SessionEnd::ClusterReplaced && *self.inner.states.borrow() == ClientState::Ended
         };
         client.last_end().filter(is_final).or_else(|| client.session().end()).or_else(|| client.last_end())
+    }
+
+    /// Returns the right and the path for whose lack the cluster has last refused a request of this session.
+    /// Call it after [`NotDone::Forbidden`](crate::NotDone::Forbidden), or after [`SessionEnd::Denied`].
+    /// Servers of earlier versions name neither.
+    ///
+    /// ```no_run
+    /// # async fn example(atomix: atomix::Atomix) {
+    /// if let Err(error) = atomix.delete("/billing/prices").await {
+    ///     eprintln!("{}", atomix.missing_right().map_or(error.to_string(), |missing| missing.to_string()));
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn missing_right(&self) -> Option<MissingRight> {
+        self.inner.client.get()?.session().missing_right()
     }
 
     /// Returns whether the last session has ended for good. A client that has not connected yet returns

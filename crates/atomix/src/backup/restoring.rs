@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use atomix_host::files::{self, Need};
 use atomix_protocol::EntryId;
 use atomix_resource::Registry;
 use atomix_server::{Remains, ServerError};
@@ -84,12 +85,13 @@ pub fn restore(
     let data_dir = data_dir.as_ref();
     refuse_occupied(data_dir)?;
     if !source.is_dir() {
-        let file = File::open(source).map_err(BackupError::from);
+        let file =
+            File::open(source).map_err(|error| BackupError::Io(files::explained(&error, source, Need::Read)));
         return file
             .and_then(|file| restore_from(file, data_dir, register))
             .map_err(|error| error.at(source));
     }
-    let opening = |error| Error::opening(Some(source), error);
+    let opening = |error| Error::reading(source, error);
     let mut storage = ReadOnlyStorage::open(source).map_err(opening)?;
     let directory = create(data_dir)?;
     let remains = Remains::of(&mut storage).map_err(opening)?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use atomix_client::{Backup, ClientError};
+use atomix_host::files::{self, Need};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::limits;
 use atomix_protocol::peer::SnapshotMeta;
@@ -59,7 +60,8 @@ impl Drop for Discard {
 impl Atomix {
     /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
     /// acknowledged before the call. Returns the index of the last log entry in it.
-    /// [`restore`](crate::restore) makes a new cluster from the file. Only its owner can read it.
+    /// [`restore`](crate::restore) makes a new cluster from the file. Only the owner can read a new file. An
+    /// existing one keeps its owner, group and mode.
     ///
     /// The backup replaces an existing file after it was synced and verified. Several calls and processes may
     /// write to the same file at once. No backup that reaches further is destroyed: see [`Saved`].
@@ -71,6 +73,9 @@ impl Atomix {
         if let Some(aside) = saved.set_aside() {
             tracing::warn!(file = %aside.display(), "an earlier backup reaches further than the cluster's log, so it is kept");
         }
+        if let Some(loss) = saved.lost_access() {
+            tracing::warn!("{loss}");
+        }
         Ok(saved.index())
     }
 
@@ -80,7 +85,11 @@ impl Atomix {
     /// Those of [`Atomix::back_up`].
     pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
         let file = file.as_ref();
-        self.save(file).await.map_err(|fault| fault.into_error(file.display()))
+        let explained = |fault| match fault {
+            Fault::Output(error) => io::Error::other(files::explained(&error, file, Need::Replace)).into(),
+            fault => fault,
+        };
+        self.save(file).await.map_err(|fault| explained(fault).into_error(file.display()))
     }
 
     /// Writes a backup to a stream, and flushes it. The stream may block. Returns the index of the last log

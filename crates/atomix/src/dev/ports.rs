@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::{fmt, fs, io};
 
+use atomix_host::files::{self, Need};
 use tokio::net::TcpSocket;
 
 use crate::{DirectoryProblem, Error};
@@ -55,14 +56,22 @@ pub(super) fn store_ports(directory: &Path, ports: &[Port]) -> io::Result<()> {
     let ports: String = ports.iter().map(|port| format!("{}\n", port.address.port())).collect();
     fs::create_dir_all(directory)?;
     // A crash must not leave a part of the list: the next start would take it for a smaller cluster.
-    let draft = directory.join(PORTS).with_extension("new");
+    let path = files::follow_links(&directory.join(PORTS))?;
+    let draft = path.with_added_extension("new");
     fs::write(&draft, ports)?;
-    fs::File::open(&draft)?.sync_all()?;
-    fs::rename(&draft, directory.join(PORTS))?;
-    fs::File::open(directory)?.sync_all()
+    let written = fs::File::open(&draft)?;
+    if let Some(loss) = files::inherit(&written, &path)? {
+        tracing::warn!("{loss}");
+    }
+    written.sync_all()?;
+    fs::rename(&draft, &path)?;
+    fs::File::open(path.with_file_name("."))?.sync_all()
 }
 
 pub(super) fn unusable(directory: &Path, error: impl fmt::Display) -> Error {
-    let reason = format!("its file `{PORTS}`: {error}");
+    let cause = files::explain(&error, &directory.join(PORTS), Need::Read)
+        .or_else(|| files::explain(&error, &directory.join(PORTS), Need::Replace));
+    let reason =
+        format!("its file `{PORTS}`: {error}{}", cause.map_or(String::new(), |cause| format!(": {cause}")));
     Error::DataDirectory { path: directory.into(), problem: DirectoryProblem::Unusable, reason }
 }

@@ -378,6 +378,7 @@ fn no_servers_to_join() -> Error {
 
 #[cfg(feature = "file")]
 async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box<dyn Storage>, Error> {
+    use atomix_host::files::{Need, obstacle};
     use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
     let folder = path.clone();
     let opening = tokio::task::spawn_blocking(move || {
@@ -385,7 +386,15 @@ async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box
         if let Some(bytes) = segment_bytes {
             options.segment_bytes = bytes;
         }
-        FileStorage::open(Box::new(FolderDisk::open(&folder)?), options)
+        let storage = FileStorage::open(Box::new(FolderDisk::open(&folder)?), options);
+        // The storage opens some files only later, and would then report a failed disk.
+        if storage.is_ok()
+            && let Some((file, cause)) = obstacle(&folder, Need::WriteDirectory)
+            && atomix_storage_file::is_reserved(&file)
+        {
+            tracing::warn!("this server will stop when it needs a file that it can't use: {cause}");
+        }
+        storage
     });
     match opening.await {
         Ok(Ok(storage)) => Ok(Box::new(storage)),

@@ -125,7 +125,8 @@ Examples:
   atomix cert client operator --dir tls
 
 Each command prints the paths of the certificate and its key. To renew a certificate, repeat its command. Running servers take the new
-files without a restart. Keep ca.key away from servers and clients: it can create any identity.")]
+files without a restart. The files keep owner, group and mode.
+Keep ca.key away from servers and clients: it can create any identity.")]
 pub(crate) enum Cert {
     /// Creates the CA of a cluster: ca.pem and ca.key. Never overwrites a CA
     Init {
@@ -137,6 +138,9 @@ pub(crate) enum Cert {
         /// Days until the CA expires
         #[arg(long, default_value = "3650", value_parser = value_parser!(u32).range(1..))]
         days: u32,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
     },
     /// Issues or renews the certificate of a server: server-HOST-PORT.pem and its key
     Server {
@@ -170,4 +174,7 @@ pub(crate) struct CertificateOptions {
     /// Days until the certificate expires
     #[arg(long, default_value = "365", value_parser = value_parser!(u32).range(1..))]
     pub(crate) days: u32,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
 }

@@ -262,6 +262,9 @@ pub(crate) enum Ids {
         /// How many numbers to print
         #[arg(long, value_name = "NUMBER", default_value = "1")]
         count: u64,
+        /// Print JSON: one number a line, as without this flag
+        #[arg(long)]
+        json: bool,
     },
 }
 

@@ -3,7 +3,7 @@
 use atomix::MemberKind;
 use clap::{Args, Subcommand};
 
-use super::values::{address, kind};
+use super::values::{address, kind, server_name};
 use super::{Cluster, ClusterQuery};
 
 /// Kinds that have the log.
@@ -19,6 +19,7 @@ Examples:
   atomix member plan --remove 2
   atomix member add 127.0.0.1:8704
   atomix member remove 2
+  atomix member demote 127.0.0.1:8703
   atomix member transfer
 
 A change takes effect as a whole or not at all. It applies to the configuration that the command has read: if another change came first, the leader
@@ -45,9 +46,9 @@ Example:
 A leader can be removed: another server leads then. Ids are never used again. A removed server continues to run, without a vote. To return,
 it needs an empty data directory.")]
     Remove {
-        /// Ids of the members
-        #[arg(required = true, value_name = "ID")]
-        servers: Vec<u64>,
+        /// Ids or addresses of the members
+        #[arg(required = true, value_name = "ID|HOST:PORT", value_parser = server_name)]
+        servers: Vec<String>,
         #[command(flatten)]
         options: ChangeOptions,
     },
@@ -59,9 +60,9 @@ Examples:
 
 The leader refuses a learner that has not caught up with the log.")]
     Promote {
-        /// Id of the member
-        #[arg(value_name = "ID")]
-        server: u64,
+        /// Id or address of the member
+        #[arg(value_name = "ID|HOST:PORT", value_parser = server_name)]
+        server: String,
         /// New kind of the member
         #[arg(long, value_name = "KIND", default_value = "voter", value_parser = kind(&WITH_LOG))]
         to: MemberKind,
@@ -73,9 +74,9 @@ The leader refuses a learner that has not caught up with the log.")]
 Example:
   atomix member demote 2 --to reserve --cluster 127.0.0.1:8701")]
     Demote {
-        /// Id of the member
-        #[arg(value_name = "ID")]
-        server: u64,
+        /// Id or address of the member
+        #[arg(value_name = "ID|HOST:PORT", value_parser = server_name)]
+        server: String,
         /// New kind of the member
         #[arg(long, value_name = "KIND", default_value = "learner", value_parser = kind(&WITHOUT_VOTE))]
         to: MemberKind,
@@ -88,11 +89,11 @@ Examples:
   atomix member transfer --cluster 127.0.0.1:8701
   atomix member transfer 2 --cluster 127.0.0.1:8701
 
-Without an id, the leader chooses the voter. Commands in flight wait for the new leader.")]
+Without a member, the leader chooses the voter. Commands in flight wait for the new leader.")]
     Transfer {
-        /// Id of the new leader
-        #[arg(value_name = "ID")]
-        server: Option<u64>,
+        /// Id or address of the new leader
+        #[arg(value_name = "ID|HOST:PORT", value_parser = server_name)]
+        server: Option<String>,
         #[command(flatten)]
         look: ClusterQuery,
     },
@@ -140,15 +141,15 @@ pub(crate) struct MemberPlan {
     /// Add as reserve members
     #[arg(long, requires = "add")]
     pub(crate) reserve: bool,
-    /// Id of a member to remove
-    #[arg(long, value_name = "ID")]
-    pub(crate) remove: Vec<u64>,
-    /// Id of a learner to make a voter
-    #[arg(long, value_name = "ID")]
-    pub(crate) promote: Vec<u64>,
-    /// Id of a member that loses its vote
-    #[arg(long, value_name = "ID")]
-    pub(crate) demote: Vec<u64>,
+    /// Id or address of a member to remove
+    #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
+    pub(crate) remove: Vec<String>,
+    /// Id or address of a learner to make a voter
+    #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
+    pub(crate) promote: Vec<String>,
+    /// Id or address of a member that loses its vote
+    #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
+    pub(crate) demote: Vec<String>,
     /// New kind of the demoted members
     #[arg(long, value_name = "KIND", default_value = "learner", requires = "demote", value_parser = kind(&WITHOUT_VOTE))]
     pub(crate) to: MemberKind,
@@ -183,9 +184,9 @@ pub(crate) struct MemberAdd {
     /// Voters with a greater priority are preferred as leaders [default: 0, or the present priority]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) priority: Option<u8>,
-    /// Id of the member that the server replaces
-    #[arg(long, value_name = "ID")]
-    pub(crate) replace: Option<u64>,
+    /// Id or address of the member that the server replaces
+    #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
+    pub(crate) replace: Option<String>,
     #[command(flatten)]
     pub(crate) options: ChangeOptions,
 }

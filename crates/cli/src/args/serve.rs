@@ -176,11 +176,15 @@ pub(crate) enum Config {
 Example:
   atomix config check /etc/atomix/atomix.toml
 
-Exits with 2 if a setting is wrong, and names file, line and remedy. Reads certificates, but not the data directory, and opens no port.")]
+Exits with 2 if a setting is wrong, and names file, line and remedy. Warns of variables that look like settings and have no effect.
+Reads certificates, but not the data directory, and opens no port.")]
     Check {
         /// The same as --config
         #[arg(conflicts_with = "config")]
         file: Option<PathBuf>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
         #[command(flatten)]
         serve: Serve,
     },

@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use atomix::host::files::{self, Need};
+
 /// Longest file.
 const FILE_BYTES: u64 = 1 << 20;
 
@@ -12,7 +14,10 @@ const FILE_BYTES: u64 = 1 << 20;
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
-    read.map_err(|error| format!("can't read it: {error}; check the path and its permissions"))?;
+    read.map_err(|error| match files::explain(&error, path, Need::Read) {
+        Some(cause) => format!("can't read it: {error}: {cause}"),
+        None => format!("can't read it: {error}; check the path and its permissions"),
+    })?;
     if bytes.len() as u64 > FILE_BYTES {
         return Err("it has more than 1 MiB; check that it is the right file".into());
     }

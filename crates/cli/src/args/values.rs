@@ -98,7 +98,8 @@ pub(crate) fn rights(text: &str) -> Result<Box<[Right]>, String> {
 
 /// Parses the id or the address of a server.
 pub(super) fn server_name(text: &str) -> Result<String, String> {
-    text.parse().map(|id: u64| id.to_string()).or_else(|_| address(text))
+    let neither = |why| if text.contains(':') { why } else { format!("it is not a server id, and {why}") };
+    text.trim().parse().map(|id: u64| id.to_string()).or_else(|_| address(text).map_err(neither))
 }
 
 #[cfg(test)]

@@ -9,10 +9,14 @@ use atomix::{AccessToken, Credentials, Transport};
 use crate::args::Identity;
 use crate::args::sources::{from_environment, read_text};
 use crate::exit::{Result, bail, failure};
+use crate::server::config::variables::{self, Reader};
 
 impl Identity {
     /// Returns a transport that shows the certificate and the token of this client.
     pub(crate) fn transport(&self) -> Result<Arc<dyn Transport>> {
+        if self.reads_environment {
+            variables::warn(Reader::Client);
+        }
         let file = self.path(self.token_file.as_ref(), "token-file");
         transport(self.tls()?, if self.reads_environment { token(file.as_deref())? } else { None })
     }

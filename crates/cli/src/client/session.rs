@@ -8,7 +8,7 @@ use atomix::resource::ResourceHandle;
 use atomix::{Atomix, SessionEnd};
 
 use crate::args::{At, Cluster};
-use crate::exit::{Failure, Result};
+use crate::exit::{Failure, Result, denial};
 use crate::output::stderr;
 use crate::process::signals;
 
@@ -67,12 +67,17 @@ pub(crate) async fn with_client<T>(
     result
 }
 
-/// Adds to a failure that the cluster was restored or the client was denied, if that ended the session.
+/// Adds to a failure that the cluster was restored or the client was denied, if that ended the session. Names
+/// the right that the client lacks.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
-    result.map_err(|failure| match atomix.session_end() {
-        Some(end @ (SessionEnd::Restored | SessionEnd::Denied)) => {
+    result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
+        (Some(end @ SessionEnd::Denied), Some(missing)) => {
+            Failure::new(failure.exit, format!("{end}; {}; the last refusal: {missing}", failure.message))
+        }
+        (Some(end @ (SessionEnd::Restored | SessionEnd::Denied)), _) => {
             Failure::new(failure.exit, format!("{end}; {}", failure.message))
         }
+        (_, Some(missing)) => denial::naming(&missing, failure),
         _ => failure,
     })
 }
@@ -85,7 +90,8 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
         .operation_timeout(cluster.timeout)
         .session_timeout(session_timeout);
     let builder = if recovers { builder.recover() } else { builder };
-    let atomix = builder.connect(cluster.cluster.iter().map(String::as_str)).await?;
+    let atomix =
+        builder.connect(cluster.cluster.iter().map(String::as_str)).await.map_err(denial::of_any_client)?;
     if cluster.identity.tls()?.is_some() {
         // Otherwise a running command would not report that its certificate has expired.
         print_warnings(TLS_WARNINGS);

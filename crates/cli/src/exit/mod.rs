@@ -1,11 +1,13 @@
 //! Exit codes that scripts rely on, and error messages with cause and remedy in one line.
 
 pub(crate) mod changes;
+pub(crate) mod denial;
 
 use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
 
+use atomix::host::files;
 use atomix::resource::CallError;
 use atomix::{
     BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, LockError, MapError, MessageError,
@@ -155,12 +157,28 @@ impl From<Error> for Failure {
         let (exit, advice) = match &error {
             // A denial names its remedy.
             Error::Denied(_) => return Failure::new(Refused, error.to_string()),
+            Error::DataDirectory { reason, .. } | Error::DiskFailed(reason)
+                if files::is_explained(reason) =>
+            {
+                return Failure::new(DataDirectory, error.to_string());
+            }
             Error::Settings(_) => (Usage, "see `atomix --help`"),
             Error::DataDirectory { path, problem, .. } => (DataDirectory, &*advice(path, *problem)),
             Error::DuplicateIdentity(_) => (
                 DuplicateIdentity,
                 "stop the other process, or give this server an empty data directory of its own",
             ),
+            Error::CannotListen { reason, .. } if reason.contains("Permission denied") => (
+                Refused,
+                "a port below 1024 needs root or CAP_NET_BIND_SERVICE: choose a higher one in --listen",
+            ),
+            Error::CannotListen { reason, .. } if reason.contains("assign requested address") => (
+                Refused,
+                "this machine has no such address: give --listen one of its own, and --advertise the one that others use",
+            ),
+            Error::CannotListen { reason, .. } if reason.contains("lookup address") => {
+                (Refused, "check the host name in --listen")
+            }
             Error::CannotListen { .. } => {
                 (Refused, "does another process listen there? choose another --listen")
             }
@@ -329,6 +347,19 @@ mod tests {
         check(GroupError::Lost { may_have_run: true }.into(), Exit::OutcomeUnknown);
         check(GroupError::NoOutput("r".into()).into(), Exit::OutcomeUnknown);
         check(ResourceError::PartlyDone("r".into()).into(), Exit::OutcomeUnknown);
+    }
+
+    #[test]
+    fn each_cause_of_a_failure_to_listen_has_its_remedy() {
+        for (reason, remedy) in [
+            ("Permission denied (os error 13)", "below 1024"),
+            ("Cannot assign requested address (os error 99)", "--advertise"),
+            ("failed to lookup address information: Name or service not known", "host name"),
+            ("Address already in use (os error 98)", "another process"),
+        ] {
+            let failure = Failure::from(Error::CannotListen { address: "a:1".into(), reason: reason.into() });
+            assert!(failure.message.contains(remedy), "{failure}");
+        }
     }
 
     /// Each remedy fits its problem, and names an empty directory at most once.

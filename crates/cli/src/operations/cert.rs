@@ -2,14 +2,16 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 
+use atomix::host::files::{self, Need};
 use atomix::tls::{Authority, Issued, TlsError, Validity};
+use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::args::{Cert, CertificateOptions};
-use crate::exit::{Result, bail, failure, say};
+use crate::exit::{Result, bail, failure, print_report};
 
 /// Name of the CA's files, without the ending.
 const CA: &str = "ca";
@@ -17,14 +19,14 @@ const CA: &str = "ca";
 /// Runs the command.
 pub(crate) fn run(args: Cert) -> Result {
     match args {
-        Cert::Init { cluster, dir, days } => {
+        Cert::Init { cluster, dir, days, json } => {
             let ca =
                 Authority::new(&cluster, Validity::days(days)).map_err(|error| failure!(Usage, "{error}"))?;
             if ["ca.pem", "ca.key"].iter().any(|name| dir.join(name).exists()) {
                 let dir = dir.display();
                 bail!("{dir} contains a CA already, which is never overwritten: choose another --dir");
             }
-            save(&dir.join(CA), ca.certificate_pem(), ca.key_pem(), false)
+            save(&dir.join(CA), ca.certificate_pem(), ca.key_pem(), false, json)
         }
         Cert::Server { names, host, options } => {
             let file = format!("server-{}", names[0].replace(['[', ']'], "").replace(':', "-"));
@@ -35,14 +37,17 @@ pub(crate) fn run(args: Cert) -> Result {
 }
 
 fn issue(
-    CertificateOptions { dir, out, days }: &CertificateOptions,
+    CertificateOptions { dir, out, days, json }: &CertificateOptions,
     file: &str,
     sign: impl FnOnce(&Authority, Validity) -> Result<Issued, TlsError>,
 ) -> Result {
     let read = |name| {
         let path = dir.join(name);
-        let advice = "check --dir, or create a CA with `atomix cert init`";
-        fs::read(&path).map_err(|error| failure!(Usage, "can't read {}: {error}; {advice}", path.display()))
+        fs::read(&path).map_err(|error| {
+            let cause = files::explain(&error, &path, Need::Read);
+            let advice = cause.as_deref().unwrap_or("check --dir, or create a CA with `atomix cert init`");
+            failure!(Usage, "can't read {}: {error}; {advice}", path.display())
+        })
     };
     let ca = Authority::from_pem(read("ca.pem")?, read("ca.key")?)
         .map_err(|error| failure!(Usage, "{}: {error}", dir.display()))?;
@@ -52,41 +57,86 @@ fn issue(
         let stem = stem.display();
         bail!("{stem} can't name these files, and `ca` is reserved for a CA: choose a name with --out");
     }
-    save(&stem, issued.certificate_pem(), issued.key_pem(), true)
+    refuse_shared_files([dir.join(CA), stem.clone()].map(|stem| paths_of(&stem)).as_flattened())?;
+    save(&stem, issued.certificate_pem(), issued.key_pem(), true, *json)
+}
+
+/// Returns the paths of a key and its certificate.
+fn paths_of(stem: &Path) -> [PathBuf; 2] {
+    ["key", "pem"].map(|ending| stem.with_added_extension(ending))
+}
+
+/// Refuses to write through a link to another of these files. The first two are those of the CA.
+fn refuse_shared_files(paths: &[PathBuf]) -> Result {
+    let identity = |path: &PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    for (place, path) in paths.iter().enumerate().skip(2) {
+        let is_same = |other: &&PathBuf| identity(path).is_some() && identity(path) == identity(other);
+        if let Some(other) = paths[..place].iter().find(is_same) {
+            bail!(
+                "{} and {} are the same file: remove the link, or use --out",
+                path.display(),
+                other.display()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Writes `STEM.key` and `STEM.pem`, and prints their paths. Both are complete on disk before one of them
 /// gets its name.
-fn save(stem: &Path, certificate: &str, key: &str, replaces: bool) -> Result {
-    let paths = ["key", "pem"].map(|ending| stem.with_added_extension(ending));
-    let persist = if replaces { NamedTempFile::persist } else { NamedTempFile::persist_noclobber };
-    let write = || -> io::Result<()> {
-        let drafts = [draft(&paths[0], key, 0o600)?, draft(&paths[1], certificate, 0o644)?];
-        for (draft, path) in drafts.into_iter().zip(&paths) {
-            persist(draft, path)?;
-        }
-        // The command reports both files, so their names must survive a power cut.
-        fs::File::open(paths[0].with_file_name("."))?.sync_all()
+fn save(stem: &Path, certificate: &str, key: &str, replaces: bool, is_json: bool) -> Result {
+    let paths = paths_of(stem);
+    let failed = |path: &Path, error: io::Error| {
+        let cause = files::explain(&error, path, Need::Replace);
+        let advice = cause.as_deref().unwrap_or("check its directory, or choose another place");
+        failure!("can't write {}: {error}; {advice}", path.display())
     };
-    let [key, certificate] = paths.each_ref().map(|path| path.display());
-    write().map_err(|error| {
-        failure!("can't write {certificate} and its key: {error}; check the directory and its permissions")
-    })?;
-    say!("{certificate}\n{key}");
+    let mut drafts = Vec::new();
+    for (path, text, mode) in [(&paths[0], key, 0o600), (&paths[1], certificate, 0o644)] {
+        let (draft, loss) = Draft::new(path, text, mode).map_err(|error| failed(path, error))?;
+        // A server that can't read its new key would fail only when the old certificate ends.
+        if let Some(loss) = loss {
+            bail!("{loss}; nothing was changed");
+        }
+        drafts.push((path, draft));
+    }
+    for (path, draft) in drafts {
+        draft.publish(replaces).map_err(|error| failed(path, error))?;
+    }
+    let [key, certificate] = paths.map(|path| path.display().to_string());
+    print_report(is_json, json!({ "certificate": certificate, "key": key }), format!("{certificate}\n{key}"));
     Ok(())
 }
 
-/// Writes a temporary file beside `path`.
-fn draft(path: &Path, text: &str, mode: u32) -> io::Result<NamedTempFile> {
-    let directory = path.parent().unwrap_or(path);
-    fs::create_dir_all(directory)?;
-    let mut file = NamedTempFile::new_in(directory)?;
-    file.write_all(text.as_bytes())?;
-    file.as_file().set_permissions(Permissions::from_mode(mode))?;
-    // After root has renewed a key, the server's user must still be able to read it.
-    if let Ok(old) = fs::metadata(path) {
-        fchown(&file, Some(old.uid()), None)?;
+/// A temporary file beside the file that it will become.
+struct Draft {
+    file: NamedTempFile,
+    /// No symbolic link.
+    target: PathBuf,
+}
+
+impl Draft {
+    /// Writes a draft with the owner, group and mode of the file at `path`, or else with `mode`. Also returns
+    /// why that file's owner or group can't be kept.
+    fn new(path: &Path, text: &str, mode: u32) -> io::Result<(Draft, Option<String>)> {
+        let target = files::follow_links(path)?;
+        if target.exists() && !target.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let directory = target.parent().unwrap_or(&target);
+        fs::create_dir_all(directory)?;
+        let mut file = NamedTempFile::new_in(directory)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        let loss = files::inherit(file.as_file(), &target)?;
+        file.as_file().sync_all()?;
+        Ok((Draft { file, target }, loss))
     }
-    file.as_file().sync_all()?;
-    Ok(file)
+
+    fn publish(self, replaces: bool) -> io::Result<()> {
+        let persist = if replaces { NamedTempFile::persist } else { NamedTempFile::persist_noclobber };
+        persist(self.file, &self.target)?;
+        // The command reports the file, so its name must survive a power cut.
+        fs::File::open(self.target.with_file_name("."))?.sync_all()
+    }
 }

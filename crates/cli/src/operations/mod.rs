@@ -1,6 +1,7 @@
 //! Commands of operators: for the members and permissions of a running cluster, for backups and certificates,
 //! and for the data directory of a stopped server.
 
+pub(crate) mod answers;
 pub(crate) mod backup;
 pub(crate) mod cert;
 pub(crate) mod log;

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::args::ClusterQuery;
-use crate::exit::{Exit, Result, bail, failure, print_report};
+use crate::exit::{Exit, Result, bail, denial, failure, print_report};
+use crate::operations::answers::{Server, check_for, once_each, remedy};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
 
@@ -35,13 +36,29 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     let transport = cluster.identity.transport()?;
     let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
+    let merged = once_each(answers).await;
+    let answers = Vec::from_iter(merged.iter().map(|server| server.answer.clone()));
     let mut text = as_text(&answers);
     if let Some(notice) = &notice {
         text = format!("{notice}\n\n{text}");
     }
     let mut servers: Vec<Value> = answers.iter().map(as_json).collect();
+    for (Server { answer, others }, server) in merged.iter().zip(&mut servers) {
+        server["other_addresses"] = others.iter().map(|other| &*other.address).collect();
+        if let Some(remedy) = remedy(answer, &answers) {
+            server["remedy"] = json!(remedy);
+        }
+        for other in others.iter().filter(|_| answer.status.is_ok()) {
+            if let Err(error) = &other.status {
+                let (address, own) = (&answer.address, &other.address);
+                let note =
+                    format!("{address}: its advertised address {own} does not answer from here: {error}");
+                text += &format!("{}\n", message(note));
+            }
+        }
+    }
     for (answer, server) in answers.iter().zip(&mut servers).filter(|(answer, _)| answer.status.is_ok()) {
-        let counters = cluster_counters_over(transport.clone(), own_address(answer, &answers));
+        let counters = cluster_counters_over(transport.clone(), answer.address.as_str());
         // Null if the server has gone meanwhile.
         let counters = tokio::time::timeout(cluster.timeout, counters).await.ok().and_then(Result::ok);
         if let Some(counters) = &counters
@@ -53,14 +70,6 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     }
     print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
     Ok(())
-}
-
-/// Returns the advertised address of the server that gave an answer, if it has answered there too. A name may
-/// stand for other servers.
-fn own_address<'a>(answer: &'a Answer, answers: &'a [Answer]) -> &'a str {
-    let own = answer.status.as_ref().ok().map(|status| status.client_address.as_str());
-    let direct = answers.iter().find(|other| Some(&*other.address) == own && other.status.is_ok());
-    &direct.unwrap_or(answer).address
 }
 
 /// Returns a line with the counters of refusals that are not zero.
@@ -87,7 +96,7 @@ pub(crate) async fn query_all(
         if let Some(denied) = failures.find(|failure| failure.exit == Exit::Refused) {
             return Err(denied.clone());
         }
-        let advice = "is one of them running? check --cluster";
+        let advice = format!("{}; or correct --cluster", check_for(&reason.message));
         bail!(Unreachable, "no server answered (tried {}): {reason}; {advice}", servers.join(", "));
     }
     let members = answered(&answers).flat_map(|status| &status.members);
@@ -131,7 +140,7 @@ pub(crate) async fn query_one(
         Ok(Ok(status)) => Ok(status),
         // The caller knows the address.
         Ok(Err(Error::Unreachable { reason, .. })) => Err(failure!(Unreachable, "{reason}")),
-        Ok(Err(denied @ Error::Denied(_))) => Err(denied.into()),
+        Ok(Err(denied @ Error::Denied(_))) => Err(denial::of_any_client(denied)),
         Ok(Err(error)) => Err(failure!(Unreachable, "{error}")),
         Err(_) => Err(failure!(Unreachable, "no answer within {} ms", within.as_millis())),
     }
@@ -224,13 +233,14 @@ fn as_text(answers: &[Answer]) -> String {
         ["server", "entries/sync", "entries/append", "reads/round", "largest in flight", "from table"];
     let mut counters = Table::new(heads);
     let mut notes = String::new();
-    for Answer { address, status } in answers {
+    for answer @ Answer { address, status } in answers {
         let status = match status {
             Ok(status) => status,
             Err(error) => {
                 let role = if error.exit == Exit::Refused { "denied" } else { "unreachable" };
                 servers.row(["-", address, role]);
-                notes += &format!("{}\n", message(format_args!("{address}: {error}")));
+                let remedy = remedy(answer, answers).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+                notes += &format!("{}\n", message(format_args!("{address}: {error}{remedy}")));
                 continue;
             }
         };

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use atomix::host::files::{self, Need};
 use atomix::resource::encoding::Any;
 use atomix::resource::limits;
 use atomix::resource::text::{escape_controls, shortened};
@@ -50,7 +51,8 @@ pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -
     let (bytes, source) = match (argument, file) {
         (Some(text), None) if text != STANDARD_INPUT => return typed(text, is_json),
         (None, Some(file)) if file != Path::new(STANDARD_INPUT) => {
-            (File::open(file).and_then(read_start), file.to_string_lossy())
+            let explained = |error| io::Error::other(files::explained(&error, file, Need::Read));
+            (File::open(file).and_then(read_start).map_err(explained), file.to_string_lossy())
         }
         _ => (read_start(io::stdin()), "standard input".into()),
     };

@@ -61,7 +61,7 @@ pub(crate) async fn run_long(args: Long) -> Result {
 }
 
 /// Runs `atomix ids`.
-pub(crate) async fn run_ids(Ids::Next { at, count }: Ids) -> Result {
+pub(crate) async fn run_ids(Ids::Next { at, count, json: _ }: Ids) -> Result {
     at.open(async |ids: DistributedIdGenerator| {
         for _ in 0..count {
             say!("{}", ids.next_id().await?);

@@ -8,6 +8,7 @@ use crate::args::sources::from_environment;
 use crate::exit::{Result, failure, note, say};
 use crate::process::signals::{ENDINGS, Signals};
 use crate::server::admin::Admin;
+use crate::server::config::variables::{self, Reader};
 use crate::server::logging::Log;
 use crate::server::reload::Hangups;
 use crate::server::serve::{allow_many_files, set};
@@ -15,6 +16,7 @@ use crate::server::serve::{allow_many_files, set};
 /// Runs a cluster until a signal ends it.
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
     let mut hangups = Hangups::listen()?;
+    variables::warn(Reader::Dev);
     let _log = Log::start(
         from_environment("log").map(|filter| filter.to_string_lossy().into_owned()).as_deref(),
         "warn",

@@ -8,9 +8,23 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::output::stderr;
+use crate::output::text::excerpt;
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::logging";
+
+/// Levels of other products, each with the nearest one of this log.
+const SYNONYMS: [(&str, &str); 9] = [
+    ("all", "trace"),
+    ("critical", "error"),
+    ("err", "error"),
+    ("fatal", "error"),
+    ("information", "info"),
+    ("none", "off"),
+    ("notice", "info"),
+    ("verbose", "debug"),
+    ("warning", "warn"),
+];
 
 /// The log of this process. Dropping it waits a moment for the last lines.
 #[derive(Debug)]
@@ -39,7 +53,7 @@ impl Log {
 
     /// Returns the wanted filter, or the default.
     pub(crate) fn parse(&self, wanted: Option<&str>) -> Result<EnvFilter, String> {
-        parse(wanted.unwrap_or(self.default))
+        Ok(parse(wanted.unwrap_or_default())?.unwrap_or_else(|| EnvFilter::new(self.default)))
     }
 
     pub(crate) fn set(&self, filter: EnvFilter) {
@@ -54,19 +68,55 @@ impl Drop for Log {
     }
 }
 
-/// Reads a filter, or returns the problem with its remedy.
-pub(crate) fn parse(text: &str) -> Result<EnvFilter, String> {
-    let wrong = |why| {
+/// Reads a filter, or returns the problem with its remedy. An empty text is no filter, and no problem.
+///
+/// Warnings and errors of all crates appear, unless the filter has another level for them.
+pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
+    let wrong = |why: &str| {
         format!(
-            "`{text}` is no log filter, {why}: write error, warn, info, debug or trace, or a list such as info,atomix_server=debug"
+            "`{}` is no log filter, {why}: write error, warn, info, debug or trace, or a list such as info,atomix_server=debug",
+            excerpt(text)
         )
     };
-    // A word that is no level would count as the name of a crate, and silence everything else.
-    let is_word = text.chars().all(char::is_alphabetic) && text != "atomix";
-    if text.is_empty() || (is_word && text.parse::<LevelFilter>().is_err()) {
-        return Err(wrong("it names no level".into()));
+    // Docker's files of variables keep quotes.
+    let list = text.trim_matches(|c: char| c.is_whitespace() || "\"'\u{feff}".contains(c));
+    let mut parts = Vec::from_iter(list.split(',').map(str::trim).filter(|part| !part.is_empty()));
+    if parts.is_empty() {
+        return Ok(None);
     }
-    EnvFilter::try_new(text).map_err(|error| wrong(error.to_string()))
+    let has_level = parts.iter().any(|part| part.parse::<LevelFilter>().is_ok());
+    if let Some(mistake) = parts.iter().find_map(|part| mistake(part, has_level)) {
+        return Err(wrong(&mistake));
+    }
+    if !has_level {
+        parts.insert(0, "warn");
+    }
+    EnvFilter::try_new(parts.join(",")).map(Some).map_err(|error| wrong(&error.to_string()))
+}
+
+/// Returns why a part of a filter would select nothing. `EnvFilter` takes any word for the name of a crate.
+fn mistake(part: &str, has_level: bool) -> Option<String> {
+    // Spans and fields have a syntax of their own.
+    if part.contains(['[', ']', '{', '}']) || part.parse::<LevelFilter>().is_ok() {
+        return None;
+    }
+    let (target, level) = part.split_once('=').map_or((part, None), |(target, level)| (target, Some(level)));
+    let word = level.unwrap_or(target);
+    let meant = SYNONYMS.iter().find(|(synonym, _)| synonym.eq_ignore_ascii_case(word));
+    let is_name = target.chars().all(|c| c.is_alphanumeric() || "_:".contains(c));
+    let is_crate =
+        is_name && (has_level || target == "atomix" || target.contains('_') || target.contains("::"));
+    let (target, word) = (excerpt(target), excerpt(word));
+    if let Some((_, meant)) = meant {
+        Some(format!("the level is `{meant}`, not `{word}`"))
+    } else if target.starts_with("atomix-") {
+        Some(format!("the log calls that crate `{}`", target.replace('-', "_")))
+    } else if level.is_none() && !is_crate {
+        Some(format!("`{word}` is no level"))
+    } else {
+        let is_for_all = ["*", "default", "level", "log", "root"].contains(&&*target.to_lowercase());
+        is_for_all.then(|| format!("`{target}` is no crate"))
+    }
 }
 
 #[cfg(test)]
@@ -74,12 +124,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistyped_level_is_no_filter() {
-        for good in ["debug", "WARN", "off", "atomix", "atomix_server", "info,atomix_server=debug"] {
-            assert!(parse(good).is_ok(), "{good}");
+    fn a_filter_is_read_as_people_write_it() {
+        for (written, meant) in [
+            ("WARN", "warn"),
+            ("off", "off"),
+            (" debug\r", "debug"),
+            ("\"debug\"", "debug"),
+            ("info, atomix_server=debug,", "info,atomix_server=debug"),
+            ("info,hyper", "info,hyper"),
+            ("atomix", "warn,atomix"),
+            ("atomix_server=debug", "warn,atomix_server=debug"),
+            ("off,atomix::command=trace", "off,atomix::command=trace"),
+            ("info,[command{session=7}]=trace", "info,[command{session=7}]=trace"),
+        ] {
+            assert_eq!(parse(written).unwrap().unwrap().to_string(), EnvFilter::new(meant).to_string());
         }
-        for bad in ["", "warning", "atomix=loud"] {
-            assert!(parse(bad).is_err_and(|problem| problem.contains("write error, warn")), "{bad}");
+        for empty in ["", " ", "''", ","] {
+            assert!(parse(empty).unwrap().is_none(), "{empty}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_level_is_no_filter() {
+        for (written, cause) in [
+            ("Warning", "the level is `warn`"),
+            ("warning,atomix_server=debug", "the level is `warn`"),
+            ("info,atomix_server=verbose", "the level is `debug`"),
+            ("inof", "`inof` is no level"),
+            ("inof,atomix_server=debug", "`inof` is no level"),
+            ("info;debug", "is no level"),
+            ("debug2", "is no level"),
+            ("level=debug", "`level` is no crate"),
+            ("info,atomix-server=debug", "`atomix_server`"),
+            ("atomix=loud", "write error, warn"),
+        ] {
+            assert!(parse(written).is_err_and(|problem| problem.contains(cause)), "{written}");
         }
     }
 }

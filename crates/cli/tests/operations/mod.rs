@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod log;
+mod member_names;
 mod member_safeguards;
 mod members;
 mod permit;

@@ -64,6 +64,33 @@ async fn denials_exit_with_1() {
 }
 
 #[tokio::test]
+async fn a_denial_names_path_and_right_and_its_remedy_works() {
+    let (shell, _, mut server) = managed("").await;
+    shell.out("permit add app write /jobs").await;
+    let refused = shell.run("lock run /jobs/nightly --token-file app -- true").await;
+    refused.check(1, &["client app, which lacks the right `own` at /jobs/nightly"]);
+    server.says("lacks the right `own` at /jobs/nightly").await;
+    for (line, right) in [
+        ("lock run /jobs/nightly --token-file app -- true", "own"),
+        ("election run /e --token-file app -- true", "own"),
+        ("map put /m k v --token-file app", "write"),
+        ("map list /n --token-file app", "read"),
+        ("delete /m --token-file app", "manage"),
+    ] {
+        let refused = shell.run(line).await;
+        let remedy = refused.err.split('`').find_map(|part| part.strip_prefix("atomix ")).expect("a command");
+        assert!(remedy.starts_with(&format!("permit add app {right} /")), "{line}: {refused:?}");
+        shell.out(remedy).await;
+        shell.out(line).await;
+    }
+    for line in ["backup b", "backup -", "member transfer", "permit list"] {
+        shell.run(&format!("{line} --token-file app")).await.check(1, &["the right `manage` at /:"]);
+    }
+    shell.write("new", shell.out("permit token add new").await);
+    shell.run("map get /m k --token-file new").await.check(1, &["no rule allows anything"]);
+}
+
+#[tokio::test]
 async fn running_commands_end_when_they_lose_their_rights() {
     let (shell, _, _server) = managed("").await;
     shell.write("job", "echo started; exec cat");

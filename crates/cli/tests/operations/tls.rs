@@ -49,6 +49,54 @@ async fn keys_are_private_and_a_ca_is_never_overwritten() {
 }
 
 #[tokio::test]
+async fn renewed_files_keep_owner_group_mode_and_links() {
+    use std::os::unix::fs::{PermissionsExt, chown, symlink};
+    let shell = Shell::new();
+    shell.out("cert init prod").await;
+    shell.write("real/key", "");
+    symlink("real/key", shell.path("ada.key")).expect("a link");
+    assert_eq!(shell.json("cert client ada --json").await["key"], "./ada.key");
+    let identities = || {
+        let files = ["real/key", "ada.pem"].map(|name| shell.path(name).metadata().expect("a file"));
+        files.map(|file| (file.uid(), file.gid(), file.mode()))
+    };
+    for (name, mode) in [("real/key", 0o640), ("ada.pem", 0o440)] {
+        std::fs::set_permissions(shell.path(name), std::fs::Permissions::from_mode(mode)).expect("a mode");
+        // Only root can do this. Other users test the mode.
+        let _ = chown(shell.path(name), Some(54_321), Some(54_322));
+    }
+    let (before, key) = (identities(), shell.read("real/key"));
+    shell.out("cert client ada").await;
+    assert_eq!(identities(), before);
+    assert!(shell.path("ada.key").is_symlink() && shell.read("real/key") != key);
+    symlink("ca.key", shell.path("bob.key")).expect("a link");
+    shell.run("cert client bob").await.check(1, &["the same file"]);
+}
+
+#[tokio::test]
+async fn the_gauge_of_expiry_reaches_clients_and_follows_a_reload() {
+    let mut shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    shell.out("cert init prod --days 30").await;
+    shell.out(&format!("cert server {address} --out s --days 2")).await;
+    let tls = flags("ca", "s");
+    let server = shell.start(&format!("serve --listen {address} --bootstrap {address} --data-dir d {tls}"));
+    shell.export("ATOMIX_CLUSTER", &address);
+    shell.out(&format!("map put /m k v --timeout 1m {tls}")).await;
+    let days = async || {
+        let status = shell.json(&format!("status --json {tls}")).await;
+        let end = status["servers"][0]["named_counters"]["certificate_expiry_seconds"].as_u64()?;
+        Some((end - UNIX_EPOCH.elapsed().ok()?.as_secs()).div_ceil(86_400))
+    };
+    assert_eq!(days().await, Some(2));
+    shell.out(&format!("cert server {address} --out s --days 365")).await;
+    server.signal(Signal::HUP);
+    until("the end of the CA", WAIT, async || days().await.filter(|days| *days == 30))
+        .await
+        .expect("30 days");
+}
+
+#[tokio::test]
 async fn certificates_are_replaced_under_load_without_a_failed_write() {
     let mut shell = Shell::new();
     let addresses = free_addresses(3).expect("ports");

@@ -82,6 +82,24 @@ async fn a_mistake_has_file_line_and_remedy() {
 }
 
 #[tokio::test]
+async fn a_variable_without_effect_is_named_before_the_failure_that_it_causes() {
+    let mut shell = Shell::new();
+    shell.write("a", FILE);
+    for (name, value) in [("PORT", "tcp://127.0.0.1:1"), ("SERVICE_HOST", "127.0.0.1"), ("LOG", " ")] {
+        shell.export(&format!("ATOMIX_{name}"), value);
+    }
+    assert!(!shell.run("config check a").await.err.contains("ATOMIX_PORT"));
+    let listen = &shell.json("config check a --json").await["settings"][0];
+    assert_eq!(*listen, serde_json::json!({ "setting": "listen", "source": "a:1", "value": "127.0.0.1:1" }));
+    shell.export("ATOMIX_DATADIR", "d");
+    shell.export("ATOMIX_SERVERS", "127.0.0.1:1");
+    let warning = "ATOMIX_DATADIR has no effect: did you mean ATOMIX_DATA_DIR?";
+    shell.run("config check a").await.check(0, &[warning]);
+    shell.run("serve --listen 127.0.0.1:1").await.check(2, &[warning, "`data-dir` is missing"]);
+    shell.run("status").await.check(2, &["did you mean ATOMIX_CLUSTER?"]);
+}
+
+#[tokio::test]
 async fn files_are_read_as_people_save_them() {
     let shell = Shell::new();
     let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));

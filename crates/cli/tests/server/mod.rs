@@ -7,4 +7,5 @@ mod directory;
 mod directory_errors;
 mod hangup;
 mod host_names;
+mod owners;
 mod routine_events;

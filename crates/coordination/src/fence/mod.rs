@@ -2,11 +2,11 @@
 
 pub mod file;
 
-use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use atomix_host::files::{self, Need};
 use atomix_resource::{Effect, HasEffect};
 use thiserror::Error;
 
@@ -119,6 +119,9 @@ impl Fence {
     ///
     /// Only one `Fence` can have the file open at a time. A second file, with `.lock` appended to its name,
     /// ensures this. It is not removed.
+    ///
+    /// Only the owner can read a new file. An existing one keeps its owner, group and mode. A symbolic link
+    /// stays, and the fence is in the file to which it leads.
     #[doc = example!(r#"
 # let directory = std::env::temp_dir().join(format!("atomix-fence-example-{}", std::process::id()));
 # std::fs::create_dir_all(&directory)?;
@@ -135,13 +138,12 @@ assert!(reopened.check(Token::from(11)).is_err());
         let path = path.as_ref();
         let unusable = |error: io::Error| unusable(path, &error);
         // An absolute path stays valid if the program changes its working directory.
-        let absolute = std::path::absolute(path).map_err(unusable)?;
+        let absolute = files::follow_links(path).map_err(unusable)?;
         let Some(folder) = absolute.parent().filter(|_| absolute.file_name().is_some()) else {
             return Err(unusable(io::ErrorKind::IsADirectory.into()));
         };
         let folder = folder.to_owned();
-        let exclusive = open_private(OpenOptions::new().write(true).create(true), &beside(&absolute, "lock"))
-            .map_err(unusable)?;
+        let exclusive = open_lock(&absolute).map_err(unusable)?;
         match exclusive.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(FenceError::InUse(path.to_owned())),
@@ -214,6 +216,9 @@ impl FenceFile {
                     let options = &mut OpenOptions::new();
                     let created = file.insert(open_private(options.write(true).create_new(true), &new)?);
                     created.write_all(content.as_bytes())?;
+                    if let Some(loss) = files::inherit(created, &self.path)? {
+                        tracing::warn!("{loss}");
+                    }
                 }
                 Step::Sync => file.take().map_or(Ok(()), |file: File| file.sync_all())?,
                 Step::Rename => std::fs::rename(&new, &self.path)?,
@@ -221,6 +226,20 @@ impl FenceFile {
             }
         }
         Ok(())
+    }
+}
+
+/// Opens the file that keeps others from opening a fence. A new one gets the owner of the fence, who must be
+/// able to open it after root has used the fence.
+fn open_lock(fence: &Path) -> io::Result<File> {
+    let path = beside(fence, "lock");
+    match open_private(OpenOptions::new().write(true).create_new(true), &path) {
+        Ok(lock) => files::inherit(&lock, fence).map(|_| lock),
+        // Most file systems also lock a file that is open only for reading.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            OpenOptions::new().write(true).open(&path).or_else(|_| File::open(&path))
+        }
+        Err(error) => Err(error),
     }
 }
 
@@ -250,8 +269,12 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
 }
 
-fn unusable(path: &Path, error: &dyn fmt::Display) -> FenceError {
-    FenceError::Unusable { path: path.to_owned(), reason: error.to_string() }
+fn unusable(path: &Path, error: &io::Error) -> FenceError {
+    let lock = beside(&files::follow_links(path).unwrap_or_else(|_| path.into()), "lock");
+    let needs = [(path, Need::Read), (&*lock, Need::Read), (path, Need::Replace)];
+    let cause = needs.into_iter().find_map(|(path, need)| files::explain(error, path, need));
+    let reason = cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+    FenceError::Unusable { path: path.to_owned(), reason }
 }
 
 #[cfg(test)]
@@ -309,6 +332,30 @@ mod tests {
         for path in [&path, &beside(&path, "lock")] {
             assert_eq!(std::fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600, "{path:?}");
         }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_link_stays_and_its_file_keeps_owner_group_and_mode() {
+        use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+        let folder = tempfile::tempdir().unwrap();
+        let (path, link) = (folder.path().join("fence"), folder.path().join("link"));
+        symlink("fence", &link).unwrap();
+        Fence::in_file(&link).unwrap().check(token(1)).unwrap();
+        std::fs::remove_file(beside(&path, "lock")).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o660)).unwrap();
+        // Only root can do this. Other users test the mode.
+        let _ = chown(&path, Some(54_321), Some(54_322));
+        let identity =
+            |path: &Path| path.metadata().map(|file| (file.uid(), file.gid(), file.mode())).unwrap();
+        let before = identity(&path);
+        let mut fence = Fence::in_file(&link).unwrap();
+        fence.check(token(2)).unwrap();
+        assert_eq!(Fence::in_file(&path).unwrap_err(), FenceError::InUse(path.clone()));
+        drop(fence);
+        assert!(link.is_symlink());
+        assert_eq!([identity(&path), identity(&beside(&path, "lock"))], [before; 2]);
+        assert_eq!(Fence::in_file(&path).unwrap().greatest(), Some(token(2)));
     }
 
     #[test]

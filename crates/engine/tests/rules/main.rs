@@ -22,6 +22,7 @@ mod leases;
 mod levels;
 mod limits;
 mod members;
+mod missing_rights;
 mod moved_members;
 mod reader_openings;
 mod readers;

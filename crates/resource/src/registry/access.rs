@@ -1,9 +1,11 @@
 //! Which right each command and query needs, and at which path.
 
 use std::any::Any;
+use std::cell::Cell;
 
 use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::stop::Resume;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
@@ -21,6 +23,11 @@ use crate::state::resource::Resource;
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
 /// Servers of all releases apply it alike, because they read a configuration only to create a resource.
 const NO_CONFIGURATION: Bytes = Bytes::from_static(&[0xff; 61]);
+
+/// Returns the right and the path that a rule must cover. The rules themselves are for managers alone.
+fn needed(right: Right, path: &str) -> (Right, &str) {
+    if path == PATH { (Right::Manage, "/") } else { (right, path) }
+}
 
 impl Registry {
     pub(crate) fn permissions(&self) -> Option<&Permissions> {
@@ -59,7 +66,7 @@ impl Registry {
 
     /// Returns whether a client has a right at a path.
     fn may(&self, client: &str, right: Right, path: &str) -> bool {
-        let (right, path) = if path == PATH { (Right::Manage, "/") } else { (right, path) };
+        let (right, path) = needed(right, path);
         self.permissions().is_some_and(|permissions| permissions.prefix_for(client, right, path).is_some())
     }
 
@@ -87,6 +94,18 @@ impl Registry {
         let below = format!("{prefix}/");
         let counted = counted_prefixes(&below).last();
         counted.and_then(|prefix| self.state.below.get(prefix)).copied().unwrap_or(0)
+    }
+
+    /// Decides about an action. `may` returns whether the client has a right at a path.
+    fn allows_action(&self, may: impl Fn(Right, &str) -> bool, action: Action<'_>) -> bool {
+        match action {
+            Action::Connect => true,
+            Action::Command(session, body) => self.allows_body(may, session, body, false),
+            Action::Query(session, body) => self.allows_body(may, session, body, true),
+            Action::Events(session) => self.opened_by(session).all(|slot| may(Right::Read, &slot.path)),
+            // `Manage`, and each action of a later version.
+            _ => may(Right::Manage, "/"),
+        }
     }
 
     /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
@@ -142,17 +161,33 @@ impl Access for Registry {
     fn allows(&self, client: &str, action: Action<'_>) -> bool {
         let Some(permissions) = self.permissions() else { return false };
         let may = |right, path: &str| self.may(client, right, path);
-        if permissions.rules_of(client).is_empty() {
-            return false;
+        !permissions.rules_of(client).is_empty() && self.allows_action(may, action)
+    }
+
+    fn missing_right(&self, client: &str, action: Action<'_>) -> Option<MissingRight> {
+        // The decision tries the least right last.
+        let last = Cell::new(None);
+        let may = |right, path: &str| {
+            let has = self.may(client, right, path);
+            if !has {
+                let (right, path) = needed(right, path);
+                last.set(Some(MissingRight::new(client, right, path)));
+            }
+            has
+        };
+        if self.allows_action(may, action) {
+            return None;
         }
-        match action {
-            Action::Connect => true,
-            Action::Command(session, body) => self.allows_body(may, session, body, false),
-            Action::Query(session, body) => self.allows_body(may, session, body, true),
-            Action::Events(session) => self.opened_by(session).all(|slot| may(Right::Read, &slot.path)),
-            // `Manage`, and each action of a later version.
-            _ => may(Right::Manage, "/"),
+        let missing = last.into_inner()?;
+        // The kind is the one in the request, so the answer does not reveal what is at the path.
+        if missing.right() == Right::Read
+            && let Action::Command(_, body) = action
+            && let Ok(Envelope::Open(open)) = Envelope::decode(body)
+            && let Some(kind) = self.kinds.get(open.kind.as_str())
+        {
+            return Some(missing.with_right_to_change(kind.right));
         }
+        Some(missing)
     }
 
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {

@@ -98,7 +98,11 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     let differing: Vec<_> = listed.symmetric_difference(&registered).copied().collect();
     assert_eq!(
         differing,
-        ["atomix_tls_certificate_expiry_timestamp_seconds", "atomix_tls_handshake_failures_total"]
+        [
+            "atomix_certificate_expiry_seconds",
+            "atomix_tls_certificate_expiry_timestamp_seconds",
+            "atomix_tls_handshake_failures_total"
+        ]
     );
     for name in registered {
         assert_ne!(recorded.help.borrow()[name], "", "describe {name} in meters.rs");

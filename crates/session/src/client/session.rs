@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use thiserror::Error;
@@ -69,6 +70,11 @@ pub trait Session: Send + Sync + 'static {
             SessionState::Expired => Some(SessionEnd::Expired),
             SessionState::Closed => Some(SessionEnd::Closed),
         }
+    }
+
+    /// Returns the right that the latest refused request has lacked, if a server has named it.
+    fn missing_right(&self) -> Option<MissingRight> {
+        None
     }
 
     /// Returns the time on the session's clock.

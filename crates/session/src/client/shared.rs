@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot, watch};
@@ -427,6 +428,10 @@ impl Session for CoreSession {
 
     fn valid_until(&self) -> LocalTime {
         self.shared.lock().core.valid_until()
+    }
+
+    fn missing_right(&self) -> Option<MissingRight> {
+        self.shared.lock().core.missing_right().cloned()
     }
 
     fn settled_at(&self) -> LocalTime {

@@ -1,6 +1,7 @@
 //! The part of a state machine that knows what clients may do.
 
 use atomix_protocol::access::AccessToken;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Index, InstanceId, SessionId};
 use bytes::Bytes;
 
@@ -18,6 +19,11 @@ pub trait Access {
 
     /// Returns whether a rule allows an action to a client.
     fn allows(&self, client: &str, action: Action<'_>) -> bool;
+
+    /// Returns the right that a client lacks for an action. `None` if no rule could allow the action.
+    fn missing_right(&self, _client: &str, _action: Action<'_>) -> Option<MissingRight> {
+        None
+    }
 
     /// Returns whether a command only begins or ends a watch, closes a handle, or gives back what its session
     /// holds.

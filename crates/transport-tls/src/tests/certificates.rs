@@ -14,7 +14,8 @@ fn showing(transport: TlsTransport, certificate: &Issued, key: &Issued) -> TlsTr
     let key = current.verifier.provider.key_provider.load_private_key(pem(key).1.key().unwrap()).unwrap();
     let pair = CertifiedKey::new(pem(certificate).0.certificates().unwrap(), key);
     let own = Some((current.holder().unwrap().clone(), Arc::new(pair.into())));
-    *transport.store.current.lock() = Arc::new(Credentials { verifier: current.verifier.clone(), own });
+    *transport.store.current.lock() =
+        Arc::new(Credentials { verifier: current.verifier.clone(), own, chain_end: None });
     transport
 }
 
@@ -197,8 +198,6 @@ async fn changed_files_are_taken_and_half_replaced_ones_are_not() {
 #[test]
 fn a_replacement_moves_the_expiry_and_keeps_the_role() {
     let world = World::new();
-    let metrics = Metrics::default();
-    let _recording = metrics::set_default_local_recorder(&metrics);
     let server = world.server();
     let end = SystemTime::UNIX_EPOCH + Duration::from_secs(5_000_000_000);
     server
@@ -220,7 +219,7 @@ fn a_replacement_moves_the_expiry_and_keeps_the_role() {
         "for the server two:1",
     );
     assert_eq!(server.expires_at(), Some(end));
-    assert_eq!(metrics.get("atomix_tls_certificate_expiry_timestamp_seconds"), 5e9_f64.to_bits());
+    assert!(server.chain_expires_at() < Some(end), "the CA ends first");
 }
 
 #[tokio::test]

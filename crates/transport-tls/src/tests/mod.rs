@@ -2,6 +2,7 @@
 
 mod certificates;
 mod connections;
+mod expiry;
 mod providers;
 
 use std::cell::RefCell;

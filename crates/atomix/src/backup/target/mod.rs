@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use atomix_host::files::{follow_links, inherit};
 use atomix_protocol::peer::SnapshotMeta;
 
 use super::locked_file::LockedFile;
@@ -18,8 +19,6 @@ use crate::Index;
 
 /// Start of the names of drafts and locks.
 const PREFIX: &str = ".atomix-backup-";
-/// Most symbolic links that are followed, as in Linux.
-const LINKS: usize = 40;
 /// Pause before the next attempt to create a draft or a lock.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -29,6 +28,7 @@ pub struct Saved {
     index: Index,
     is_overtaken: bool,
     set_aside: Option<PathBuf>,
+    lost_access: Option<String>,
 }
 
 impl Saved {
@@ -50,6 +50,13 @@ impl Saved {
     #[must_use]
     pub fn set_aside(&self) -> Option<&Path> {
         self.set_aside.as_deref()
+    }
+
+    /// Returns cause and remedy, if the file could not keep its owner or its group. Only root can give a file
+    /// to another user.
+    #[must_use]
+    pub fn lost_access(&self) -> Option<&str> {
+        self.lost_access.as_deref()
     }
 }
 
@@ -95,6 +102,7 @@ impl Target {
 
     /// Verifies a draft, and gives it the name of the file unless a later backup has that name by now.
     pub(super) fn publish(&self, draft: &LockedFile) -> io::Result<Saved> {
+        let lost_access = inherit(&draft.file, &self.path)?;
         draft.file.sync_all()?;
         let ours = verify(&draft.file)
             .map_err(|error| io::Error::other(format!("the disk did not keep what was written: {error}")))?;
@@ -103,11 +111,12 @@ impl Target {
         let saved = self.replace(draft, &ours)?;
         drop(lock);
         File::open(self.directory())?.sync_all()?;
-        Ok(saved)
+        Ok(Saved { lost_access: lost_access.filter(|_| !saved.is_overtaken), ..saved })
     }
 
     fn replace(&self, draft: &LockedFile, ours: &SnapshotMeta) -> io::Result<Saved> {
-        let mut saved = Saved { index: ours.last.index, is_overtaken: false, set_aside: None };
+        let mut saved =
+            Saved { index: ours.last.index, is_overtaken: false, set_aside: None, lost_access: None };
         if let Some(theirs) = description(&self.path) {
             let is_new = self.before.as_ref() != Some(&theirs);
             if is_new && theirs.configuration.cluster != ours.configuration.cluster {
@@ -164,17 +173,6 @@ impl Target {
 fn is_temporary(name: &str) -> bool {
     let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.'));
     matches!(parts, Some((number, "partial" | "lock")) if number.len() == 16 && u64::from_str_radix(number, 16).is_ok())
-}
-
-/// Returns the path to which symbolic links lead, even if no file is there. The rename must not replace a
-/// link.
-fn follow_links(path: &Path) -> io::Result<PathBuf> {
-    let mut path = std::path::absolute(path)?;
-    for _ in 0..LINKS {
-        let Ok(next) = fs::read_link(&path) else { return Ok(path) };
-        path = path.with_file_name(next);
-    }
-    Err(io::Error::other("its symbolic links form a loop"))
 }
 
 /// Returns the description of the backup at a path. `None` if there is no backup, or this user can't read it.

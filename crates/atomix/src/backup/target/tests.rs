@@ -38,7 +38,10 @@ fn of_overlapping_runs_the_later_state_stays_in_any_order() {
         let (directory, path) = place();
         let runs = [first, second].map(|index| Run::new(&path, &backup(7, index)));
         let [_, saved] = runs.map(|run| run.end().unwrap());
-        assert_eq!(saved, Saved { index: Index(9), is_overtaken: second < first, set_aside: None });
+        assert_eq!(
+            saved,
+            Saved { index: Index(9), is_overtaken: second < first, set_aside: None, lost_access: None }
+        );
         assert_eq!((fs::read(&path).unwrap(), files(&directory)), (backup(7, 9), 1));
     }
 }
@@ -115,4 +118,18 @@ fn links_stay_and_names_may_be_long() {
     assert_eq!(fs::read(&long).unwrap(), backup(7, 9));
     symlink("circle", &circle).unwrap();
     assert!(Target::new(&circle, Duration::ZERO).unwrap_err().to_string().contains("loop"));
+}
+
+#[test]
+fn a_replaced_file_keeps_owner_group_and_mode() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+    let (_directory, path) = place();
+    let identity = || path.metadata().map(|file| (file.uid(), file.gid(), file.mode() & 0o7777)).unwrap();
+    assert_eq!(identity().2, 0o600);
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+    // Only root can do this. Other users test the mode.
+    let _ = chown(&path, Some(54_321), Some(54_322));
+    let before = identity();
+    assert_eq!(Run::new(&path, &backup(7, 8)).end().unwrap().lost_access(), None);
+    assert_eq!((identity(), fs::read(&path).unwrap()), (before, backup(7, 8)));
 }

@@ -7,13 +7,14 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use atomix::backup::BackupError;
+use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
 
 use self::stream::Stream;
 use crate::args::Cluster;
 use crate::client::session;
-use crate::exit::{Failure, Result, bail, failure, note, say};
+use crate::exit::{Failure, Result, bail, denial, failure, note, say};
 use crate::process::signals;
 
 /// The name of standard input or standard output.
@@ -53,6 +54,9 @@ async fn write(file: &Path, cluster: &Cluster) -> Result {
             "the earlier backup reaches further than the log of this cluster, so it is kept as {aside}; has the cluster lost its state?"
         ));
     }
+    if let Some(loss) = saved.lost_access() {
+        note(&format!("warning: the backup is complete, but {loss}"));
+    }
     if file.as_os_str() == VERIFY {
         note("wrote a backup named `verify`; to check a backup, use `atomix backup verify FILE`");
     }
@@ -63,7 +67,7 @@ async fn write(file: &Path, cluster: &Cluster) -> Result {
 fn not_written(error: Error) -> Failure {
     match error {
         Error::Settings(reason) => failure!(Usage, "{reason}; this run has made no backup"),
-        error => error.into(),
+        error => denial::of_manager(error),
     }
 }
 
@@ -126,6 +130,7 @@ fn open(backup: &Path) -> Result<Box<dyn Read>> {
 fn refused(backup: &Path, error: BackupError) -> Failure {
     let advice = match error {
         BackupError::Directory(error) => return not_restored(error, backup),
+        BackupError::Io(_) if let Some(cause) = files::explain(&error, backup, Need::Read) => &cause.clone(),
         BackupError::Io(_) => "check the path and its permissions",
         BackupError::Foreign(_) => "give the bytes that `atomix backup` wrote, in a file or through `-`",
         BackupError::OtherVersion => "use the version of atomix that wrote it",
@@ -140,6 +145,7 @@ fn refused(backup: &Path, error: BackupError) -> Failure {
 fn not_restored(error: Error, source: &Path) -> Failure {
     let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
     let advice = match problem {
+        _ if files::is_explained(&error.to_string()) => return error.into(),
         DirectoryProblem::InUse => "stop the server or the restore that uses it",
         _ if path != source => {
             "nothing was restored: check the room on its disk and the rights to it, or choose another --data-dir"

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::STANDARD;
 use crate::args::Cluster;
 use crate::client::session;
-use crate::exit::{Failure, Result, bail, failure};
+use crate::exit::{Failure, Result, bail, denial, failure};
 use crate::process::cluster::POLL;
 
 /// A target that a backup can't replace, but only write to.
@@ -46,7 +46,7 @@ impl Stream {
         let written =
             session::with(cluster, async |atomix| match atomix.back_up_to(file.try_clone()?).await {
                 Err(Error::Settings(reason)) => Err(incomplete(&reason)),
-                written => Ok(written?),
+                written => written.map_err(denial::of_manager),
             });
         written.await?;
         let kind = file.metadata()?.file_type();

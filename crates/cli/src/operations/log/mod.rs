@@ -4,6 +4,7 @@ mod inspect;
 
 use std::path::Path;
 
+use atomix::host::files;
 use atomix::inspect::{Inspection, Part, Record, Report, Verdict};
 use atomix::{DirectoryProblem, Error, Index};
 use serde_json::json;
@@ -42,6 +43,7 @@ fn open(directory: &Path) -> Result<Inspection> {
 fn unreadable(error: Error) -> Failure {
     let problem = if let Error::DataDirectory { problem, .. } = &error { Some(*problem) } else { None };
     let advice = match problem {
+        _ if files::is_explained(&error.to_string()) => return error.into(),
         _ if let Error::DataDirectory { path, .. } = &error
             && path.is_file() =>
         {

@@ -4,6 +4,7 @@ use atomix::admin::{Change, ChangeRefused, Configuration, NewMember};
 use atomix::{Index, Member, MemberKind, ServerId, Status};
 
 use super::named;
+use super::naming::id_of;
 use super::operator::{Operator, refusal};
 use super::view::View;
 use crate::args::MemberAdd;
@@ -27,9 +28,15 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     fits(&args.server, &new, &view)?;
     let with_log = if args.learner { MemberKind::Learner } else { MemberKind::Voter };
     let kind = if args.reserve { MemberKind::Reserve } else { with_log };
-    let goal = Goal { kind, priority: args.priority, replaces: args.replace.map(ServerId) };
     let mut configuration = view.configuration;
     let known = configuration.member_by_incarnation(new.incarnation);
+    let replaces = match &args.replace {
+        // The earlier member at the server's own address leaves in any case, or has left already.
+        Some(name) if *name == args.server && known.is_some() => None,
+        Some(name) => Some(id_of(name, &configuration).await?),
+        None => None,
+    };
+    let goal = Goal { kind, priority: args.priority, replaces };
     if let Some(other) = goal.replaces {
         replaceable(&operator, &args.server, known, other, &configuration).await?;
     }

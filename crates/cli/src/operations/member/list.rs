@@ -1,5 +1,7 @@
 //! `atomix member list`: the members, their kinds, and how far their logs are.
 
+use std::collections::BTreeSet;
+
 use atomix::{Member, MemberKind, Status};
 use serde_json::{Value, json};
 
@@ -61,9 +63,11 @@ pub(super) fn as_text(view: &View) -> String {
         }
         table.row(row);
     }
+    let mut strangers = BTreeSet::new();
     for answer in &view.answers {
         if let Ok(status) = &answer.status
             && view.configuration.member_by_incarnation(status.incarnation).is_none()
+            && strangers.insert((status.incarnation, &status.address))
         {
             notes.push_str(&format!(
                 "{} is no member: {}\n",

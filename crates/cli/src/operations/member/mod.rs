@@ -2,14 +2,16 @@
 
 mod add;
 mod list;
+mod naming;
 mod operator;
 mod plan;
 mod view;
 
 use atomix::admin::{Change, Configuration};
-use atomix::{Index, MemberKind, ServerId};
+use atomix::{Index, MemberKind};
 use serde_json::json;
 
+use self::naming::{id_of, ids_of};
 use self::operator::{Operator, refusal};
 use crate::args::{ChangeOptions, Member};
 use crate::exit::{Result, ensure, print_report};
@@ -34,13 +36,14 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
         Member::Plan(args) => plan::run(operator, args).await?,
         Member::Add(args) => print_members(&add::run(operator, args).await?, args.options.json),
         Member::Remove { servers, options } => {
-            let mut change = options.change(&operator.view().await?.configuration);
-            change.remove.extend(servers.iter().copied().map(ServerId));
+            let configuration = operator.view().await?.configuration;
+            let change =
+                Change { remove: ids_of(servers, &configuration).await?, ..options.change(&configuration) };
             print_members(&operator.make(&change).await?.map_err(refusal)?, options.json);
         }
         Member::Promote { server, to, options } | Member::Demote { server, to, options } => {
-            let id = ServerId(*server);
             let configuration = operator.view().await?.configuration;
+            let id = id_of(server, &configuration).await?;
             let member = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
             let is_promotion = matches!(args, Member::Promote { .. });
             member.map_or(Ok(()), |member| check_direction(member, *to, is_promotion))?;
@@ -48,7 +51,7 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
             print_members(&operator.make(&change).await?.map_err(refusal)?, options.json);
         }
         Member::Transfer { server, look } => {
-            let leader = operator.transfer(server.map(ServerId)).await?;
+            let leader = operator.transfer(server.as_deref()).await?;
             print_report(look.json, json!({ "leader": leader }), format!("server {leader} leads"));
         }
     }

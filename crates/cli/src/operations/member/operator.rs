@@ -10,10 +10,11 @@ use atomix::admin::{
 use atomix::{Error, Index, ServerId, Status, Term, Transport};
 use tokio::time::sleep;
 
+use super::naming::id_of;
 use super::view::View;
 use crate::args::Cluster;
 use crate::client::credentials;
-use crate::exit::{Exit, Failure, Result, bail, failure};
+use crate::exit::{Exit, Failure, Result, bail, denial, failure};
 use crate::operations::status;
 
 /// Time before a request is repeated that was refused for a moment.
@@ -136,9 +137,14 @@ impl Operator {
     }
 
     /// Transfers the leadership. Returns the new leader.
-    pub(super) async fn transfer(&mut self, to: Option<ServerId>) -> Result<ServerId> {
+    pub(super) async fn transfer(&mut self, to: Option<&str>) -> Result<ServerId> {
         // The servers in `--cluster` may not be members any more, but they know members.
-        let before = self.view().await?.leader().and_then(|leader| leader.server);
+        let view = self.view().await?;
+        let before = view.leader().and_then(|leader| leader.server);
+        let to = match to {
+            Some(name) => Some(id_of(name, &view.configuration).await?),
+            None => None,
+        };
         loop {
             let refused = match self.request(ManageAction::Transfer(to)).await? {
                 ManageOutcome::Transferred(leader) => return arrived(to, leader),
@@ -172,8 +178,8 @@ impl Operator {
 
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(LEAST);
-        Ok(manage_over(self.transport.clone(), self.addresses.iter().map(String::as_str), action, left)
-            .await?)
+        let servers = self.addresses.iter().map(String::as_str);
+        manage_over(self.transport.clone(), servers, action, left).await.map_err(denial::of_manager)
     }
 
     /// Finds out from the configuration whether a change was made whose answer was lost.

@@ -1,10 +1,11 @@
 //! `atomix member plan`: how many failures the cluster would tolerate after a change.
 
+use atomix::MemberKind;
 use atomix::admin::{Plan, Tolerance};
-use atomix::{MemberKind, ServerId};
 use serde_json::{Value, json};
 
 use super::add::{fits, new_member, newcomer, predecessors};
+use super::naming::ids_of;
 use super::operator::Operator;
 use super::table;
 use crate::args::MemberPlan;
@@ -26,9 +27,12 @@ pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
         change.add.push(new_member(&new, kind, 0));
         change.remove.extend(predecessors(&view.configuration.members, &new));
     }
-    change.remove.extend(args.remove.iter().copied().map(ServerId));
-    let promoted = args.promote.iter().map(|id| (ServerId(*id), MemberKind::Voter));
-    change.set_kind = promoted.chain(args.demote.iter().map(|id| (ServerId(*id), args.to))).collect();
+    let removed = ids_of(&args.remove, &view.configuration).await?;
+    change.remove.retain(|predecessor| !removed.contains(predecessor));
+    change.remove.extend(removed);
+    for (names, kind) in [(&args.promote, MemberKind::Voter), (&args.demote, args.to)] {
+        change.set_kind.extend(ids_of(names, &view.configuration).await?.into_iter().map(|id| (id, kind)));
+    }
     let plan = operator.plan(change).await?;
     print_report(args.options.json, as_json(&plan), as_text(&plan));
     Ok(())

@@ -7,6 +7,7 @@ mod check;
 mod file;
 #[cfg(test)]
 mod page;
+pub(crate) mod variables;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -18,11 +19,13 @@ use std::sync::LazyLock;
 use atomix::Limit;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use serde_json::json;
 
 pub(crate) use self::check::{TLS, ValidSettings};
+use self::variables::Reader;
 use crate::args::sources::{from_environment, variable};
 use crate::args::{Config, Serve, Settings};
-use crate::exit::{Failure, Result, failure, note, print};
+use crate::exit::{Failure, Result, failure, note, print_report};
 use crate::output::table::Table;
 use crate::server::logging;
 
@@ -182,11 +185,13 @@ impl Layers {
 
 /// Reads and checks the settings of `atomix serve`.
 pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
+    variables::warn(Reader::Server);
     Layers::read(args.config.as_deref(), line)?.check()
 }
 
 /// Runs `atomix config check`.
-pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> Result {
+pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatches) -> Result {
+    variables::warn(Reader::Server);
     let layers = Layers::read(file.as_deref().or(serve.config.as_deref()), line)?;
     let checked = layers.check()?;
     if let Some(Err(problem)) = checked.settings.log.as_deref().map(logging::parse) {
@@ -198,14 +203,18 @@ pub(crate) fn run(Config::Check { file, serve }: &Config, line: &ArgMatches) -> 
         );
     }
     let mut table = Table::new(["setting", "source", "value"]);
+    let mut settings = Vec::new();
     for setting in Setting::all() {
         let value = |given: &LayerValue| given.texts.join(OsStr::new(",")).to_string_lossy().into_owned();
-        match layers.given.get(setting.name()) {
-            Some(given) => table.row([setting.name(), &given.source, &value(given)]),
-            None => table.row([setting.name(), "default", &setting.help().1]),
-        }
+        let (source, value) = match layers.given.get(setting.name()) {
+            Some(given) => (&*given.source, value(given)),
+            None => ("default", setting.help().1),
+        };
+        table.row([setting.name(), source, &value]);
+        let value = Some(value).filter(|value| source != "default" || value != "-");
+        settings.push(json!({ "setting": setting.name(), "source": source, "value": value }));
     }
-    print(table.to_string().trim_end());
+    print_report(*json, json!({ "settings": settings }), table.to_string());
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::OVERSIZE_REPLIES;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, GroupId, LinkId, LocalTime, Sequence};
 use bytes::Bytes;
@@ -135,6 +136,9 @@ impl Core {
         let Some(role) = self.role_of(link) else {
             return;
         };
+        if let Some(missing) = MissingRight::decode(bytes) {
+            return self.on_missing_right(role, missing);
+        }
         let stage = self.link_mut(role).map(|link| link.stage);
         match (stage, Frame::decode(bytes)) {
             (Some(LinkStage::Handshake), Ok(frame)) => self.on_handshake(now, role, &frame),

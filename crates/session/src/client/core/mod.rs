@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, Consistency, Leadership};
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
@@ -86,6 +87,8 @@ pub struct Core {
     gave_up: bool,
     /// Since when, and why, servers deny this client.
     denied: Option<(LocalTime, Denial)>,
+    /// The right that the latest refused request has lacked.
+    missing_right: Option<MissingRight>,
     status_wanted: bool,
     /// Highest index in any reply, answer or event, and at least the session id.
     seen: Index,
@@ -154,6 +157,7 @@ impl Core {
             end: None,
             gave_up: false,
             denied: None,
+            missing_right: None,
             status_wanted: false,
             seen: Index::ZERO,
             leadership: None,

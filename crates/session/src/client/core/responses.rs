@@ -7,6 +7,7 @@ use atomix_protocol::client::{
     AnswerHeader, ClientResponse, EndReason, History, NotAnswered, NotLogged, Opened, ReplyHeader,
     ReplyOutcome,
 };
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
@@ -106,6 +107,19 @@ impl Core {
     #[must_use]
     pub fn denial(&self) -> Option<Denial> {
         self.denied.map(|(_, denial)| denial)
+    }
+
+    /// Keeps the reason of the refusal that follows. The server at the read link may have old rules.
+    pub(super) fn on_missing_right(&mut self, role: LinkRole, missing: MissingRight) {
+        if role == LinkRole::Main {
+            self.missing_right = Some(missing);
+        }
+    }
+
+    /// Returns the right that the latest refused request has lacked.
+    #[must_use]
+    pub fn missing_right(&self) -> Option<&MissingRight> {
+        self.missing_right.as_ref()
     }
 
     /// Handles responses on the read link. That server may lag behind or be cut off, so only a response of

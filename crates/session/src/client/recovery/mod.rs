@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -414,6 +415,10 @@ impl Session for RecoveringSession {
 
     fn valid_until(&self) -> LocalTime {
         self.current().valid_until()
+    }
+
+    fn missing_right(&self) -> Option<MissingRight> {
+        self.current().missing_right()
     }
 
     fn settled_at(&self) -> LocalTime {

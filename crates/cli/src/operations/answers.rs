@@ -1,0 +1,184 @@
+//! What the answers of several addresses show together: which are of one server, and what helps a silent one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use atomix::Member;
+use tokio::task::JoinSet;
+
+use crate::exit::Exit;
+use crate::operations::status::{Answer, answered};
+
+/// Longest wait for the resolver.
+const RESOLVING: Duration = Duration::from_secs(2);
+
+/// The socket addresses of some addresses.
+#[derive(Debug, Default)]
+pub(crate) struct Resolved(BTreeMap<String, BTreeSet<SocketAddr>>);
+
+impl Resolved {
+    /// Resolves addresses. One whose name does not resolve in time has no socket address.
+    pub(crate) async fn of(addresses: Vec<String>) -> Self {
+        let mut lookups = JoinSet::new();
+        for address in BTreeSet::from_iter(addresses) {
+            lookups.spawn(async move {
+                let found = tokio::time::timeout(RESOLVING, tokio::net::lookup_host(address.clone())).await;
+                (address, found.into_iter().flatten().flatten().collect())
+            });
+        }
+        Resolved(lookups.join_all().await.into_iter().collect())
+    }
+
+    /// Returns whether two addresses can lead to the same socket.
+    pub(crate) fn overlap(&self, one: &str, other: &str) -> bool {
+        one.eq_ignore_ascii_case(other)
+            || self.0.get(one).zip(self.0.get(other)).is_some_and(|(one, other)| !one.is_disjoint(other))
+    }
+}
+
+/// One server, with the answers of all addresses that have led to it.
+#[derive(Debug)]
+pub(crate) struct Server {
+    /// The answer to show: a status if there is one, and that of the advertised address if possible.
+    pub(crate) answer: Answer,
+    pub(crate) others: Vec<Answer>,
+}
+
+/// Returns each server once, in the order of the answers.
+pub(crate) async fn once_each(answers: Vec<Answer>) -> Vec<Server> {
+    let has_silent = answers.iter().any(|answer| answer.status.is_err());
+    let addresses = answers.iter().filter(|_| has_silent).map(|answer| answer.address.clone());
+    let resolved = Resolved::of(addresses.collect()).await;
+    merge(answers, &resolved)
+}
+
+fn merge(answers: Vec<Answer>, resolved: &Resolved) -> Vec<Server> {
+    let members = answered(&answers).flat_map(|status| &status.members);
+    let advertised = BTreeSet::from_iter(members.map(|member| member.client_address.to_string()));
+    let rank = |answer: &Answer| (answer.status.is_ok(), advertised.contains(&answer.address));
+    let is_same = |one: &Answer, other: &Answer| match (&one.status, &other.status) {
+        // A copy of a data directory has the same incarnation, but is another server.
+        (Ok(one), Ok(other)) => one.incarnation == other.incarnation && one.address == other.address,
+        (Ok(status), Err(_)) => status.client_address.as_str() == other.address,
+        (Err(_), Ok(status)) => status.client_address.as_str() == one.address,
+        (Err(_), Err(_)) => resolved.overlap(&one.address, &other.address),
+    };
+    let mut servers = Vec::<Server>::new();
+    for mut answer in answers {
+        let Some(server) = servers.iter_mut().find(|server| is_same(&server.answer, &answer)) else {
+            servers.push(Server { answer, others: Vec::new() });
+            continue;
+        };
+        if rank(&answer) > rank(&server.answer) {
+            std::mem::swap(&mut answer, &mut server.answer);
+        }
+        server.others.push(answer);
+    }
+    servers
+}
+
+/// Returns what an operator can do about an address that does not answer. `None` for a status or a denial.
+pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
+    let failure = answer.status.as_ref().err().filter(|failure| failure.exit != Exit::Refused)?;
+    let newest = answered(answers).max_by_key(|status| status.configuration_index);
+    let members = newest.map_or(&[][..], |status| &status.members);
+    let is_there = |member: &&Member| member.client_address.as_str() == answer.address;
+    let check = check_for(&failure.message);
+    let is_led = answered(answers).any(|status| status.leader.is_some());
+    Some(match members.iter().find(is_there).map(|member| member.id) {
+        Some(id) if is_led => {
+            format!("{check}; if server {id} is gone for good, run `atomix member remove {id}`")
+        }
+        Some(id) => format!("{check}; no server leads, and without a majority server {id} can't be removed"),
+        None if members.is_empty() => check.into(),
+        None => format!("{check}; no member has this address, so correct or remove it in --cluster"),
+    })
+}
+
+/// Returns the first thing to check, for the reason why a server does not answer.
+pub(crate) fn check_for(reason: &str) -> &'static str {
+    let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
+    if has(&["TLS"]) {
+        "check --tls-ca, --tls-cert and --tls-key, and the server's certificate"
+    } else if has(&["Connection refused", "no server listens"]) {
+        "no process listens there: start the server, and read its log if it ends again"
+    } else if has(&["lookup address"]) {
+        "check the host name, and the resolver of this machine"
+    } else if has(&["no answer within", "timed out", "unreachable", "No route"]) {
+        "check that its machine runs, that its process is not stopped, and that no firewall is in the way"
+    } else {
+        "check that an Atomix server listens there, and read its log"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::{Incarnation, MemberKind, ServerId, Status};
+
+    use super::*;
+    use crate::exit::failure;
+
+    /// Returns the answer of the member with an id, of two.
+    fn reached(address: &str, id: u64) -> Answer {
+        let member = |id: u64| Member {
+            id: ServerId(id),
+            incarnation: Incarnation(id.into()),
+            peer_address: format!("127.0.0.1:{id}").into(),
+            client_address: format!("127.0.0.1:{id}").into(),
+            kind: MemberKind::Voter,
+            priority: 0,
+        };
+        let Member { incarnation, peer_address, client_address, .. } = member(id);
+        let members = vec![member(1), member(2)];
+        let leader = Some(ServerId(1));
+        let status = Status {
+            incarnation,
+            address: peer_address,
+            client_address,
+            members,
+            leader,
+            ..Status::default()
+        };
+        Answer { address: address.into(), status: Ok(status) }
+    }
+
+    fn silent(address: &str) -> Answer {
+        Answer { address: address.into(), status: Err(failure!(Unreachable, "Connection refused")) }
+    }
+
+    #[test]
+    fn a_server_is_listed_once_by_whatever_name_it_was_reached() {
+        let socket = BTreeSet::from([SocketAddr::from(([127, 0, 0, 1], 2))]);
+        let resolved = Resolved(["two:2", "127.0.0.1:2"].map(|name| (name.into(), socket.clone())).into());
+        let mut copy = reached("copy:1", 1);
+        copy.status.as_mut().unwrap().address = "copy:1".into();
+        for (answers, expected) in [
+            (vec![reached("one:1", 1), reached("127.0.0.1:1", 1), reached("alias:1", 1)], "127.0.0.1:1"),
+            (vec![reached("mapped:9", 1), silent("127.0.0.1:1")], "mapped:9"),
+            (vec![silent("127.0.0.1:1"), reached("mapped:9", 1)], "mapped:9"),
+            (
+                vec![silent("two:2"), reached("127.0.0.1:1", 1), silent("127.0.0.1:2")],
+                "127.0.0.1:2 127.0.0.1:1",
+            ),
+            (vec![reached("127.0.0.1:1", 1), copy], "127.0.0.1:1 copy:1"),
+            (vec![silent("a:1"), silent("b:1")], "a:1 b:1"),
+        ] {
+            let shown = merge(answers, &resolved).into_iter().map(|server| server.answer.address);
+            assert_eq!(Vec::from_iter(shown).join(" "), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_member_of_a_led_cluster_can_be_removed() {
+        let mut answers = [reached("127.0.0.1:1", 1), silent("127.0.0.1:2"), silent("127.0.0.1:3")];
+        let said = |answers: &[Answer], place: usize| remedy(&answers[place], answers).unwrap_or_default();
+        assert_eq!(said(&answers, 0), "");
+        assert!(
+            said(&answers, 1).contains("start the server") && said(&answers, 1).contains("member remove 2")
+        );
+        assert!(said(&answers, 2).contains("--cluster"));
+        answers[0].status.as_mut().unwrap().leader = None;
+        assert!(!said(&answers, 1).contains("member remove"));
+    }
+}

@@ -1,0 +1,215 @@
+//! Warns of environment variables that look like settings and have no effect.
+//!
+//! They are no error, because Kubernetes and scripts set variables with the same prefix. A warning never
+//! shows the value, which may be a secret.
+
+use std::collections::BTreeMap;
+use std::sync::Once;
+
+use super::Setting;
+use crate::args::command_line;
+use crate::args::sources::{from_environment, variable};
+use crate::output::stderr;
+use crate::output::text::excerpt;
+
+const PREFIX: &str = "ATOMIX";
+/// Most warnings of one process.
+const WARNINGS: usize = 20;
+
+/// Variables of clients, without the prefix.
+const OF_CLIENTS: [&str; 6] = ["CLUSTER", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
+/// Variables that commands give to their jobs. A job may start a server or a client.
+const OTHERS: [&str; 14] = [
+    "ELECTION_PATH",
+    "EPOCH",
+    "GROUP_PATH",
+    "LOCK_PATH",
+    "LOCK_TOKEN",
+    "MEMBER_ID",
+    "SEMAPHORE_PATH",
+    "TASK",
+    "TASK_ATTEMPT",
+    "TASK_ID",
+    "TASK_KEY",
+    "TASK_PROGRESS",
+    "TASK_TICK",
+    "TASK_TOKEN",
+];
+/// Names that other products use, with the variable that is meant.
+const SYNONYMS: [(&str, &str); 11] = [
+    ("ADDRESS", "LISTEN"),
+    ("BIND", "LISTEN"),
+    ("PORT", "LISTEN"),
+    ("INITIAL_CLUSTER", "BOOTSTRAP"),
+    ("PEERS", "BOOTSTRAP"),
+    ("ENDPOINTS", "CLUSTER"),
+    ("SERVERS", "CLUSTER"),
+    ("CA_FILE", "TLS_CA"),
+    ("CERT_FILE", "TLS_CERT"),
+    ("KEY_FILE", "TLS_KEY"),
+    ("DEBUG", "LOG"),
+];
+/// Variables that users expect for flags of clients.
+const ONLY_FLAGS: [(&str, &str); 2] = [("TIMEOUT", "--timeout"), ("SESSION_TIMEOUT", "--session-timeout")];
+
+/// The kind of command that reads the environment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// `atomix serve` and `atomix config check`.
+    Server,
+    /// `atomix dev`, which has no settings but the log filter.
+    Dev,
+    /// A client. Scripts run clients often, so only a likely mistake gets a warning.
+    Client,
+}
+
+/// Writes the warnings to standard error. Only the first call has an effect.
+pub(crate) fn warn(reader: Reader) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let all = BTreeMap::from_iter(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
+        let is_set = |name: &str| from_environment(name).is_some();
+        let warnings = all.iter().filter_map(|(name, value)| warning(reader, name, value, &is_set));
+        for warning in warnings.take(WARNINGS) {
+            stderr::tell(format_args!("warning: {warning}"));
+        }
+        stderr::flush();
+    });
+}
+
+/// Returns the warning for one variable. `is_set` takes a name without the prefix.
+fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> bool) -> Option<String> {
+    let tidy = name.trim_matches(|c: char| !c.is_alphanumeric()).to_uppercase().replace(['-', '.'], "_");
+    let (prefix, rest) = tidy.split_once('_')?;
+    if value.is_empty() || strsim::damerau_levenshtein(prefix, PREFIX) > 1 || is_of_kubernetes(rest, value) {
+        return None;
+    }
+    let settings = Setting::all().map(Setting::name).chain(["config"]);
+    let settings = Vec::from_iter(settings.map(|name| name.to_uppercase().replace('-', "_")));
+    let is_setting = settings.iter().any(|setting| setting == rest);
+    let is_shared = OF_CLIENTS.contains(&rest);
+    let shown = excerpt(name);
+    if name == variable(rest) && (is_setting || is_shared || OTHERS.contains(&rest)) {
+        let is_ignored = reader == Reader::Dev && is_setting && !is_shared && rest != "LOG";
+        return is_ignored
+            .then(|| format!("{shown} has no effect on `atomix dev`: use its flags, or `atomix serve`"));
+    }
+    let known = settings.iter().map(String::as_str).filter(|_| reader != Reader::Client).chain(OF_CLIENTS);
+    let meant = nearest(rest, &Vec::from_iter(known));
+    let flag = ONLY_FLAGS.iter().find(|(only, _)| *only == rest);
+    let advice = match (meant, flag) {
+        // The variable may be that of another product.
+        _ if prefix != PREFIX && meant != Some(rest) => return None,
+        (_, Some((_, flag))) if reader == Reader::Client => format!("use {flag}"),
+        (Some(meant), _) if reader != Reader::Client || !is_set(meant) => {
+            format!("did you mean {}?", variable(meant))
+        }
+        _ if reader == Reader::Client => return None,
+        _ => "`atomix serve --help` lists the settings".into(),
+    };
+    (!is_read_by(&command_line(), name)).then(|| format!("{shown} has no effect: {advice}"))
+}
+
+/// Returns the known name that a user has probably meant.
+fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    const ALIKE: f64 = 0.83;
+    if let Some((_, meant)) = SYNONYMS.iter().find(|(synonym, _)| *synonym == name) {
+        return known.iter().copied().find(|known| known == meant);
+    }
+    let likeness = |known: &&str| strsim::jaro_winkler(name, known);
+    known
+        .iter()
+        .copied()
+        .max_by(|a, b| likeness(a).total_cmp(&likeness(b)))
+        .filter(|best| likeness(best) > ALIKE)
+}
+
+/// Returns whether Kubernetes sets such a variable for a service whose name begins with `atomix`.
+fn is_of_kubernetes(name: &str, value: &str) -> bool {
+    let words = Vec::from_iter(name.split('_'));
+    let is_link =
+        |part: &[&str]| matches!(part, ["PORT", port, "TCP" | "UDP" | "SCTP"] if port.parse::<u16>().is_ok());
+    let is_url = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
+    words.windows(2).any(|part| matches!(part, ["SERVICE", "HOST" | "PORT"]))
+        || words.windows(3).any(is_link)
+        || (words.ends_with(&["PORT"]) && is_url)
+}
+
+/// Returns whether the parser of the command line reads a variable for some command.
+fn is_read_by(command: &clap::Command, name: &str) -> bool {
+    command.get_arguments().any(|flag| flag.get_env().is_some_and(|own| own == name))
+        || command.get_subcommands().any(|inner| is_read_by(inner, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn said(reader: Reader, assignment: &str) -> String {
+        let (name, value) = assignment.split_once('=').unwrap_or((assignment, "secret"));
+        let said = warning(reader, name, value, &|name| name == "TLS_CA").unwrap_or_default();
+        assert!(!said.contains("secret"), "{said}");
+        said
+    }
+
+    #[test]
+    fn a_slip_gets_the_name_that_is_meant() {
+        for (written, meant) in [
+            ("ATOMIX_REQUIRE_AUTHENTICATION", "REQUIRE_AUTH"),
+            ("ATOMIX_ELECTION_TIMEOUT_MS", "ELECTION_TIMEOUT"),
+            ("ATOMIX_DATADIR", "DATA_DIR"),
+            ("ATOMIX_LOG_LEVEL", "LOG"),
+            ("ATOMIX_TLS_CERT_FILE", "TLS_CERT"),
+            ("ATOMIX_CONFIG_FILE", "CONFIG"),
+            ("ATOMIX_SUPERUSERS", "SUPERUSER"),
+            ("ATOMIX_PORT=8701", "LISTEN"),
+            ("ATOMIX_ADMIN_PORT=9701", "ADMIN"),
+            ("atomix_listen", "LISTEN"),
+            ("ATOMIX_DATA-DIR", "DATA_DIR"),
+            ("ATOMIX__LISTEN", "LISTEN"),
+            ("ATOMIX_LISTEN ", "LISTEN"),
+            ("\u{feff}ATOMIX_LISTEN", "LISTEN"),
+            ("ATOMIC_LISTEN", "LISTEN"),
+        ] {
+            let said = said(Reader::Server, written);
+            assert!(said.ends_with(&format!("did you mean ATOMIX_{meant}?")), "{written}: {said}");
+        }
+        assert!(said(Reader::Server, "ATOMIX_ZEBRA").contains("--help"));
+    }
+
+    #[test]
+    fn variables_of_kubernetes_clients_jobs_and_other_products_pass() {
+        for assignment in [
+            "ATOMIX_PORT=tcp://127.0.0.1:8701",
+            "ATOMIX_ADMIN_PORT=tcp://127.0.0.1:9701",
+            "ATOMIX_SERVICE_HOST",
+            "ATOMIX_HEADLESS_SERVICE_PORT_ADMIN",
+            "ATOMIX_PORT_8701_TCP",
+            "ATOMIX_0_PORT_8701_TCP_ADDR",
+            "ATOMIX_CLUSTER",
+            "ATOMIX_TOKEN",
+            "ATOMIX_LOCK_TOKEN",
+            "ATOMIX_LOG",
+            "ATOMIX_DATADIR=",
+            "ATOMIC_WRITES",
+            "ATOMIX",
+            "PATH",
+        ] {
+            for reader in [Reader::Server, Reader::Dev, Reader::Client] {
+                assert_eq!(said(reader, assignment), "", "{reader:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn each_reader_warns_of_what_it_ignores() {
+        assert!(said(Reader::Dev, "ATOMIX_DATA_DIR").contains("atomix dev"));
+        assert!(said(Reader::Client, "ATOMIX_TOKENFILE").contains("ATOMIX_TOKEN_FILE?"));
+        assert!(said(Reader::Client, "ATOMIX_ENDPOINTS").contains("ATOMIX_CLUSTER?"));
+        assert!(said(Reader::Client, "ATOMIX_TIMEOUT").contains("--timeout"));
+        for quiet in ["ATOMIX_DATA_DIR", "ATOMIX_DATADIR", "ATOMIX_VERSION", "ATOMIX_TLS_CA_DIR"] {
+            assert_eq!(said(Reader::Client, quiet), "", "{quiet}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Finds the file or directory whose owner or mode has made the operating system refuse.
+
+use std::fs::{self, Metadata};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use atomix_protocol::text::{brief, shell_word};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+
+use super::users::user;
+use super::{LINKS, Need, RUNS_AS, follow_links};
+
+const READ: Access = Access::READ_OK;
+const WRITE: Access = Access::WRITE_OK;
+const ENTER: Access = Access::EXEC_OK;
+/// In a directory with this bit, only the owner of a file can replace it.
+const STICKY: u32 = 0o1000;
+/// The file that each data directory has, once a server or a restore has used it.
+const LOCK: &str = "lock";
+
+/// An obstacle, and a text with cause and remedy.
+type Found = Option<(PathBuf, String)>;
+
+/// The process whose access is examined.
+pub(super) struct Process {
+    pub(super) user: u32,
+    pub(super) is_denied: fn(&Path, Access) -> bool,
+}
+
+impl Process {
+    pub(super) fn current() -> Self {
+        // The kernel decides, so groups, access control lists and capabilities count.
+        let is_denied =
+            |path: &Path, access| accessat(CWD, path, access, AtFlags::EACCESS) == Err(Errno::ACCESS);
+        Process { user: rustix::process::geteuid().as_raw(), is_denied }
+    }
+
+    /// Describes an obstacle. `remedy` is for one that belongs to another user.
+    fn report(&self, path: &Path, more: &str, access: Access, remedy: &str) -> Found {
+        let found = fs::metadata(path).ok()?;
+        let (shown, own, mode) = (brief(path.display()), user(self.user), found.mode() & 0o7777);
+        let text = if found.uid() == self.user {
+            let bits = [(READ, 'r'), (WRITE, 'w'), (ENTER, 'x')].into_iter();
+            let bits = String::from_iter(bits.filter(|(bit, _)| access.contains(*bit)).map(|(_, name)| name));
+            let command = format!("chmod u+{bits} {}", word(path));
+            format!("{RUNS_AS} user {own}, the owner of {shown}, but its mode is {mode:04o}; run `{command}`")
+        } else {
+            let owner = user(found.uid());
+            format!(
+                "{shown} belongs to user {owner} and has mode {mode:04o}{more}, but {RUNS_AS} user {own}; {remedy}"
+            )
+        };
+        Some((path.into(), text))
+    }
+}
+
+pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
+    let path = follow_links(path).ok()?;
+    if let Some(closed) = closed_ancestor(&path, process, LINKS) {
+        let remedy = format!("use another place, or let all users pass with `chmod a+x {}`", word(&closed));
+        return process.report(&closed, "", ENTER, &remedy);
+    }
+    let own = user(process.user);
+    match (need, fs::metadata(&path)) {
+        (Need::Replace, found) => in_replacing(&path, found.ok(), process),
+        (Need::WriteDirectory, Err(error)) if error.kind() == ErrorKind::NotFound => {
+            let parent = path.ancestors().find(|parent| parent.exists())?;
+            let remedy = format!("as root, create the directory with `install -d -o {own} {}`", word(&path));
+            (process.is_denied)(parent, WRITE).then(|| process.report(parent, "", WRITE, &remedy))?
+        }
+        (Need::ReadDirectory | Need::WriteDirectory, Ok(found)) if found.is_dir() => {
+            in_directory(&path, need, process)
+        }
+        (_, Ok(found)) if (process.is_denied)(&path, READ) => {
+            let command = format!("chown {own} {}", word(&path));
+            let owner = user(found.uid());
+            let remedy =
+                format!("run it as {owner}, or, if the file is meant for {own}, run `{command}` as root");
+            process.report(&path, "", READ, &remedy)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the first directory on the way to a path that the process can't enter.
+fn closed_ancestor(path: &Path, process: &Process, links: usize) -> Option<PathBuf> {
+    let ancestors = Vec::from_iter(path.ancestors().skip(1));
+    let closed = ancestors.into_iter().rev().find(|ancestor| (process.is_denied)(ancestor, ENTER))?;
+    let target = follow_links(closed).ok()?;
+    if target == closed || links == 0 {
+        return target.is_dir().then_some(target);
+    }
+    closed_ancestor(&target, process, links - 1).or(Some(target))
+}
+
+fn in_replacing(path: &Path, found: Option<Metadata>, process: &Process) -> Found {
+    let directory = path.ancestors().skip(1).find(|directory| directory.exists())?;
+    let around = fs::metadata(directory).ok()?;
+    let remedy = |owner| {
+        format!("run it as {}, or choose a directory that {} can write", user(owner), user(process.user))
+    };
+    if (process.is_denied)(directory, READ | WRITE) {
+        return process.report(directory, "", READ | WRITE, &remedy(around.uid()));
+    }
+    let owner = found?.uid();
+    let is_protected = around.mode() & STICKY != 0 && ![0, owner, around.uid()].contains(&process.user);
+    is_protected.then(|| process.report(path, "", WRITE, &remedy(owner)))?
+}
+
+fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
+    let access = if need == Need::WriteDirectory { READ | WRITE } else { READ };
+    let listed = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(listed.map(|item| item.path()).filter(|file| file.is_file()));
+    // Advice to change the owner must not hit a directory that was named by mistake, such as /var/lib.
+    let is_for_data = directory.join(LOCK).is_file() || is_empty_or_closed(directory);
+    files.retain(|file| is_for_data && (process.is_denied)(file, access));
+    files.sort_by_key(|file| (!file.ends_with(LOCK), file.clone()));
+    let (first, access, more) = match &files[..] {
+        _ if (process.is_denied)(directory, access | ENTER) => (directory, access | ENTER, String::new()),
+        [] => return None,
+        [file] => (&**file, access, String::new()),
+        [file, rest @ ..] => {
+            (&**file, access, format!(" ({} of the other files are closed too)", rest.len()))
+        }
+    };
+    let own = user(process.user);
+    let owner = user(fs::metadata(first).ok()?.uid());
+    let remedy = match need {
+        Need::WriteDirectory if is_for_data => format!(
+            "if the directory is meant for this server, run `chown -R {own} {}` as root",
+            word(&directory.canonicalize().ok()?)
+        ),
+        Need::WriteDirectory => {
+            "it has other files than a server's, so choose a directory for the server alone".into()
+        }
+        // A server could not use its directory after a change of the owner.
+        _ => format!("run it as {owner}"),
+    };
+    process.report(first, &more, access, &remedy)
+}
+
+/// Returns whether this process finds nothing in a directory but what a new file system has.
+fn is_empty_or_closed(directory: &Path) -> bool {
+    fs::read_dir(directory).into_iter().flatten().flatten().all(|item| item.file_name() == "lost+found")
+}
+
+fn word(path: &Path) -> String {
+    shell_word(&brief(path.display()))
+}

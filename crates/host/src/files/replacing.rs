@@ -1,0 +1,97 @@
+//! Passes owner, group and permissions of a file on to the file that replaces it.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::Path;
+
+use super::users::{group, user};
+
+const GROUP_BITS: u32 = 0o070;
+const OTHER_BITS: u32 = 0o007;
+/// The sticky bit, and the right of all users to write.
+const PUBLIC_DIRECTORY: u32 = 0o1002;
+
+/// Returns whether any user may have put a file or link at its place, in a directory such as `/tmp`. Such a
+/// user must not choose who reads a key or a backup. Linux has the same rule, as `fs.protected_symlinks`.
+pub(super) fn is_planted(path: &Path, found: &Metadata) -> bool {
+    let Ok(directory) = fs::metadata(path.with_file_name(".")) else { return false };
+    let trusted = [0, directory.uid(), rustix::process::geteuid().as_raw()];
+    directory.mode() & PUBLIC_DIRECTORY == PUBLIC_DIRECTORY && !trusted.contains(&found.uid())
+}
+
+pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
+    let old = match fs::metadata(path) {
+        Ok(old) if old.is_file() => old,
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => return Ok(None),
+    };
+    let shown = path.display();
+    if is_planted(path, &old) {
+        return Ok(Some(format!(
+            "{shown} can't keep its owner {}, because all users can write in its directory: use another directory",
+            user(old.uid())
+        )));
+    }
+    let made = new.metadata()?;
+    let keeps_group = made.gid() == old.gid() || is_done(fchown(new, None, Some(old.gid())))?;
+    let mut mode = old.mode() & 0o777;
+    let as_others = (mode & OTHER_BITS) << 3;
+    let group_loses_access = !keeps_group && mode & GROUP_BITS & !as_others != 0;
+    if keeps_group {
+        copy_access_list(new, path)?;
+    } else {
+        mode = mode & !GROUP_BITS | as_others;
+    }
+    // A file system without modes, such as FAT, refuses this.
+    is_done(new.set_permissions(Permissions::from_mode(mode)))?;
+    // The owner comes last, because a process may be unable to change a file that it has given away.
+    let keeps_owner = made.uid() == old.uid() || is_done(fchown(new, Some(old.uid()), None))?;
+    let own = || user(made.uid());
+    Ok(if !keeps_owner {
+        let owner = user(old.uid());
+        Some(format!(
+            "user {} can't keep the owner {owner} of {shown}: write it as {owner}, or as root",
+            own()
+        ))
+    } else if group_loses_access {
+        let group = group(old.gid());
+        Some(format!("user {} can't keep the group {group} of {shown}: add the user to that group", own()))
+    } else {
+        None
+    })
+}
+
+/// Returns false if this user or this file system can't make the change. A user namespace refuses an id that
+/// it does not map as invalid.
+fn is_done(change: io::Result<()>) -> io::Result<bool> {
+    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match change {
+        Err(error) if matches!(error.kind(), PermissionDenied | Unsupported | InvalidInput) => Ok(false),
+        change => change.map(|()| true),
+    }
+}
+
+/// With an access control list, the group's bits of the mode are its mask. The mode alone would give them to
+/// the file's group.
+#[cfg(target_os = "linux")]
+fn copy_access_list(new: &File, old: &Path) -> io::Result<()> {
+    use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
+    const NAME: &str = "system.posix_acl_access";
+    /// Longest extended attribute.
+    const BYTES: usize = 64 << 10;
+    let mut list = vec![0; BYTES];
+    match getxattr(old, NAME, &mut list[..]) {
+        Ok(length) => Ok(fsetxattr(new, NAME, &list[..length], XattrFlags::empty())?),
+        Err(_) => {
+            // The new file may have got a list from its directory.
+            let _ = fremovexattr(new, NAME);
+            Ok(())
+        }
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn copy_access_list(_new: &File, _old: &Path) -> io::Result<()> {
+    Ok(())
+}

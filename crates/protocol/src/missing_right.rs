@@ -1,0 +1,135 @@
+//! The right for whose lack a server has refused a request.
+
+use alloc::string::String;
+use core::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::access::Right;
+use crate::kinds::MISSING_RIGHT;
+use crate::text::{shell_word, shortened};
+use crate::{GroupId, codec, limits};
+
+/// A right that a client lacks at a path. Its text names the command that adds the rule.
+///
+/// A server sends it as a frame before the refusal itself, to clients with the feature level
+/// [`OPERATORS`](crate::handshake::OPERATORS). It has only names that the client has used.
+///
+/// ```
+/// use atomix_protocol::access::Right;
+/// use atomix_protocol::missing_right::MissingRight;
+///
+/// let missing = MissingRight::new("billing", Right::Own, "/billing/nightly");
+/// assert!(missing.to_string().ends_with("`atomix permit add billing own /billing/nightly`"));
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingRight {
+    client: String,
+    right: Right,
+    path: String,
+    right_to_change: Option<Right>,
+}
+
+impl MissingRight {
+    /// Describes a missing right. Shortens a path that is too long for a resource, and escapes control
+    /// characters.
+    #[must_use]
+    pub fn new(client: &str, right: Right, path: &str) -> Self {
+        let bounded = |text| shortened(text, limits::PATH_BYTES, 0);
+        MissingRight { client: bounded(client), right, path: bounded(path), right_to_change: None }
+    }
+
+    /// Sets the result of [`MissingRight::right_to_change`].
+    #[must_use]
+    pub fn with_right_to_change(self, right: Right) -> Self {
+        MissingRight { right_to_change: Some(right).filter(|right| *right != self.right), ..self }
+    }
+
+    /// Returns the name under which rules know the client.
+    #[must_use]
+    pub fn client(&self) -> &str {
+        &self.client
+    }
+
+    /// Returns the least right that the request needs.
+    #[must_use]
+    pub fn right(&self) -> Right {
+        self.right
+    }
+
+    /// Returns the path at which the request needs the right.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Returns the right that creates, changes or holds the resource, if the client may not even open it. An
+    /// opening does not show whether the client will only read.
+    #[must_use]
+    pub fn right_to_change(&self) -> Option<Right> {
+        self.right_to_change
+    }
+
+    /// Encodes the frame.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::frame(MISSING_RIGHT, GroupId::DEFAULT, self, &[])
+    }
+
+    /// Decodes a frame. `None` if it is another frame. Fields that a later version appends are ignored.
+    #[must_use]
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        if !frame.starts_with(&[MISSING_RIGHT, 0, 0, 0, 0]) {
+            return None;
+        }
+        let (sent, _): (Self, _) = postcard::take_from_bytes(frame.get(codec::FIXED..)?).ok()?;
+        let bounded = MissingRight::new(&sent.client, sent.right, &sent.path);
+        Some(MissingRight { right_to_change: sent.right_to_change, ..bounded })
+    }
+}
+
+impl fmt::Display for MissingRight {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let MissingRight { client, right, path, right_to_change } = self;
+        let (name, prefix) = (shell_word(client), shell_word(path));
+        write!(f, "no rule allows this to the client {client}, which lacks the right `{right}` at {path}: ")?;
+        match right_to_change {
+            Some(more) => write!(
+                f,
+                "to let it create, change or hold the resource, an operator runs `atomix permit add {name} {more} \
+                 {prefix}`; to let it only read, `atomix permit add {name} {right} {prefix}`"
+            ),
+            None => write!(f, "an operator adds it with `atomix permit add {name} {right} {prefix}`"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+    use crate::DecodeError;
+    use crate::codec::Frame;
+
+    #[test]
+    fn golden_bytes_that_can_grow() {
+        let missing = MissingRight::new("a", Right::Read, "/b").with_right_to_change(Right::Own);
+        let frame = missing.encode();
+        assert_eq!(frame[..], [70, 0, 0, 0, 0, 8, 0, 0, 0, 1, b'a', 0, 2, b'/', b'b', 1, 2]);
+        assert_eq!(Frame::decode(&frame), Err(DecodeError::UnknownKind(70)));
+        assert_eq!(MissingRight::decode(&[&frame[..], &[7]].concat().into()), Some(missing));
+        for end in 0..frame.len() {
+            assert_eq!(MissingRight::decode(&frame.slice(..end)), None);
+        }
+    }
+
+    #[test]
+    fn a_path_is_bounded_and_stays_one_word() {
+        let text = |path: &str| MissingRight::new("a", Right::Own, path).to_string();
+        assert!(text("/it's $(x)").ends_with(r"add a own '/it'\''s $(x)'`"));
+        assert!(!text("/a\nb").contains('\n'));
+        assert!(text(&"/x".repeat(1 << 19)).len() < 1_500);
+    }
+}
