@@ -1,16 +1,25 @@
 //! Servers under several names, and members that commands name by their addresses.
 
+use std::net::SocketAddrV4;
+
 use atomix_cli::cluster::until;
 use rustix::process::Signal;
 
 use crate::support::members::{cluster, id_of, json, kinds, member};
 use crate::support::run::{WAIT, run};
 
+/// Returns another name for an address. The resolver takes an IP address as one number, with no file of
+/// hosts.
+fn alias(address: &str) -> String {
+    let address: SocketAddrV4 = address.parse().expect("an address");
+    format!("{}:{}", address.ip().to_bits(), address.port())
+}
+
 #[tokio::test]
 async fn a_server_is_listed_once_and_commands_take_its_address() {
     let mut cluster = cluster(3).await;
     let addresses = cluster.addresses();
-    let aliases = Vec::from_iter(addresses.iter().map(|address| address.replace("127.0.0.1", "localhost")));
+    let aliases = Vec::from_iter(addresses.iter().map(|address| alias(address)));
     let ids = [id_of(&cluster, 0).await, id_of(&cluster, 1).await, id_of(&cluster, 2).await];
     let status = async || {
         let ended = run(&["status", "--json", "--cluster", &aliases.join(",")]).await;
@@ -21,6 +30,9 @@ async fn a_server_is_listed_once_and_commands_take_its_address() {
     };
     assert_eq!(status().await[0]["other_addresses"][0], aliases[0]);
 
+    if cluster.leader(WAIT).await.expect("a leader") == 0 {
+        json(&cluster, &["transfer", &addresses[1]]).await;
+    }
     assert_eq!(json(&cluster, &["transfer", &aliases[0]]).await["leader"], ids[0]);
     assert_eq!(kinds(&json(&cluster, &["demote", &addresses[2]]).await)[&ids[2]], "learner");
     let plan = json(&cluster, &["plan", "--promote", &aliases[2], "--remove", &addresses[1]]).await;
