@@ -58,3 +58,4 @@ pub(crate) const DENIED: u8 = 66;
 pub(crate) const QUERY_COUNT: u8 = 67;
 pub(crate) const EXPELLED: u8 = 71;
 pub(crate) const RELAY_GRANTED: u8 = 68;
+pub(crate) const MISSING_RIGHT: u8 = 70;

@@ -59,6 +59,7 @@ pub mod introduction;
 mod kinds;
 pub mod limits;
 pub mod member;
+pub mod missing_right;
 pub mod oversize;
 pub mod overview;
 mod parts;

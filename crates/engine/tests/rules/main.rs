@@ -23,6 +23,7 @@ mod leases;
 mod levels;
 mod limits;
 mod members;
+mod missing_rights;
 mod moved_members;
 mod overview;
 mod reader_openings;

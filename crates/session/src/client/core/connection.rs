@@ -6,6 +6,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason};
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay};
 use bytes::Bytes;
@@ -149,6 +150,9 @@ impl Core {
         let Some(role) = self.role_of(link) else {
             return self.on_scout_input(now, &Input::Frame(link, bytes.clone()));
         };
+        if let Some(missing) = MissingRight::decode(bytes) {
+            return self.on_missing_right(role, missing);
+        }
         let stage = self.link_mut(role).map(|link| link.stage);
         match (stage, Frame::decode(bytes)) {
             (Some(LinkStage::Handshake), Ok(frame)) => self.on_handshake(now, role, &frame),
