@@ -10,7 +10,7 @@ use clap::{ArgMatches, FromArgMatches};
 use crate::args::{Command, command_line};
 use crate::demo;
 use crate::exit::{Exit, Failure, Result, complain, failure};
-use crate::operations::{backup, cert, log, member, permit, status};
+use crate::operations::{backup, cert, doctor, log, member, permit, status};
 use crate::output::stderr;
 use crate::process::{cluster, job, signals};
 use crate::resources::{coordination, group, management, map, queue, set, tasks, topic, variable};
@@ -142,6 +142,7 @@ async fn execute(
         }
         Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register)?,
         Command::Status(args) => status::run(&args).await?,
+        Command::Doctor(args) => return doctor::run(&args).await,
         Command::Member(args) => member::run(args).await?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,
         Command::DemoMember(args) => demo::member::run(args).await?,

@@ -11,6 +11,7 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
+use atomix_protocol::setup::Setup;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, BootNonce, GroupId, limits};
 use atomix_transport::{Connection, Transport, TransportError};
@@ -128,17 +129,38 @@ impl Dialogue {
         }
     }
 
+    /// Requests the server's version and settings. It must have the feature level for that.
+    pub(crate) async fn ask_setup(&mut self) -> Result<Setup, Failure> {
+        self.connection.sender.send(&mut vec![Setup::request()]).await.map_err(|error| error.to_string())?;
+        loop {
+            let bytes = self.next_bytes().await?;
+            if let Some(setup) = Setup::decode(&bytes) {
+                return Ok(setup);
+            }
+            self.decode(&bytes)?;
+        }
+    }
+
     async fn next(&mut self) -> Result<Frame, Failure> {
+        let bytes = self.next_bytes().await?;
+        self.decode(&bytes)
+    }
+
+    /// Decodes a frame. One that ends the connection is an error.
+    fn decode(&self, bytes: &Bytes) -> Result<Frame, Failure> {
+        match Frame::decode(bytes).map_err(|error| self.unreadable(&error.to_string()))? {
+            Frame::Refusal(refusal) => {
+                Err(format!("the server refused the connection: {}", refusal.detail).into())
+            }
+            Frame::Response(ClientResponse::Denied(denial)) => Err(Failure::Denied(denial)),
+            frame => Ok(frame),
+        }
+    }
+
+    async fn next_bytes(&mut self) -> Result<Bytes, Failure> {
         loop {
             if let Some(bytes) = self.received.pop_front() {
-                let frame = Frame::decode(&bytes).map_err(|error| self.unreadable(&error.to_string()))?;
-                return match frame {
-                    Frame::Refusal(refusal) => {
-                        Err(format!("the server refused the connection: {}", refusal.detail).into())
-                    }
-                    Frame::Response(ClientResponse::Denied(denial)) => Err(Failure::Denied(denial)),
-                    frame => Ok(frame),
-                };
+                return Ok(bytes);
             }
             let mut frames = Vec::new();
             let goes_on = match self.connection.receiver.receive(&mut frames).await {

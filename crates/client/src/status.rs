@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::ACCESS;
+use atomix_protocol::handshake::{ACCESS, OPERATORS};
+use atomix_protocol::setup::Setup;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, limits};
 use atomix_transport::Transport;
@@ -88,6 +89,25 @@ pub async fn counters(
             _ => None,
         };
         dialogue.ask(ClientRequest::Counters, pick).await
+    })
+    .await
+}
+
+/// Requests the version and the settings of one server. `None` if it has an earlier version that can't tell.
+///
+/// # Errors
+/// As [`status`]. The client needs the right `manage` at `/`.
+pub async fn setup(
+    transport: Arc<dyn Transport>,
+    address: &Address,
+    time_limit: Duration,
+) -> Result<Option<Setup>, ClientError> {
+    within(address, time_limit, async {
+        let (mut dialogue, hello) = Dialogue::open(&*transport, address).await?;
+        if hello.feature_level < OPERATORS {
+            return Ok(None);
+        }
+        dialogue.ask_setup().await.map(Some)
     })
     .await
 }

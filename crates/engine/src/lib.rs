@@ -53,6 +53,7 @@ mod readiness;
 mod reads;
 mod restore;
 mod sessions;
+mod setup;
 mod snapshots;
 mod stats;
 mod status;

@@ -132,7 +132,7 @@ pub enum Frame {
     Response(ClientResponse),
 }
 
-const FIXED: usize = 9;
+pub(crate) const FIXED: usize = 9;
 
 #[derive(Serialize, Deserialize)]
 struct AppendEntriesHeader {
@@ -250,7 +250,7 @@ impl Raw<'_> {
     }
 }
 
-fn frame<T: Serialize + ?Sized>(kind: u8, group: GroupId, header: &T, tail: &[&[u8]]) -> Bytes {
+pub(crate) fn frame<T: Serialize + ?Sized>(kind: u8, group: GroupId, header: &T, tail: &[&[u8]]) -> Bytes {
     let tail_length: usize = tail.iter().map(|part| part.len()).sum();
     let mut out = Vec::with_capacity(FIXED + 96 + tail_length);
     out.push(kind);

@@ -23,6 +23,7 @@
 //! | [`status`] | the status report of a server |
 //! | [`stop`] | replies of a resource that has stopped after a panic |
 //! | [`oversize`] | what replaces a reply that fits no frame |
+//! | [`setup`], [`trouble`] | what operators ask: a server's version and settings, and resources that need them |
 //! | [`text`] | text from outside in errors, logs and lists |
 //! | [`digest`] | hashes by which servers compare their copies of a resource |
 //! | [`codec`] | frame layout and encoding |
@@ -56,11 +57,13 @@ mod parts;
 pub mod peer;
 pub mod question;
 pub mod session;
+pub mod setup;
 pub mod status;
 pub mod stop;
 pub mod text;
 pub mod time;
 pub mod trace;
+pub mod trouble;
 
 pub use codec::DecodeError;
 pub use durable::{HardState, Identity, WriteBatch};

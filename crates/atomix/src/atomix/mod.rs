@@ -88,7 +88,6 @@ impl Atomix {
     }
 
     /// Returns the options and the transport, for requests beside the session.
-    #[cfg(all(unix, feature = "file"))]
     pub(crate) fn reach(&self) -> (&ClientOptions, Arc<dyn Transport>) {
         (&self.inner.options, self.inner.transport.clone())
     }

@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Tasks and messages", &["tasks", "queue", "topic"]),
     ("Resources of any kind", &["list", "exists", "delete", "resume"]),
     ("Running a server", &["serve", "config"]),
-    ("Operating a cluster", &["status", "member", "backup", "restore", "log"]),
+    ("Operating a cluster", &["doctor", "status", "member", "backup", "restore", "log"]),
     ("Security", &["permit", "cert"]),
 ];
 

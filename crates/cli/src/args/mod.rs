@@ -3,6 +3,7 @@
 mod access;
 mod coordination;
 mod data;
+mod doctor;
 mod help;
 mod log;
 mod member;
@@ -17,7 +18,9 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
-pub(crate) use self::{access::*, coordination::*, data::*, log::*, member::*, serve::*, tasks::*};
+pub(crate) use self::{
+    access::*, coordination::*, data::*, doctor::*, log::*, member::*, serve::*, tasks::*,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,12 +35,13 @@ Examples:
   atomix group join /services/web -- ./server
   atomix tasks run /mails -- ./send.sh
   atomix status
+  atomix doctor
   atomix member list
 
 Exit codes:
   0 done · 1 refused · 2 usage · 3 unreachable · 4 outcome unknown · 5 lock or membership lost
   6 data directory foreign, unwritable, in use or corrupt, or its disk failed · 7 duplicate identity
-  130 interrupted
+  8 and 9 `doctor` has a warning, or a critical finding · 130 interrupted
   Commands that run a program exit with the code of the program, or with 128 and the signal that ended it.";
 
 /// Returns the parser of the command line.
@@ -205,6 +209,8 @@ Examples:
 
 Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
     Status(ClusterQuery),
+    /// Examines a cluster, and prints what is wrong, worst first, with the remedies
+    Doctor(Doctor),
     /// Checks or prints the data directory of a stopped server
     #[command(subcommand)]
     Log(Log),

@@ -51,6 +51,7 @@ fn changes(command: &Command) -> bool {
         | Command::List { .. }
         | Command::Backup { .. }
         | Command::Status(_)
+        | Command::Doctor(_)
         | Command::Log(_)
         | Command::Config(_)
         | Command::Serve(_)

@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod cert;
+pub(crate) mod doctor;
 pub(crate) mod log;
 pub(crate) mod member;
 pub(crate) mod permit;

@@ -4,6 +4,7 @@ use atomix_protocol::LinkId;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::setup::Setup;
 use atomix_raft::Role;
 use bytes::Bytes;
 
@@ -16,7 +17,7 @@ use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
 use crate::reads::waiting::Read;
-use crate::{access, sessions};
+use crate::{access, sessions, setup};
 
 impl Engine {
     /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
@@ -27,6 +28,9 @@ impl Engine {
         link.unanswered = 0;
         if matches!(link.stage, LinkStage::Greeting) {
             return self.connections.on_first_frame(node, &mut self.forming, id, bytes);
+        }
+        if matches!(link.stage, LinkStage::Client(_)) && Setup::is_request(bytes) {
+            return setup::on_request(node, id);
         }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,

@@ -8,6 +8,8 @@ use atomix_protocol::envelope::{DeleteReply, DeleteResource, Envelope};
 use atomix_protocol::question::List;
 pub use atomix_protocol::question::Listed;
 use atomix_protocol::stop::{Resume, ResumeReply};
+pub use atomix_protocol::trouble::Trouble;
+use atomix_protocol::trouble::{FindTroubles, TroublePage};
 use atomix_session::Session;
 
 use crate::error::ResourceError;
@@ -136,4 +138,21 @@ pub fn list(
             all.extend(page);
         }
     }
+}
+
+/// Returns the resources that have stopped or have dead tasks, in the order of their paths.
+///
+/// # Errors
+/// [`ResourceError::NotUnderstood`] if a server has an earlier version; *not done*.
+pub async fn troubles(session: &Arc<dyn Session>) -> Result<Vec<Trouble>, ResourceError> {
+    let mut all = Vec::new();
+    let mut next = Some(FindTroubles::default());
+    while let Some(query) = next {
+        let outcome = session.query(query.encode(), Consistency::Linearizable).await?;
+        let page = TroublePage::decode(&outcome.body)
+            .ok_or(ResourceError::NotUnderstood { kind: "list of troubles", operation: 1 })?;
+        all.extend(page.troubles);
+        next = page.next;
+    }
+    Ok(all)
 }

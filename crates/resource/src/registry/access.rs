@@ -6,6 +6,7 @@ use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::stop::Resume;
+use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{Access, Action, Scope, Usage};
 use bytes::Bytes;
@@ -120,6 +121,7 @@ impl Registry {
             Err(_) => {
                 Delivered::decode(body).is_some_and(|_| is_query)
                     || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
+                    || FindTroubles::decode(body).is_some_and(|_| is_query && may(Right::Read, "/"))
                     || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
             }
         }

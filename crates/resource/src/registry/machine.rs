@@ -68,6 +68,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     /// Ignores a configuration that does not decode.
     fn opened_unused(&mut self, configuration: &Bytes);
     fn session_closes(&mut self, session: SessionId);
+    fn dead_tasks(&self) -> u64;
     fn version(&self) -> u16;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
@@ -122,6 +123,10 @@ impl<R: Resource> Machine for R {
 
     fn session_closes(&mut self, session: SessionId) {
         Resource::session_closes(self, session);
+    }
+
+    fn dead_tasks(&self) -> u64 {
+        Resource::dead_tasks(self)
     }
 
     fn version(&self) -> u16 {

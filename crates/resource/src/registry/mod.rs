@@ -8,6 +8,7 @@ mod reconfiguration;
 mod snapshot;
 pub(crate) mod state;
 pub(crate) mod stopped;
+mod troubles;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,6 +21,7 @@ use atomix_protocol::envelope::{
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::List;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
+use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext, RestoreError,
@@ -339,6 +341,7 @@ impl StateMachine for Registry {
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
+            Err(_) if let Some(find) = FindTroubles::decode(query) => self.state.troubles(&find).encode(),
             // `Open` and `Delete` are commands, not queries.
             _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }

@@ -165,6 +165,12 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     #[doc(hidden)]
     fn session_closes(&mut self, _session: SessionId) {}
 
+    /// Returns the number of tasks that have failed for good, for `atomix doctor`. It must not panic.
+    #[doc(hidden)]
+    fn dead_tasks(&self) -> u64 {
+        0
+    }
+
     /// Reads a state from a snapshot that has it in the form `version`.
     ///
     /// # Errors

@@ -115,6 +115,10 @@ impl Resource for Queue {
         }
     }
 
+    fn dead_tasks(&self) -> u64 {
+        self.dead.len() as u64
+    }
+
     fn session_closes(&mut self, session: SessionId) {
         if self.is_extended() && !of_session(&self.grants, session).is_empty() {
             self.extension.closed.insert(session, ());

@@ -1,0 +1,75 @@
+//! Findings about the disks of servers.
+
+use std::time::Duration;
+
+use super::evidence::Evidence;
+use super::words::{size, time};
+use super::{Finding, ServerReport, Severity, Subject};
+use crate::Status;
+
+/// Typical time of a sync from which on a disk is slow. The example's alert has the same.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+/// Age of an outstanding write from which on a disk hangs.
+const HANG: Duration = Duration::from_secs(3);
+/// A disk fills if the server may use less than this share of the volume before it refuses writes…
+const LOW_SHARE: u64 = 10;
+/// …and less than this. A tenth of a large volume lasts for long.
+const LOW_BYTES: u64 = 2 << 30;
+
+pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
+    for (server, status) in evidence.members() {
+        findings.extend(findings_of(server, status));
+    }
+}
+
+pub(super) fn findings_of(server: &ServerReport, status: &Status) -> Vec<Finding> {
+    [damage(server, status), speed(server), space(server, status)].into_iter().flatten().collect()
+}
+
+fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
+    let problem = format!("{}: {}", server.address, status.notice);
+    if status.role == "failed" {
+        let remedy = "repair the disk and restart the server, or replace the server";
+        return Some(Finding::new(Severity::Critical, Subject::DamagedDisk, &problem, remedy));
+    }
+    status.abstains_until?;
+    let remedy = "keep the other servers running until the leader has repaired the log; then check the disk";
+    Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy))
+}
+
+fn speed(server: &ServerReport) -> Option<Finding> {
+    let address = &server.address;
+    let waiting = Duration::from_millis(server.gauge("disk_waiting_ms")?);
+    if waiting >= HANG {
+        let problem = format!("the disk of {address} hangs: a write has waited for {}", time(waiting));
+        let remedy = "check the volume and the kernel's log; if the disk does not return, replace the server";
+        return Some(Finding::new(Severity::Critical, Subject::SlowDisk, &problem, remedy));
+    }
+    let sync = Duration::from_micros(server.gauge("disk_sync_micros")?);
+    if sync < SLOW_SYNC {
+        return None;
+    }
+    let problem = format!("the disk of {address} is slow: a sync takes {}", time(sync));
+    let remedy = "give the log a faster disk, or one of its own; look for throttling and for other writers";
+    Some(Finding::new(Severity::Warning, Subject::SlowDisk, &problem, remedy))
+}
+
+fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
+    let address = &server.address;
+    let remedy = "delete data (`atomix list --long --sort bytes` shows the largest), or enlarge the volume";
+    if status.full {
+        let problem = format!("the disk of {address} is full");
+        return Some(Finding::new(Severity::Critical, Subject::FillingDisk, &problem, remedy));
+    }
+    let headroom = server.gauge("disk_headroom_bytes")?;
+    let total = server.gauge("disk_total_bytes")?;
+    if headroom >= (total / LOW_SHARE).min(LOW_BYTES) {
+        return None;
+    }
+    let problem = format!(
+        "the disk of {address} fills: {} of {} are left until the server refuses writes",
+        size(headroom),
+        size(total)
+    );
+    Some(Finding::new(Severity::Warning, Subject::FillingDisk, &problem, remedy))
+}

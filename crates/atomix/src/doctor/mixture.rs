@@ -1,0 +1,86 @@
+//! Findings about how the servers are set up: versions, settings and certificates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::evidence::Evidence;
+use super::words::time;
+use super::{Finding, ServerReport, Setup, Severity, Subject};
+
+/// Time before the end of a certificate from which on it is a warning. The example's alert has the same.
+const ENDS_SOON: Duration = Duration::from_secs(14 * 86_400);
+/// The same for a critical finding.
+const ENDS_AT_ONCE: Duration = Duration::from_secs(2 * 86_400);
+
+pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
+    findings.extend(versions(evidence));
+    for name in keys(evidence, |setup| &setup.settings) {
+        // A server of another version may lack the setting.
+        if let Some(values) =
+            differences(evidence, |server| server.setup.as_ref()?.settings.get(name).cloned())
+        {
+            let problem = format!("the servers differ in `{name}`: {values}");
+            let remedy = "give all servers the same value, and restart them one by one; until then, the behaviour changes with the leader";
+            findings.push(Finding::new(Severity::Warning, Subject::MixedSettings, &problem, remedy));
+        }
+    }
+    for (server, _) in evidence.members() {
+        findings.extend(certificate(server));
+    }
+}
+
+fn versions(evidence: &Evidence) -> Option<Finding> {
+    let release = |server: &ServerReport| match &server.setup {
+        Some(setup) => Some(setup.version.clone()),
+        None => server.is_earlier_release.then(|| "an earlier release".into()),
+    };
+    let problem = if let Some(releases) = differences(evidence, release) {
+        format!("the servers run different versions: {releases}")
+    } else {
+        // Programs with the same version of Atomix can differ in their own resources.
+        keys(evidence, |setup| &setup.levels).into_iter().find_map(|kind| {
+            let level = |server: &ServerReport| {
+                let level = server.setup.as_ref()?.levels.get(kind);
+                Some(level.map_or("unknown".into(), |level| format!("level {level}")))
+            };
+            Some(format!("the servers run different programs; `{kind}` is {}", differences(evidence, level)?))
+        })?
+    };
+    let remedy = "finish the upgrade, one server at a time; the cluster refuses new operations until then";
+    Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
+}
+
+/// Returns the keys that a table of any member's setup has.
+fn keys<'a, T: 'a>(
+    evidence: &'a Evidence,
+    table: fn(&Setup) -> &BTreeMap<String, T>,
+) -> BTreeSet<&'a String> {
+    let setups = evidence.members().filter_map(|(server, _)| server.setup.as_ref());
+    setups.flat_map(|setup| table(setup).keys()).collect()
+}
+
+/// Lists each value with the members that have it. `None` if those that tell a value agree.
+fn differences(evidence: &Evidence, value: impl Fn(&ServerReport) -> Option<String>) -> Option<String> {
+    let mut servers: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (server, _) in evidence.members() {
+        if let Some(value) = value(server) {
+            servers.entry(value).or_default().push(server.address.as_str());
+        }
+    }
+    let groups = servers.iter().map(|(value, servers)| format!("{value} at {}", servers.join(", ")));
+    (servers.len() > 1).then(|| groups.collect::<Vec<_>>().join("; "))
+}
+
+fn certificate(server: &ServerReport) -> Option<Finding> {
+    let end = Duration::from_secs(server.gauge("certificate_expiry_seconds")?);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+    let (severity, when) = match end.checked_sub(now) {
+        None => (Severity::Critical, "has ended".into()),
+        Some(left) if left < ENDS_AT_ONCE => (Severity::Critical, format!("ends in {}", time(left))),
+        Some(left) if left < ENDS_SOON => (Severity::Warning, format!("ends in {}", time(left))),
+        Some(_) => return None,
+    };
+    let problem = format!("a certificate in the chain of {} {when}", server.address);
+    let remedy = "replace the server's own certificate, or that of its CA, whichever ends; the server needs no restart";
+    Some(Finding::new(severity, Subject::Certificate, &problem, remedy))
+}

@@ -1,0 +1,132 @@
+//! Examines a cluster, as `atomix doctor` does, and names what is wrong with it.
+//!
+//! ```no_run
+//! # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
+//! let report = atomix.doctor().examine().await?;
+//! for finding in &report.findings {
+//!     println!("{}: {}. {}", finding.severity, finding.problem, finding.remedy);
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The examination changes nothing. It also works without a leader, as far as the servers answer. With rules,
+//! it needs the right `manage` at `/`. What it could not examine is a finding too.
+
+mod clients;
+mod disks;
+mod evidence;
+mod members;
+mod mixture;
+mod report;
+mod resources;
+mod words;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_client::ClientOptions;
+pub use atomix_protocol::setup::Setup;
+use atomix_transport::Transport;
+
+use self::evidence::Evidence;
+pub use self::report::{Finding, Report, ServerReport, Severity, Subject};
+use crate::{Atomix, Error, IntoAddresses};
+
+/// Length of the report's lists of resources, sessions and waits.
+const TOP: usize = 3;
+
+/// Examines a cluster. Get one from [`Atomix::doctor`], or from [`Doctor::new`] if no client can connect.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Doctor {
+    options: ClientOptions,
+    transport: Arc<dyn Transport>,
+    timeout: Duration,
+    thresholds: Thresholds,
+}
+
+/// The values from which on something is a finding, where they depend on the programs.
+#[derive(Clone, Copy, Debug)]
+struct Thresholds {
+    resource_bytes: u64,
+    wait: Duration,
+    requests_per_second: Option<u64>,
+}
+
+impl Atomix {
+    /// Returns a doctor for the cluster of this client, with the client's rights. It opens its own session.
+    pub fn doctor(&self) -> Doctor {
+        let (options, transport) = self.reach();
+        let mut doctor = Doctor::new(transport, options.servers.clone());
+        doctor.options.host = options.host.clone();
+        doctor
+    }
+}
+
+impl Doctor {
+    /// Returns a doctor for the cluster of these servers. [`Credentials`](crate::Credentials) makes a transport.
+    pub fn new<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses<A>) -> Self {
+        Doctor {
+            options: ClientOptions::new(servers.into_addresses()),
+            transport,
+            timeout: Duration::from_secs(3),
+            thresholds: Thresholds {
+                resource_bytes: 256 << 20,
+                wait: Duration::from_secs(5 * 60),
+                requests_per_second: None,
+            },
+        }
+    }
+
+    /// Sets the longest wait for each answer. The default is 3 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets the size from which on a resource is a finding. The default is 256 MiB.
+    pub fn large_resource(mut self, bytes: u64) -> Self {
+        self.thresholds.resource_bytes = bytes;
+        self
+    }
+
+    /// Sets the wait for a lock, a permit, a barrier or a latch from which on it is a finding. The default is
+    /// five minutes.
+    pub fn long_wait(mut self, wait: Duration) -> Self {
+        self.thresholds.wait = wait;
+        self
+    }
+
+    /// Sets the rate from which on a session is a finding. By default, a client is one only while it reaches
+    /// a limit.
+    pub fn busy_client(mut self, requests_per_second: u64) -> Self {
+        self.thresholds.requests_per_second = Some(requests_per_second);
+        self
+    }
+
+    /// Asks all members, and returns what they show.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if no server answers, and [`Error::Denied`] if they refuse this client.
+    pub async fn examine(&self) -> Result<Report, Error> {
+        let evidence = Evidence::gather(self).await?;
+        let mut findings = evidence.gaps.clone();
+        members::examine(&evidence, &mut findings);
+        disks::examine(&evidence, &mut findings);
+        mixture::examine(&evidence, &mut findings);
+        resources::examine(&evidence, &self.thresholds, &mut findings);
+        clients::examine(&evidence, &self.thresholds, &mut findings);
+        // The sort is stable, so causes stay beside their effects.
+        findings.sort_by_key(|finding| Reverse(finding.severity));
+        Ok(Report {
+            findings,
+            survives: members::survives(&evidence),
+            largest_resources: evidence.sizes.iter().take(TOP).cloned().collect(),
+            busiest_sessions: evidence.sessions.iter().take(TOP).cloned().collect(),
+            longest_waits: clients::longest_waits(&evidence).into_iter().take(TOP).cloned().collect(),
+            servers: evidence.servers,
+        })
+    }
+}

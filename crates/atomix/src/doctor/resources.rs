@@ -1,0 +1,70 @@
+//! Findings about the replicated state.
+
+use super::evidence::Evidence;
+use super::words::{argument, count, size};
+use super::{Finding, Severity, Subject, Thresholds};
+
+/// Share of the quota, in percent, from which on it is a finding.
+const NEAR_QUOTA: u64 = 80;
+/// Most findings of one kind. One cause often hits many resources, and would bury the other findings.
+const MOST: usize = 5;
+
+pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
+    findings.extend(quota(evidence));
+
+    let stopped = evidence.troubles.iter().filter_map(|trouble| {
+        let problem = format!("{}: {}", trouble.path, trouble.stop_reason.as_ref()?);
+        let path = argument(&trouble.path);
+        let remedy = format!(
+            "start all servers with mended code of a higher revision, then run `atomix resume {path}`"
+        );
+        Some(Finding::new(Severity::Critical, Subject::StoppedResource, &problem, &remedy))
+    });
+    add_first(stopped, findings);
+
+    let dead = evidence.troubles.iter().filter(|trouble| trouble.dead_tasks > 0).map(|trouble| {
+        let problem = format!("{} has {}", trouble.path, count(trouble.dead_tasks, "dead task"));
+        let path = argument(&trouble.path);
+        let remedy = format!(
+            "`atomix tasks list {path} --state dead` shows why; then use `tasks revive` or `tasks discard`"
+        );
+        Finding::new(Severity::Warning, Subject::DeadTasks, &problem, &remedy)
+    });
+    add_first(dead, findings);
+
+    let large = evidence.sizes.iter().filter(|resource| resource.bytes >= thresholds.resource_bytes).map(|large| {
+        let problem = format!("{} has {} in {} entries", large.path, size(large.bytes), large.entries);
+        let remedy = "every server keeps it in memory and in each snapshot: remove old entries, or give them a time to live";
+        Finding::new(Severity::Warning, Subject::LargeResource, &problem, remedy)
+    });
+    add_first(large, findings);
+}
+
+/// Adds the first findings of one kind. The last of them counts the rest.
+pub(super) fn add_first(mut all: impl Iterator<Item = Finding>, findings: &mut Vec<Finding>) {
+    findings.extend(all.by_ref().take(MOST));
+    let rest = all.count();
+    if rest > 0
+        && let Some(last) = findings.last_mut()
+    {
+        last.problem += &format!(" (and {rest} more of this kind)");
+    }
+}
+
+/// Only the leader's quota counts.
+fn quota(evidence: &Evidence) -> Option<Finding> {
+    let leader = evidence.leader()?;
+    let quota = leader.gauge("state_quota_bytes").filter(|quota| *quota > 0)?;
+    let state = leader.gauge("state_bytes")?;
+    let percent = state.saturating_mul(100) / quota;
+    if percent < NEAR_QUOTA {
+        return None;
+    }
+    let severity = if state >= quota { Severity::Critical } else { Severity::Warning };
+    let mut problem = format!("the state has {}, which is {percent} % of its quota", size(state));
+    if let Some(largest) = evidence.sizes.first() {
+        problem += &format!("; the largest resource is {}, with {}", largest.path, size(largest.bytes));
+    }
+    let remedy = "delete data, or raise `max-state-bytes` on all servers";
+    Some(Finding::new(severity, Subject::Quota, &problem, remedy))
+}

@@ -1,0 +1,54 @@
+//! Amounts and paths in the texts of findings.
+
+use std::time::Duration;
+
+/// Returns a size such as `1.5 GiB`.
+pub(super) fn size(bytes: u64) -> String {
+    let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, unit)| bytes >= *unit) {
+        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
+        None => count(bytes, "byte"),
+    }
+}
+
+/// Returns a time in its largest unit, rounded down.
+pub(super) fn time(time: Duration) -> String {
+    match time.as_secs() {
+        0..2 => format!("{} ms", time.as_millis()),
+        seconds @ 2..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Returns a number with its noun, whose plural ends with `s`.
+pub(super) fn count(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Returns a path as one word of a command. Operators paste remedies into a shell.
+pub(super) fn argument(path: &str) -> String {
+    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/_-.:@=+".contains(c)) {
+        return path.into();
+    }
+    format!("'{}'", path.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_have_their_largest_unit() {
+        assert_eq!([1, 1_023, 1_536, 3 << 30].map(size), ["1 byte", "1023 bytes", "1.5 KiB", "3.0 GiB"]);
+        let times = [400, 2_900, 130_000, 9_000_000, 260_000_000].map(Duration::from_millis);
+        assert_eq!(times.map(time), ["400 ms", "2 s", "2 min", "2 h", "3 days"]);
+    }
+
+    #[test]
+    fn a_path_stays_one_word_of_a_shell() {
+        assert_eq!(argument("/jobs/night-1"), "/jobs/night-1");
+        assert_eq!(argument("/a b;$(c)'d"), r"'/a b;$(c)'\''d'");
+    }
+}

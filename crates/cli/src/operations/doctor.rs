@@ -1,0 +1,135 @@
+//! `atomix doctor`: prints the findings of an examination, and an overview.
+
+use atomix::doctor::{Doctor, Finding, Report, ServerReport, Severity};
+use atomix::parse_addresses;
+use serde_json::{Value, json};
+
+use crate::args;
+use crate::exit::{Exit, Result, print_report};
+use crate::output::table::{Table, or_dash};
+
+/// Exit code after a warning.
+const WARNING: u8 = 8;
+/// Exit code after a critical finding.
+const CRITICAL: u8 = 9;
+
+/// Runs the command. Returns the exit code.
+pub(crate) async fn run(args: &args::Doctor) -> Result<u8> {
+    let cluster = &args.query.cluster;
+    let servers = parse_addresses(&cluster.cluster)?;
+    let mut doctor = Doctor::new(cluster.identity.transport()?, servers).timeout(cluster.timeout);
+    if let Some(bytes) = args.large_resource {
+        doctor = doctor.large_resource(bytes);
+    }
+    if let Some(wait) = args.long_wait {
+        doctor = doctor.long_wait(wait);
+    }
+    if let Some(rate) = args.busy_client {
+        doctor = doctor.busy_client(rate);
+    }
+    let report = doctor.examine().await?;
+    print_report(args.query.json, as_json(&report), as_text(&report));
+    Ok(match report.worst() {
+        None | Some(Severity::Advice) => Exit::Ok as u8,
+        Some(Severity::Warning) => WARNING,
+        Some(Severity::Critical) => CRITICAL,
+    })
+}
+
+fn as_json(report: &Report) -> Value {
+    let finding = |finding: &Finding| {
+        json!({
+            "severity": finding.severity.to_string(),
+            "subject": finding.subject.to_string(),
+            "problem": finding.problem,
+            "remedy": finding.remedy,
+        })
+    };
+    let server = |server: &ServerReport| {
+        json!({
+            "server": server.member.as_ref().map(|member| member.id.0),
+            "address": server.address.as_str(),
+            "role": role(server),
+            "ready": is_ready(server),
+            "version": server.setup.as_ref().map(|setup| &setup.version),
+            "settings": server.setup.as_ref().map(|setup| &setup.settings),
+            "named_counters": server.gauges,
+        })
+    };
+    json!({
+        "findings": Vec::from_iter(report.findings.iter().map(finding)),
+        "survives": report.survives,
+        "servers": Vec::from_iter(report.servers.iter().map(server)),
+        "largest_resources": Vec::from_iter(report.largest_resources.iter().map(SIZE_JSON)),
+        "busiest_sessions": Vec::from_iter(report.busiest_sessions.iter().map(SESSION_JSON)),
+        "longest_waits": Vec::from_iter(report.longest_waits.iter().map(PARTICIPANT_JSON)),
+    })
+}
+
+fn role(server: &ServerReport) -> &str {
+    server.status.as_ref().map_or("unreachable", |status| &status.role)
+}
+
+fn is_ready(server: &ServerReport) -> bool {
+    server.status.as_ref().is_ok_and(atomix::Status::is_ready)
+}
+
+fn as_text(report: &Report) -> String {
+    let mut text = String::new();
+    for Finding { severity, problem, remedy, .. } in &report.findings {
+        text += &format!("{severity}: {problem}\n  remedy: {remedy}\n\n");
+    }
+    if report.findings.is_empty() {
+        text += "no findings\n\n";
+    }
+    if let Some(failures) = report.survives {
+        text += &format!("voters that may fail now: {failures}\n\n");
+    }
+    text + &overview(report).join("\n")
+}
+
+/// Returns the tables of what is worth knowing, also if it is no finding.
+fn overview(report: &Report) -> Vec<String> {
+    let mut servers =
+        Table::new(["server", "address", "role", "ready", "version", "state", "memory", "disk free"]);
+    for server in &report.servers {
+        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| HUMAN_BYTES(*bytes)));
+        let version = server.setup.as_ref().map(|setup| setup.version.as_str());
+        let version = version.or(server.is_earlier_release.then_some("earlier"));
+        servers.mixed_row(&[
+            &or_dash(server.member.as_ref().map(|member| member.id)),
+            &server.address,
+            &role(server),
+            &if is_ready(server) { "yes" } else { "no" },
+            &or_dash(version),
+            &bytes("state_bytes"),
+            &bytes("memory_bytes"),
+            &bytes("disk_free_bytes"),
+        ]);
+    }
+    let mut resources = Table::new(["largest resources", "kind", "entries", "size"]);
+    for resource in &report.largest_resources {
+        resources.mixed_row(&[
+            &resource.path,
+            &resource.kind,
+            &resource.entries,
+            &HUMAN_BYTES(resource.bytes),
+        ]);
+    }
+    let mut sessions = Table::new(["busiest sessions", "requests/s", "client"]);
+    for session in &report.busiest_sessions {
+        let rate = format!("{:.1}", session.requests_per_second);
+        sessions.mixed_row(&[&session.client.session, &rate, &session.client]);
+    }
+    let mut waits = Table::new(["longest waits", "for", "session", "client"]);
+    for waiter in &report.longest_waits {
+        waits.mixed_row(&[&waiter.path, &waiter.duration, &waiter.client.session, &waiter.client]);
+    }
+    let tables = [
+        (servers, report.servers.len()),
+        (resources, report.largest_resources.len()),
+        (sessions, report.busiest_sessions.len()),
+        (waits, report.longest_waits.len()),
+    ];
+    tables.iter().filter(|(_, rows)| *rows > 0).map(|(table, _)| table.to_string()).collect()
+}

@@ -1,0 +1,47 @@
+//! Tells a manager this server's version and settings.
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::LinkId;
+use atomix_protocol::access::Limit;
+use atomix_protocol::setup::Setup;
+use atomix_session::Action;
+
+use crate::access;
+use crate::node::Node;
+use crate::options::Options;
+use crate::output::Output;
+
+/// Answers a client's request. It needs the right `manage`, because the settings name the superusers.
+pub(crate) fn on_request(node: &mut Node, id: LinkId) {
+    if let Err(denial) = access::authorize(node, id, Action::Manage) {
+        return access::deny(node, id, denial);
+    }
+    let mut setup = Setup::default();
+    setup.version = env!("CARGO_PKG_VERSION").into();
+    setup.levels = node.levels.own.clone();
+    setup.settings = shared_settings(&node.options);
+    node.push(Output::Send(id, setup.encode()));
+}
+
+/// Returns the settings that change the cluster's behaviour with its leader, if servers differ in them.
+fn shared_settings(options: &Options) -> BTreeMap<String, String> {
+    let (shortest, longest) = options.raft.election_timeout;
+    let mut superusers = options.superusers.clone();
+    superusers.sort();
+    superusers.dedup();
+    let mut settings = BTreeMap::from([
+        ("heartbeat".into(), format!("{:?}", options.raft.heartbeat)),
+        ("election-timeout".into(), format!("{shortest:?}..{longest:?}")),
+        ("lease".into(), format!("{:?}", options.raft.promise)),
+        ("longest-session-timeout".into(), format!("{:?}", options.session_timeouts.1)),
+        ("reader-session-timeout".into(), format!("{:?}", options.reader_session_timeout)),
+        ("superuser".into(), if superusers.is_empty() { "none".into() } else { superusers.join(",") }),
+    ]);
+    // The number of connections may follow the size of each machine.
+    for limit in Limit::ALL.iter().filter(|limit| **limit != Limit::AllConnections) {
+        let value = options.limits.get(limit).map_or("the default".into(), u64::to_string);
+        settings.insert(limit.name().into(), value);
+    }
+    settings
+}

@@ -1,0 +1,76 @@
+//! Version and settings of a server, so that an operator can compare them with those of the others.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, FIXED};
+use crate::ids::GroupId;
+use crate::kinds::{SETUP, SETUP_REQUEST};
+
+/// Version and settings of a server. A client needs the right `manage` at `/` to request them, and no session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Setup {
+    /// Version of Atomix.
+    pub version: String,
+    /// The highest operation of each kind of resource that the server's program knows.
+    pub levels: BTreeMap<String, u16>,
+    /// The settings that should be equal on all servers, by their names on the command line.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl Setup {
+    /// Returns the frame that requests it. Only servers from feature level
+    /// [`OPERATORS`](crate::handshake::OPERATORS) on understand it.
+    #[must_use]
+    pub fn request() -> Bytes {
+        codec::frame(SETUP_REQUEST, GroupId::DEFAULT, &(), &[])
+    }
+
+    /// Returns whether a frame is the [request](Setup::request).
+    #[must_use]
+    pub fn is_request(frame: &[u8]) -> bool {
+        frame.first() == Some(&SETUP_REQUEST) && *frame == Self::request()
+    }
+
+    /// Encodes the frame of the answer.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::frame(SETUP, GroupId::DEFAULT, self, &[])
+    }
+
+    /// Decodes a frame. `None` if it is another one. Later versions may add fields at the end.
+    #[must_use]
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        if frame.first() != Some(&SETUP) || frame.len() < FIXED {
+            return None;
+        }
+        codec::take_from_bytes(&frame.slice(FIXED..)).ok().map(|(setup, _)| setup)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::Frame;
+
+    #[test]
+    fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
+        assert_eq!(Setup::request()[..], [47, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let setup = Setup {
+            version: "1".into(),
+            levels: [("map".into(), 7)].into(),
+            settings: [("a".into(), "b".into())].into(),
+        };
+        assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
+        assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
+        assert!(Frame::decode(&Setup::request()).is_err() && Frame::decode(&setup.encode()).is_err());
+        assert_eq!(Setup::decode(&Setup::request()), None);
+        assert_eq!(Setup::decode(&setup.encode().slice(..5)), None);
+        let grown = Bytes::from([&setup.encode()[..], b"later"].concat());
+        assert_eq!(Setup::decode(&grown), Some(setup));
+    }
+}

@@ -1,0 +1,99 @@
+//! Query for the resources that wait for an operator.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+use crate::envelope::OperationStatus;
+
+/// Tag of a [`FindTroubles`].
+const FIND_TROUBLES: u8 = 56;
+
+/// Query for the resources that have stopped, or that have failed items. It needs the right `read` at `/`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FindTroubles {
+    /// The last path that the server has looked at. Empty in the first query.
+    pub after: String,
+}
+
+/// A resource that waits for an operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Trouble {
+    /// Path of the resource.
+    pub path: String,
+    /// Why the resource has stopped, if it has.
+    pub stop_reason: Option<String>,
+    /// Number of tasks that have failed for good.
+    pub dead_tasks: u64,
+}
+
+/// The answer to a [`FindTroubles`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TroublePage {
+    /// The resources, in the order of their paths.
+    pub troubles: Vec<Trouble>,
+    /// The query for the next page, unless the server has looked at all resources.
+    pub next: Option<FindTroubles>,
+}
+
+impl FindTroubles {
+    /// Returns the query for the resources after a path.
+    #[must_use]
+    pub fn after(path: &str) -> Self {
+        FindTroubles { after: path.into() }
+    }
+
+    /// Encodes the body of the query.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::tagged(FIND_TROUBLES, self, &[])
+    }
+
+    /// Decodes the body of a query. `None` if it is another query.
+    #[must_use]
+    pub fn decode(bytes: &Bytes) -> Option<Self> {
+        let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == FIND_TROUBLES)?;
+        codec::from_bytes(&rest).ok()
+    }
+}
+
+impl TroublePage {
+    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::to_bytes(&(OperationStatus::Ok, self))
+    }
+
+    /// Decodes the answer. `None` if it is malformed. Later versions may add fields at the end.
+    #[must_use]
+    pub fn decode(answer: &Bytes) -> Option<Self> {
+        let ((_, page), _): ((OperationStatus, Self), _) = codec::take_from_bytes(answer).ok()?;
+        Some(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::envelope::Envelope;
+
+    #[test]
+    fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
+        let query = FindTroubles::after("/a");
+        assert_eq!(query.encode()[..], *b"\x38\x02/a");
+        assert_eq!(FindTroubles::decode(&query.encode()), Some(query.clone()));
+        assert!(Envelope::decode(&query.encode()).is_err());
+
+        let trouble = Trouble { path: "/a".into(), stop_reason: Some("x".into()), dead_tasks: 3 };
+        let page = TroublePage { troubles: [trouble].into(), next: Some(query) };
+        assert_eq!(page.encode()[..], *b"\x00\x01\x02/a\x01\x01x\x03\x01\x02/a");
+        assert_eq!(TroublePage::decode(&page.encode()), Some(page));
+        assert_eq!(TroublePage::decode(&codec::to_bytes(&OperationStatus::Malformed)), None);
+    }
+}
