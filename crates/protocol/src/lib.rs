@@ -28,6 +28,7 @@
 //! | [`stop`] | replies of a resource that has stopped after a panic |
 //! | [`oversize`] | what replaces a reply that fits no frame |
 //! | [`expulsion`] | what a client learns when an operator takes its session away |
+//! | [`setup`], [`trouble`] | what operators ask: a server's version and settings, and resources that need them |
 //! | [`text`] | text from outside in errors, logs and lists |
 //! | [`digest`] | hashes by which servers compare their copies of a resource |
 //! | [`codec`] | frame layout and encoding |
@@ -68,11 +69,13 @@ pub mod question;
 pub mod relay;
 pub mod session;
 pub mod sizes;
+pub mod setup;
 pub mod status;
 pub mod stop;
 pub mod text;
 pub mod time;
 pub mod trace;
+pub mod trouble;
 
 pub use codec::DecodeError;
 pub use durable::{HardState, Identity, WriteBatch};

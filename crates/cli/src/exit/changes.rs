@@ -56,6 +56,7 @@ fn changes(command: &Command) -> bool {
         | Command::Holders(_)
         | Command::Backup { .. }
         | Command::Status(_)
+        | Command::Doctor(_)
         | Command::Log(_)
         | Command::Config(_)
         | Command::Serve(_)

@@ -6,6 +6,7 @@ use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered
 use atomix_protocol::codec::Frame;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::relay::RelayFrame;
+use atomix_protocol::setup::Setup;
 use atomix_raft::Role;
 use bytes::Bytes;
 
@@ -18,7 +19,7 @@ use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
 use crate::reads::waiting::Read;
-use crate::{access, overview, sessions};
+use crate::{access, overview, sessions, setup};
 
 impl Engine {
     /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
@@ -32,6 +33,9 @@ impl Engine {
         }
         if let LinkStage::Relay(stage) = link.stage {
             return self.connections.relays.on_frame(node, id, stage, bytes);
+        }
+        if matches!(link.stage, LinkStage::Client(_)) && Setup::is_request(bytes) {
+            return setup::on_request(node, id);
         }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,

@@ -11,6 +11,7 @@ use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::Resume;
+use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{Access, Action, Scope, Usage};
 use bytes::Bytes;
@@ -151,6 +152,7 @@ impl Registry {
                     || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
                     || Progress::decode(body).is_some_and(|progress| may(Right::Manage, progress.path()))
                     || ListSizes::decode(body).is_some_and(|list| may(Right::Read, &list.under))
+                    || FindTroubles::decode(body).is_some_and(|_| is_query && may(Right::Read, "/"))
                     || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
             }
         }

@@ -10,6 +10,7 @@ mod sizes;
 mod snapshot;
 pub(crate) mod state;
 pub(crate) mod stopped;
+mod troubles;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,6 +26,7 @@ use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
+use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
     Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext,
@@ -363,6 +365,7 @@ impl StateMachine for Registry {
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
             Err(_) if let Some(progress) = Progress::decode(query) => self.state.progress(&progress),
             Err(_) if let Some(list) = ListSizes::decode(query) => self.state.list_sizes(&list).encode(),
+            Err(_) if let Some(find) = FindTroubles::decode(query) => self.state.troubles(&find).encode(),
             // `Open` and `Delete` are commands, not queries.
             _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
         }
