@@ -148,9 +148,6 @@ async fn execute(
         }
         Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register)?,
         Command::Status(args) => status::run(&args).await?,
-        Command::Session(crate::args::Session::End(args)) => {
-            crate::resources::revocation::end_session(&args).await?
-        }
         Command::Doctor(args) => return doctor::run(&args).await,
         Command::Member(args) => member::run(args).await?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,

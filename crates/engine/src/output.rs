@@ -3,8 +3,8 @@
 use std::fmt;
 
 use atomix_protocol::access::Denial;
-use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::missing_right::MissingRight;
+use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,

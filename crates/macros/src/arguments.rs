@@ -28,9 +28,11 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
     let mut frees = None;
     while !input.is_empty() {
         let name: Ident = input.parse()?;
-        if !["kind", "handle", "event", "revision", "right", "readers", "frees"].iter().any(|known| name == known) {
-            let known =
-                "unknown argument; there are `kind`, `handle`, `event`, `revision`, `right`, `readers` and `frees`";
+        if !["kind", "handle", "event", "revision", "right", "readers", "frees"]
+            .iter()
+            .any(|known| name == known)
+        {
+            let known = "unknown argument; there are `kind`, `handle`, `event`, `revision`, `right`, `readers` and `frees`";
             return Err(Error::new(name.span(), known));
         }
         input

@@ -145,7 +145,8 @@ impl Writer<'_> {
             .map(|right| quote!(const RIGHT: #atomix::Right = #atomix::Right::#right;));
         let readers =
             arguments.readers.as_ref().map(|all| quote!(const COMMANDS_OF_READERS: &'static [u16] = &#all;));
-        let frees = arguments.frees.as_ref().map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = &#all;));
+        let frees =
+            arguments.frees.as_ref().map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = &#all;));
         let revision = arguments.revision.as_ref().map(|revision| quote!(const REVISION: u16 = #revision;));
         let new = match create {
             None => quote_spanned!(at(state)=> Ok(<#state as ::core::default::Default>::default())),

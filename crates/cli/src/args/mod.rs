@@ -21,7 +21,8 @@ use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
 pub(crate) use self::{
-    access::*, coordination::*, data::*, doctor::*, log::*, member::*, revocation::*, serve::*, session::*, tasks::*,
+    access::*, coordination::*, data::*, doctor::*, log::*, member::*, revocation::*, serve::*, session::*,
+    tasks::*,
 };
 
 const EXAMPLES: &str = "\
@@ -164,7 +165,7 @@ A line is the path, a tab, and the kind.")]
     },
     /// Prints the holders and waiters of all resources, with their clients and durations
     Holders(Holders),
-    /// Lists the sessions of clients, or prints what one holds, waits for and watches
+    /// Lists the sessions of clients, prints what one holds, or ends one
     #[command(subcommand)]
     Session(Session),
     /// Writes the state of a running cluster to a file, or checks such a backup
@@ -219,9 +220,6 @@ Examples:
 
 Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
     Status(ClusterQuery),
-    /// Ends the session of a client
-    #[command(subcommand)]
-    Session(Session),
     /// Examines a cluster, and prints what is wrong, worst first, with the remedies
     Doctor(Doctor),
     /// Checks or prints the data directory of a stopped server
@@ -251,12 +249,6 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
     /// Creates a directory, prints its path, and removes it when standard input closes
     #[command(hide = true)]
     Guard { place: PathBuf },
-}
-
-#[derive(Debug, clap::Subcommand)]
-pub(crate) enum Session {
-    /// Ends a session; what it holds goes to others after its timeout
-    End(EndSession),
 }
 
 /// How to reach a cluster.

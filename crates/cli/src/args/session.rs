@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{ClusterQuery, ResourceQuery};
+use super::{ClusterQuery, EndSession, ResourceQuery};
 
 /// Commands for the sessions of clients.
 #[derive(Debug, Subcommand)]
@@ -43,6 +43,8 @@ Example:
         #[command(flatten)]
         look: ClusterQuery,
     },
+    /// Ends a session; what it holds goes to others after its timeout
+    End(EndSession),
 }
 
 /// Order of a list of sessions.

@@ -74,12 +74,15 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
         (Some(end @ SessionEnd::Denied), Some(missing)) => {
             Failure::new(failure.exit, format!("{end}; {}; the last refusal: {missing}", failure.message))
         }
-        (Some(
-            end @ (SessionEnd::Restored
-            | SessionEnd::Denied
-            | SessionEnd::EndedByOperator
-            | SessionEnd::RevocationIgnored),
-        ), _) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
+        (
+            Some(
+                end @ (SessionEnd::Restored
+                | SessionEnd::Denied
+                | SessionEnd::EndedByOperator
+                | SessionEnd::RevocationIgnored),
+            ),
+            _,
+        ) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
         (_, Some(missing)) => denial::naming(&missing, failure),
         _ => failure,
     })

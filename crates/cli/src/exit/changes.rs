@@ -47,7 +47,6 @@ fn changes(command: &Command) -> bool {
         | Command::Revoke(_)
         | Command::Resume(_)
         | Command::Restore { .. }
-        | Command::Session(_)
         | Command::Cert(_) => true,
         // Of these, only `status` prints. The output of `run` is that of its job.
         Command::Lock(_) | Command::Election(_) => false,

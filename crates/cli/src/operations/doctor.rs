@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 use crate::args;
 use crate::exit::{Exit, Result, print_report};
+use crate::output::clients::participant_json;
+use crate::output::sizes::{bytes_in_words, size_json};
 use crate::output::table::{Table, or_dash};
 
 /// Exit code after a warning.
@@ -60,9 +62,9 @@ fn as_json(report: &Report) -> Value {
         "findings": Vec::from_iter(report.findings.iter().map(finding)),
         "survives": report.survives,
         "servers": Vec::from_iter(report.servers.iter().map(server)),
-        "largest_resources": Vec::from_iter(report.largest_resources.iter().map(SIZE_JSON)),
-        "busiest_sessions": Vec::from_iter(report.busiest_sessions.iter().map(SESSION_JSON)),
-        "longest_waits": Vec::from_iter(report.longest_waits.iter().map(PARTICIPANT_JSON)),
+        "largest_resources": Vec::from_iter(report.largest_resources.iter().map(size_json)),
+        "busiest_sessions": Vec::from_iter(report.busiest_sessions.iter().map(super::session::as_json)),
+        "longest_waits": Vec::from_iter(report.longest_waits.iter().map(participant_json)),
     })
 }
 
@@ -93,7 +95,7 @@ fn overview(report: &Report) -> Vec<String> {
     let mut servers =
         Table::new(["server", "address", "role", "ready", "version", "state", "memory", "disk free"]);
     for server in &report.servers {
-        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| HUMAN_BYTES(*bytes)));
+        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| bytes_in_words(*bytes)));
         let version = server.setup.as_ref().map(|setup| setup.version.as_str());
         let version = version.or(server.is_earlier_release.then_some("earlier"));
         servers.mixed_row(&[
@@ -113,7 +115,7 @@ fn overview(report: &Report) -> Vec<String> {
             &resource.path,
             &resource.kind,
             &resource.entries,
-            &HUMAN_BYTES(resource.bytes),
+            &bytes_in_words(resource.bytes),
         ]);
     }
     let mut sessions = Table::new(["busiest sessions", "requests/s", "client"]);

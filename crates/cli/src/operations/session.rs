@@ -13,6 +13,7 @@ use crate::output::clients::{
 };
 use crate::output::table::{Table, or_dash};
 use crate::resources::holders::{cut_to, explain_version};
+use crate::resources::revocation::end_session;
 use crate::resources::tasks::forms::{exact, milliseconds, rough};
 
 /// Runs `atomix session`.
@@ -20,6 +21,7 @@ pub(crate) async fn run(args: Session) -> Result {
     match args {
         Session::List { look, sort, limit } => list(&look, sort, limit).await,
         Session::Show { session, look } => show(SessionId(session), &look).await,
+        Session::End(args) => end_session(&args).await,
     }
 }
 
@@ -81,7 +83,7 @@ fn heard(summary: &SessionSummary) -> String {
     summary.silence.map_or("not connected".into(), |silence| format!("{} ago", rough(silence)))
 }
 
-fn as_json(summary: &SessionSummary) -> Value {
+pub(crate) fn as_json(summary: &SessionSummary) -> Value {
     json!({
         "session": summary.client.session,
         "client": client_json(&summary.client),

@@ -3,8 +3,10 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Refusal, Verdict};
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
-    QueryContext, Resource, SessionId, Slice, TimerId, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    QueryContext, Resource, SessionId, Slice, StateSize, TimerId,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Arrive, BarrierOperations, Inspect, Inspection, Leave};

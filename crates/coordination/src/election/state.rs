@@ -4,7 +4,10 @@
 
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Verdict, Wait};
 use atomix_resource::parts::Watchers;
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation, Participants, QueryContext, Resource, Right, SessionId, Slice, TimerId, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
+    Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{

@@ -3,7 +3,10 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Verdict};
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, serve_grants, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, StateSize,
+    serve_grants,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Await, CountDown, Inspect, Inspection, LatchOperations, Leave};

@@ -3,7 +3,10 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right, serve_grants, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
+    StateSize, serve_grants,
+};
 use serde::{Deserialize, Serialize};
 
 use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Share, Shares};

@@ -1,7 +1,10 @@
 //! The replicated state of a bus: who listens where. Requests and replies never pass it.
 
 use atomix_resource::parts::Watchers;
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId, Operation, Participants, QueryContext, Resource, SessionId, Slice};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
+    Operation, Participants, QueryContext, Resource, SessionId, Slice,
+};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,10 @@
 //! The replicated state of a topic.
 
 use atomix_resource::parts::Watchers;
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
-    QueryContext, Resource, SessionId, Slice, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    QueryContext, Resource, SessionId, Slice, StateSize,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Publish, Subscribe, Subscriptions, TopicEvent, TopicOperations, Unsubscribe};

@@ -5,9 +5,9 @@ use std::cell::Cell;
 
 use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
-use atomix_protocol::overview::{ListParticipants, ListSessions};
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::missing_right::MissingRight;
+use atomix_protocol::overview::{ListParticipants, ListSessions};
 use atomix_protocol::question::{Delivered, List};
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::Resume;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{Participants, Growth, RestoreError, Slice};
+use atomix_session::{Growth, Participants, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::stopped::{Notification, guarded, is_guarded};

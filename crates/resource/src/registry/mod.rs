@@ -162,7 +162,8 @@ impl Registry {
                 if has_digests(cx, kind.name) {
                     self.state.digester.begin(cx.index(), cx.time(), id, &*machine);
                 }
-                self.state.add_resource(id, Slot { path, kind: kind.name, machine, size: StateSize::default() })
+                self.state
+                    .add_resource(id, Slot { path, kind: kind.name, machine, size: StateSize::default() })
             }
         };
         if let Some(found) = self.state.resources.get(&resource).filter(|found| found.kind != kind.name) {

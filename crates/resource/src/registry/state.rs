@@ -103,12 +103,17 @@ pub(crate) struct Instance {
 impl State {
     /// Returns the resources at a path and below it.
     pub(crate) fn list(&self, List { under, after }: &List) -> Vec<Listed> {
-        let listed = |(_, slot): (_, &Slot)| Listed { path: slot.path.to_string(), kind: kind_name(slot.kind).into() };
+        let listed =
+            |(_, slot): (_, &Slot)| Listed { path: slot.path.to_string(), kind: kind_name(slot.kind).into() };
         self.resources_under(under, after).take(MOST_LISTED).map(listed).collect()
     }
 
     /// Returns the resources at a path and below it whose paths follow `after`.
-    pub(super) fn resources_under(&self, under: &str, after: &str) -> impl Iterator<Item = (ResourceId, &Slot)> {
+    pub(super) fn resources_under(
+        &self,
+        under: &str,
+        after: &str,
+    ) -> impl Iterator<Item = (ResourceId, &Slot)> {
         let below = format!("{}/", under.trim_end_matches('/'));
         // Only the first page has the path itself.
         let itself = self.paths.get_key_value(under).filter(|_| after.is_empty());

@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
-use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::expulsion::Expulsion;
+use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, limits};
 use bytes::Bytes;
 use rand::SeedableRng;

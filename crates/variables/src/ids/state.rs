@@ -1,6 +1,6 @@
 //! The replicated state of an id generator.
 
-use atomix_resource::{Apply, BadConfiguration, CommandContext, NoEvent, Resource, StateSize, Operation};
+use atomix_resource::{Apply, BadConfiguration, CommandContext, NoEvent, Operation, Resource, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{IdOperations, Take};

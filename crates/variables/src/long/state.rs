@@ -1,8 +1,10 @@
 //! The replicated state of a number. Each addition is one command, so it counts once.
 
 use atomix_resource::parts::Watchers;
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
-    QueryContext, Resource, SessionId, Slice, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    QueryContext, Resource, SessionId, Slice, StateSize,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Add, Get, LongEvent, LongOperations, Overflow, Set, Unwatch, Watch};

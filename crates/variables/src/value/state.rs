@@ -6,7 +6,10 @@ use std::time::Duration;
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
-use atomix_resource::{Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation, Participants, QueryContext, Resource, SessionId, Slice, TimerId, Ttl, StateSize, decode_as};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
+    Participants, QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{
@@ -29,7 +32,8 @@ pub struct Value {
 
 impl Resource for Value {
     const KIND: &'static str = "std/value";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Unwatch::NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, EndTurn::NUMBER];
+    const COMMANDS_THAT_FREE: &'static [u16] =
+        &[Unwatch::NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, EndTurn::NUMBER];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = ValueOperations;

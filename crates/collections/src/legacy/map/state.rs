@@ -4,7 +4,10 @@ use std::ops::Bound;
 
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::Watchers;
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation, Participants, QueryContext, Resource, SessionId, Slice, limits};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    Participants, QueryContext, Resource, SessionId, Slice, limits,
+};
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -33,7 +36,15 @@ pub struct MapState {
 
 impl Resource for MapState {
     const KIND: &'static str = "map";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Remove::NUMBER, Remove::FENCED_NUMBER, RemoveIf::NUMBER, RemoveIf::FENCED_NUMBER, Clear::NUMBER, Clear::FENCED_NUMBER, Unwatch::NUMBER];
+    const COMMANDS_THAT_FREE: &'static [u16] = &[
+        Remove::NUMBER,
+        Remove::FENCED_NUMBER,
+        RemoveIf::NUMBER,
+        RemoveIf::FENCED_NUMBER,
+        Clear::NUMBER,
+        Clear::FENCED_NUMBER,
+        Unwatch::NUMBER,
+    ];
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
     type Operations = MapOperations;
     type Configuration = ();

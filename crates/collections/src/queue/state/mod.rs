@@ -17,8 +17,10 @@ mod waiting;
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
-use atomix_resource::{BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Participants, Resource,
-    Sequence, SessionId, Slice, TimerId, StateSize};
+use atomix_resource::{
+    BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Participants, Resource,
+    Sequence, SessionId, Slice, StateSize, TimerId,
+};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +94,22 @@ struct Extension {
 
 impl Resource for Queue {
     const KIND: &'static str = "std/queue";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[op::Pop::NUMBER, op::Take::NUMBER, Done::NUMBER, Leave::NUMBER, op::Remove::NUMBER, op::Clear::NUMBER, op::Discard::NUMBER, Unwatch::NUMBER, op::Declare::NUMBER, op::Claim::NUMBER, op::Extend::NUMBER, Fail::NUMBER, op::Cancel::NUMBER, op::Unschedule::NUMBER];
+    const COMMANDS_THAT_FREE: &'static [u16] = &[
+        op::Pop::NUMBER,
+        op::Take::NUMBER,
+        Done::NUMBER,
+        Leave::NUMBER,
+        op::Remove::NUMBER,
+        op::Clear::NUMBER,
+        op::Discard::NUMBER,
+        Unwatch::NUMBER,
+        op::Declare::NUMBER,
+        op::Claim::NUMBER,
+        op::Extend::NUMBER,
+        Fail::NUMBER,
+        op::Cancel::NUMBER,
+        op::Unschedule::NUMBER,
+    ];
     const COMMANDS_WITHOUT_DATA: &'static [u16] = &[op::Revive::NUMBER, op::Configure::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const KEEPS_CONFIGURATION: bool = true;
@@ -105,7 +122,8 @@ impl Resource for Queue {
 
     fn state_size(&self) -> Option<StateSize> {
         let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
-        let requests = self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
+        let requests =
+            self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
         Some(StateSize::new(self.len(), bytes).with_requests(requests))
     }
 

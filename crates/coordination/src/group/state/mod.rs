@@ -11,7 +11,11 @@ use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
-use atomix_resource::{Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice, TimerId, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact,
+    InstanceId, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice,
+    StateSize, TimerId,
+};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -212,7 +216,16 @@ impl Group {
 
 impl Resource for Group {
     const KIND: &'static str = "std/group";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER, Remove::NUMBER, Unwatch::NUMBER, Serve::NUMBER, StopServing::NUMBER, Finish::NUMBER, Cancel::NUMBER, Report::NUMBER];
+    const COMMANDS_THAT_FREE: &'static [u16] = &[
+        Leave::NUMBER,
+        Remove::NUMBER,
+        Unwatch::NUMBER,
+        Serve::NUMBER,
+        StopServing::NUMBER,
+        Finish::NUMBER,
+        Cancel::NUMBER,
+        Report::NUMBER,
+    ];
     const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Join::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
@@ -225,7 +238,10 @@ impl Resource for Group {
 
     fn state_size(&self) -> Option<StateSize> {
         let requests = self.members.len() + self.watchers.len() + 3 * self.tasks.all.len();
-        Some(StateSize::new(self.members.len(), self.bytes + self.tasks.stored_bytes()).with_requests(requests))
+        Some(
+            StateSize::new(self.members.len(), self.bytes + self.tasks.stored_bytes())
+                .with_requests(requests),
+        )
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation, Participants, QueryContext, Resource, Right, SessionId, Slice, TimerId, limits, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
+    Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId, limits,
+};
 use serde::{Deserialize, Serialize};
 
 use super::op::{Acquire, Acquired, Cancel, Inspect, Inspection, LockEvent, LockOperations, Release, Wait};

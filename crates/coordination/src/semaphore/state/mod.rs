@@ -5,7 +5,10 @@
 pub(super) mod limit;
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Verdict};
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right, serve_grants, StateSize};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
+    StateSize, serve_grants,
+};
 use serde::{Deserialize, Serialize};
 
 use self::limit::Limit;

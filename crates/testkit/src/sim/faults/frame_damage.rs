@@ -4,8 +4,8 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
-use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::election::Resignation;
+use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::relay::RelayFrame;
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -91,8 +91,11 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    (let is_valid = (Frame::decode(&damaged).is_ok() || Resignation::decode(&damaged).is_some();
-    (!is_valid) && !is_about_client(&damaged)) && RelayFrame::decode(&damaged).is_none()).then_some(damaged)
+    let is_valid = Frame::decode(&damaged).is_ok()
+        || Resignation::decode(&damaged).is_some()
+        || RelayFrame::decode(&damaged).is_some()
+        || is_about_client(&damaged);
+    (!is_valid).then_some(damaged)
 }
 
 /// Whether this is an intact frame that describes a client or its traffic. [`Frame`] has no variant for these.

@@ -7,8 +7,8 @@ use atomix_engine::{Notice, Output};
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::election::Resignation;
+use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,

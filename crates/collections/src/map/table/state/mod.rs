@@ -13,7 +13,10 @@ use std::time::Duration;
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::Deadlines;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
-use atomix_resource::{Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation, Participants, QueryContext, Resource, SessionId, Slice, TimerId, Ttl, StateSize, decode_as};
+use atomix_resource::{
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    Participants, QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +82,16 @@ pub struct Table<K: TableKind = Maps> {
 
 impl<K: TableKind> Resource for Table<K> {
     const KIND: &'static str = K::KIND;
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Clear::NUMBER, Clear::FENCED_NUMBER, RemoveRange::NUMBER, RemoveRange::FENCED_NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, Unwatch::NUMBER, EndTurn::NUMBER];
+    const COMMANDS_THAT_FREE: &'static [u16] = &[
+        Clear::NUMBER,
+        Clear::FENCED_NUMBER,
+        RemoveRange::NUMBER,
+        RemoveRange::FENCED_NUMBER,
+        Renew::NUMBER,
+        Renew::FENCED_NUMBER,
+        Unwatch::NUMBER,
+        EndTurn::NUMBER,
+    ];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
     type Operations = TableOperations;
