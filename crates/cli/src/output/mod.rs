@@ -2,6 +2,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod lines;
+pub(crate) mod sizes;
 pub(crate) mod stderr;
 pub mod table;
 pub(crate) mod text;

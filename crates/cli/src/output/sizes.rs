@@ -1,0 +1,23 @@
+//! How sizes are printed.
+
+use atomix::ResourceSize;
+use serde_json::{Value, json};
+
+/// Returns a size such as `1.5 GiB`.
+pub(crate) fn bytes_in_words(bytes: u64) -> String {
+    let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, unit)| bytes >= *unit) {
+        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+pub(crate) fn size_json(size: &ResourceSize) -> Value {
+    json!({
+        "path": size.path,
+        "kind": size.kind,
+        "entries": size.entries,
+        "bytes": size.bytes,
+        "stopped": size.is_stopped,
+    })
+}
