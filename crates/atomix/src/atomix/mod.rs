@@ -9,7 +9,7 @@ use std::sync::Arc;
 use atomix_client::{Client, ClientOptions};
 use atomix_protocol::Address;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_resource::management::{Deleted, Listed, Resumed, delete, exists, list, resume};
+use atomix_resource::management::{Deleted, Listed, ResourceSize, Resumed, delete, exists, list, resume, sizes};
 use atomix_resource::{Resource, ResourceError, ResourceHandle, Sharing, open};
 use atomix_session::{ClientState, Session, SessionEnd};
 use atomix_transport::Transport;
@@ -239,6 +239,27 @@ impl Atomix {
     /// As [`Atomix::get`].
     pub async fn keys(&self, under: &str) -> Result<Vec<Listed>, Error> {
         Ok(list(&self.session().await?, under).await?)
+    }
+
+    /// As [`Atomix::keys`], with the entries and bytes of each resource. The servers count both with each
+    /// change, so the call costs no more for large resources than for small ones.
+    ///
+    /// A resource of a program's own kind is measured in the background once it has more than 64 KiB. Its
+    /// size then follows a change by a second, or by longer if it is very large.
+    ///
+    /// ```
+    /// # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
+    /// let largest = atomix.sizes("/").await?.into_iter().max_by_key(|size| size.bytes);
+    /// if let Some(size) = largest {
+    ///     println!("{} has {} entries in {} bytes", size.path, size.entries, size.bytes);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Atomix::get`]. [`ResourceError::NotUnderstood`] if the leader has an earlier version.
+    pub async fn sizes(&self, under: &str) -> Result<Vec<ResourceSize>, Error> {
+        Ok(sizes(&self.session().await?, under).await?)
     }
 
     /// As [`Atomix::keys`], but returns only the paths of resources that `R` can open.

@@ -14,6 +14,7 @@ use crate::path::{is_below, is_valid_path};
 use crate::state::context::{CommandContext, Context, QueryContext};
 use crate::state::operation::{Answer, Apply};
 use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
+use crate::state::size::StateSize;
 
 /// The one path at which servers look for the permissions.
 pub const PATH: &str = "/.atomix/permissions";
@@ -22,6 +23,8 @@ pub const PATH: &str = "/.atomix/permissions";
 const MOST: usize = 4_096;
 /// Longest name of a client.
 const NAME_BYTES: usize = 128;
+/// About the bytes of a rule or a token in a snapshot.
+const ENTRY_BYTES: usize = 64;
 
 /// The rules and tokens of a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

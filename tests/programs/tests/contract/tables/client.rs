@@ -85,6 +85,7 @@ pub(super) fn management() -> Table {
             calls end_session: atomix.end_session(SessionId(u64::MAX)).await?;
             calls exists: atomix.exists(&x.path).await?;
             calls keys: atomix.keys(&x.path).await?;
+            calls sizes: atomix.sizes(&x.path).await?;
             calls keys_of: atomix.keys_of::<DistributedCountDownLatch>(&x.path).await?;
         }
     })
