@@ -139,15 +139,7 @@ impl Writer<'_> {
                 quote!(#form::Configuration)
             },
         );
-        let right = arguments
-            .right
-            .as_ref()
-            .map(|right| quote!(const RIGHT: #atomix::Right = #atomix::Right::#right;));
-        let readers =
-            arguments.readers.as_ref().map(|all| quote!(const COMMANDS_OF_READERS: &'static [u16] = &#all;));
-        let frees =
-            arguments.frees.as_ref().map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = &#all;));
-        let revision = arguments.revision.as_ref().map(|revision| quote!(const REVISION: u16 = #revision;));
+        let constants = self.constants();
         let new = match create {
             None => quote_spanned!(at(state)=> Ok(<#state as ::core::default::Default>::default())),
             Some(Create { name, configuration, can_fail }) => {
@@ -183,7 +175,7 @@ impl Writer<'_> {
         quote! {
             impl #atomix::Resource for #state {
                 const KIND: &'static str = #kind;
-                #revision #right #readers #frees
+                #constants
                 type Operations = #list;
                 type Configuration = #configuration;
                 type Event = #event;
@@ -200,6 +192,21 @@ impl Writer<'_> {
                 #participants
             }
         }
+    }
+
+    /// The constants of `Resource` that the attribute sets.
+    fn constants(&self) -> TokenStream {
+        let arguments = &self.definition.arguments;
+        let right = arguments
+            .right
+            .as_ref()
+            .map(|right| quote!(const RIGHT: #atomix::Right = #atomix::Right::#right;));
+        let readers =
+            arguments.readers.as_ref().map(|all| quote!(const COMMANDS_OF_READERS: &'static [u16] = &#all;));
+        let frees =
+            arguments.frees.as_ref().map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = &#all;));
+        let revision = arguments.revision.as_ref().map(|revision| quote!(const REVISION: u16 = #revision;));
+        quote!(#revision #right #readers #frees)
     }
 
     fn participants(&self) -> Option<TokenStream> {

@@ -22,7 +22,7 @@ use crate::access::AccessToken;
 use crate::codec;
 use crate::handshake::{Hello, OPERATORS, Role};
 use crate::ids::{Address, GroupId};
-use crate::kinds::{INTRODUCTION, RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST};
+use crate::kinds::{RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST, RELAYED_CLIENT};
 
 /// Most relays between a client and its server. A reserve member does not know the leader, so a second relay
 /// follows it.
@@ -75,7 +75,7 @@ impl RelayFrame {
             RelayFrame::Request(destination) => codec::frame(RELAY_REQUEST, group, destination, &[]),
             RelayFrame::Granted => codec::frame(RELAY_GRANTED, group, &(), &[]),
             RelayFrame::Hello(hello) => codec::frame(RELAY_HELLO, group, hello, &[]),
-            RelayFrame::Introduction(client) => codec::frame(INTRODUCTION, group, client, &[]),
+            RelayFrame::Introduction(client) => codec::frame(RELAYED_CLIENT, group, client, &[]),
         }
     }
 
@@ -93,7 +93,7 @@ impl RelayFrame {
             RELAY_REQUEST => codec::from_bytes(header).map(RelayFrame::Request),
             RELAY_GRANTED => codec::from_bytes(header).map(|()| RelayFrame::Granted),
             RELAY_HELLO => codec::from_bytes(header).map(RelayFrame::Hello),
-            INTRODUCTION => codec::from_bytes(header).map(RelayFrame::Introduction),
+            RELAYED_CLIENT => codec::from_bytes(header).map(RelayFrame::Introduction),
             _ => return None,
         };
         frame.ok()

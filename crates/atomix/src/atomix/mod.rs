@@ -9,7 +9,9 @@ use std::sync::Arc;
 use atomix_client::{Client, ClientOptions};
 use atomix_protocol::Address;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_resource::management::{Deleted, Listed, ResourceSize, Resumed, delete, exists, list, resume, sizes};
+use atomix_resource::management::{
+    Deleted, Listed, ResourceSize, Resumed, delete, exists, list, resume, sizes,
+};
 use atomix_resource::{Resource, ResourceError, ResourceHandle, Sharing, open};
 use atomix_session::{ClientState, Session, SessionEnd};
 use atomix_transport::Transport;
