@@ -133,7 +133,7 @@ impl Dialogue {
             if RelayFrame::decode(&bytes) == Some(RelayFrame::Granted) {
                 return Ok(());
             }
-            self.read(&bytes)?;
+            self.decode(&bytes)?;
         }
     }
 
@@ -181,21 +181,6 @@ impl Dialogue {
     }
 
     async fn next(&mut self) -> Result<Frame, Failure> {
-        let bytes = self.next_bytes().await?;
-        self.read(&bytes)
-    }
-
-    fn read(&self, bytes: &Bytes) -> Result<Frame, Failure> {
-        match Frame::decode(bytes).map_err(|error| self.unreadable(&error.to_string()))? {
-            Frame::Refusal(refusal) => {
-                Err(format!("the server refused the connection: {}", refusal.detail).into())
-            }
-            Frame::Response(ClientResponse::Denied(denial)) => Err(Failure::Denied(denial)),
-            frame => Ok(frame),
-        }
-    }
-
-    async fn next_bytes(&mut self) -> Result<Bytes, Failure> {
         let bytes = self.next_bytes().await?;
         self.decode(&bytes)
     }

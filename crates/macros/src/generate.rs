@@ -197,6 +197,7 @@ impl Writer<'_> {
     /// The constants of `Resource` that the attribute sets.
     fn constants(&self) -> TokenStream {
         let arguments = &self.definition.arguments;
+        let atomix = &self.atomix;
         let right = arguments
             .right
             .as_ref()

@@ -34,31 +34,14 @@ impl Engine {
         if let LinkStage::Relay(stage) = link.stage {
             return self.connections.relays.on_frame(node, id, stage, bytes);
         }
-        if matches!(link.stage, LinkStage::Client(_)) && Setup::is_request(bytes) {
-            return setup::on_request(node, id);
-        }
         let frame = match Frame::decode(bytes) {
             Ok(frame) => frame,
-            Err(_)
-                if matches!(link.stage, LinkStage::Client(_))
-                    && let Some(introduction) = Introduction::decode(bytes) =>
-            {
-                return overview::on_introduction(node, id, introduction);
+            Err(error) => {
+                if !self.on_later_frame(id, bytes) {
+                    self.node.reject(id, format!("a frame that can't be read: {error}"));
+                }
+                return;
             }
-            Err(_)
-                if matches!(link.stage, LinkStage::Peer(_))
-                    && let Some(count) = QueryCount::decode(bytes) =>
-            {
-                return overview::on_query_count(node, self.leader.as_ref(), count);
-            }
-            Err(_) if crate::elections::on_frame(node, id, bytes) => return,
-            Err(_)
-                if matches!(link.stage, LinkStage::Client(_))
-                    && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) =>
-            {
-                return self.connections.relays.on_request(node, id, &to, self.members.waiting_on(id) > 0);
-            }
-            Err(error) => return node.reject(id, format!("a frame that can't be read: {error}")),
         };
         if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {
             return identity::refuse_id(node, id);
@@ -110,6 +93,26 @@ impl Engine {
             }
             _ => node.reject(id, "a frame that does not belong on this link".into()),
         }
+    }
+
+    /// Handles a frame for which the released [`Frame`] has no variant. Returns whether it was one.
+    fn on_later_frame(&mut self, id: LinkId, bytes: &Bytes) -> bool {
+        let node = &mut self.node;
+        let Some(link) = node.links.link(id) else { return false };
+        let is_client = matches!(link.stage, LinkStage::Client(_));
+        let is_peer = matches!(link.stage, LinkStage::Peer(_));
+        if is_client && Setup::is_request(bytes) {
+            setup::on_request(node, id);
+        } else if is_client && let Some(introduction) = Introduction::decode(bytes) {
+            overview::on_introduction(node, id, introduction);
+        } else if is_client && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) {
+            self.connections.relays.on_request(node, id, &to, self.members.waiting_on(id) > 0);
+        } else if is_peer && let Some(count) = QueryCount::decode(bytes) {
+            overview::on_query_count(node, self.leader.as_ref(), count);
+        } else {
+            return crate::elections::on_frame(node, id, bytes);
+        }
+        true
     }
 
     fn on_request(&mut self, id: LinkId, request: ClientRequest) {
