@@ -155,11 +155,6 @@ impl Leader {
         node.stats.overflows += u64::from(node.machine.expulsion(session).is_none());
         self.duties.giving_up.remove(&session);
         self.liveness.withhold(node.now, session);
-        if std::env::var_os("PLANT_expelled_session_ends_at_once").is_some()
-            && node.machine.expulsion(session).is_some()
-        {
-            self.duties.silent.push_back(session);
-        }
         if let Some(id) = self.link_of(session)
             && !expulsions::tell(node, id, session)
         {

@@ -53,6 +53,7 @@ impl Link {
 
 /// What a link is used for.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all links are those of clients")]
 pub(crate) enum LinkStage {
     /// Being dialled.
     Dialing,

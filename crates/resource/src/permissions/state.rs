@@ -12,7 +12,7 @@ use super::op::{
 };
 use crate::path::{is_below, is_valid_path};
 use crate::state::context::{CommandContext, Context, QueryContext};
-use crate::state::operation::{Answer, Apply};
+use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 use crate::state::size::StateSize;
 

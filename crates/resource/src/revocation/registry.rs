@@ -161,9 +161,6 @@ impl State {
     pub(crate) fn end_grace(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         let Some(grace) = self.revocations.graces.remove(&timer) else { return };
         let Grace { resource, session, through } = grace;
-        if std::env::var_os("PLANT_ignored_revocation_stays").is_some() {
-            return;
-        }
         let is_open = cx.timeout_of(session).is_some();
         if is_open
             && !self.revocations.is_expelled(session)
