@@ -220,11 +220,11 @@ impl Resource for Group {
         Leave::NUMBER,
         Remove::NUMBER,
         Unwatch::NUMBER,
-        Serve::NUMBER,
+        super::op::Serve::NUMBER,
         StopServing::NUMBER,
         Finish::NUMBER,
         Cancel::NUMBER,
-        Report::NUMBER,
+        super::op::Report::NUMBER,
     ];
     const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Join::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
