@@ -72,15 +72,6 @@ impl Configuration {
         self.members.iter().find(|m| m.incarnation == incarnation)
     }
 
-    /// Returns the member that clients or servers reach at this address. Resolves no host names. A member
-    /// that is leaving counts only if no other one has its address.
-    #[must_use]
-    pub fn member_at(&self, address: &str) -> Option<&Member> {
-        let is_meant = |own: &Address| own.as_str().eq_ignore_ascii_case(address);
-        let found = self.members.iter().filter(|m| is_meant(&m.client_address) || is_meant(&m.peer_address));
-        found.min_by_key(|m| m.kind == MemberKind::Leaving)
-    }
-
     /// Returns whether the server is a voter of this configuration.
     #[must_use]
     pub fn is_voter(&self, id: ServerId) -> bool {

@@ -1,41 +1,13 @@
 //! What the answers of several addresses show together: which are of one server, and what helps a silent one.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use atomix::Member;
-use tokio::task::JoinSet;
+use atomix::admin::members_at;
+use futures_util::future::join_all;
 
 use crate::exit::Exit;
 use crate::operations::status::{Answer, answered};
-
-/// Longest wait for the resolver.
-const RESOLVING: Duration = Duration::from_secs(2);
-
-/// The socket addresses of some addresses.
-#[derive(Debug, Default)]
-pub(crate) struct Resolved(BTreeMap<String, BTreeSet<SocketAddr>>);
-
-impl Resolved {
-    /// Resolves addresses. One whose name does not resolve in time has no socket address.
-    pub(crate) async fn of(addresses: Vec<String>) -> Self {
-        let mut lookups = JoinSet::new();
-        for address in BTreeSet::from_iter(addresses) {
-            lookups.spawn(async move {
-                let found = tokio::time::timeout(RESOLVING, tokio::net::lookup_host(address.clone())).await;
-                (address, found.into_iter().flatten().flatten().collect())
-            });
-        }
-        Resolved(lookups.join_all().await.into_iter().collect())
-    }
-
-    /// Returns whether two addresses can lead to the same socket.
-    pub(crate) fn overlap(&self, one: &str, other: &str) -> bool {
-        one.eq_ignore_ascii_case(other)
-            || self.0.get(one).zip(self.0.get(other)).is_some_and(|(one, other)| !one.is_disjoint(other))
-    }
-}
 
 /// One server, with the answers of all addresses that have led to it.
 #[derive(Debug)]
@@ -47,27 +19,19 @@ pub(crate) struct Server {
 
 /// Returns each server once, in the order of the answers.
 pub(crate) async fn once_each(answers: Vec<Answer>) -> Vec<Server> {
-    let has_silent = answers.iter().any(|answer| answer.status.is_err());
-    let addresses = answers.iter().filter(|_| has_silent).map(|answer| answer.address.clone());
-    let resolved = Resolved::of(addresses.collect()).await;
-    merge(answers, &resolved)
-}
-
-fn merge(answers: Vec<Answer>, resolved: &Resolved) -> Vec<Server> {
-    let members = answered(&answers).flat_map(|status| &status.members);
-    let advertised = BTreeSet::from_iter(members.map(|member| member.client_address.to_string()));
-    let rank = |answer: &Answer| (answer.status.is_ok(), advertised.contains(&answer.address));
-    let is_same = |one: &Answer, other: &Answer| match (&one.status, &other.status) {
-        // A copy of a data directory has the same incarnation, but is another server.
-        (Ok(one), Ok(other)) => one.incarnation == other.incarnation && one.address == other.address,
-        (Ok(status), Err(_)) => status.client_address.as_str() == other.address,
-        (Err(_), Ok(status)) => status.client_address.as_str() == one.address,
-        (Err(_), Err(_)) => resolved.overlap(&one.address, &other.address),
-    };
-    let mut servers = Vec::<Server>::new();
-    for mut answer in answers {
-        let Some(server) = servers.iter_mut().find(|server| is_same(&server.answer, &answer)) else {
-            servers.push(Server { answer, others: Vec::new() });
+    let members = newest_members(&answers).to_vec();
+    let advertised = join_all(answers.iter().map(|answer| advertised_address(answer, &members))).await;
+    let direct = BTreeSet::from_iter(advertised.iter().cloned());
+    let rank = |answer: &Answer| (answer.status.is_ok(), direct.contains(&answer.address));
+    let mut servers = Vec::<(String, Server)>::new();
+    for (mut answer, address) in answers.into_iter().zip(advertised) {
+        let is_same = |(own, server): &&mut (String, Server)| match (&server.answer.status, &answer.status) {
+            // A copy of a data directory has the same incarnation, but is another server.
+            (Ok(one), Ok(other)) => one.incarnation == other.incarnation && one.address == other.address,
+            _ => *own == address,
+        };
+        let Some((_, server)) = servers.iter_mut().find(is_same) else {
+            servers.push((address, Server { answer, others: Vec::new() }));
             continue;
         };
         if rank(&answer) > rank(&server.answer) {
@@ -75,14 +39,28 @@ fn merge(answers: Vec<Answer>, resolved: &Resolved) -> Vec<Server> {
         }
         server.others.push(answer);
     }
-    servers
+    servers.into_iter().map(|(_, server)| server).collect()
+}
+
+/// Returns the address that the server behind an answer advertises, or else the address that was asked.
+async fn advertised_address(answer: &Answer, members: &[Member]) -> String {
+    match &answer.status {
+        Ok(status) => status.client_address.to_string(),
+        Err(_) => match members_at(members, &answer.address).await[..] {
+            [member] => member.client_address.to_string(),
+            _ => answer.address.clone(),
+        },
+    }
+}
+
+fn newest_members(answers: &[Answer]) -> &[Member] {
+    answered(answers).max_by_key(|status| status.configuration_index).map_or(&[], |status| &status.members)
 }
 
 /// Returns what an operator can do about an address that does not answer. `None` for a status or a denial.
 pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     let failure = answer.status.as_ref().err().filter(|failure| failure.exit != Exit::Refused)?;
-    let newest = answered(answers).max_by_key(|status| status.configuration_index);
-    let members = newest.map_or(&[][..], |status| &status.members);
+    let members = newest_members(answers);
     let is_there = |member: &&Member| member.client_address.as_str() == answer.address;
     let check = check_for(&failure.message);
     let is_led = answered(answers).any(|status| status.leader.is_some());
@@ -147,10 +125,8 @@ mod tests {
         Answer { address: address.into(), status: Err(failure!(Unreachable, "Connection refused")) }
     }
 
-    #[test]
-    fn a_server_is_listed_once_by_whatever_name_it_was_reached() {
-        let socket = BTreeSet::from([SocketAddr::from(([127, 0, 0, 1], 2))]);
-        let resolved = Resolved(["two:2", "127.0.0.1:2"].map(|name| (name.into(), socket.clone())).into());
+    #[tokio::test]
+    async fn a_server_is_listed_once_by_whatever_name_it_was_reached() {
         let mut copy = reached("copy:1", 1);
         copy.status.as_mut().unwrap().address = "copy:1".into();
         for (answers, expected) in [
@@ -158,13 +134,13 @@ mod tests {
             (vec![reached("mapped:9", 1), silent("127.0.0.1:1")], "mapped:9"),
             (vec![silent("127.0.0.1:1"), reached("mapped:9", 1)], "mapped:9"),
             (
-                vec![silent("two:2"), reached("127.0.0.1:1", 1), silent("127.0.0.1:2")],
+                vec![silent("127.1:2"), reached("127.0.0.1:1", 1), silent("127.0.0.1:2")],
                 "127.0.0.1:2 127.0.0.1:1",
             ),
             (vec![reached("127.0.0.1:1", 1), copy], "127.0.0.1:1 copy:1"),
             (vec![silent("a:1"), silent("b:1")], "a:1 b:1"),
         ] {
-            let shown = merge(answers, &resolved).into_iter().map(|server| server.answer.address);
+            let shown = once_each(answers).await.into_iter().map(|server| server.answer.address);
             assert_eq!(Vec::from_iter(shown).join(" "), expected);
         }
     }

@@ -1,6 +1,6 @@
 //! `atomix member add`: adds a running server, waits until it has caught up, and gives it its vote.
 
-use atomix::admin::{Change, ChangeRefused, Configuration, NewMember};
+use atomix::admin::{Change, ChangeRefused, Configuration, NewMember, members_at};
 use atomix::{Index, Member, MemberKind, ServerId, Status};
 
 use super::named;
@@ -31,9 +31,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     let mut configuration = view.configuration;
     let known = configuration.member_by_incarnation(new.incarnation);
     let replaces = match &args.replace {
-        // The earlier member at the server's own address leaves in any case, or has left already.
-        Some(name) if *name == args.server && known.is_some() => None,
-        Some(name) => Some(id_of(name, &configuration).await?),
+        Some(name) => replaced(name, known, &configuration).await?,
         None => None,
     };
     let goal = Goal { kind, priority: args.priority, replaces };
@@ -84,6 +82,28 @@ pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
         None => "has the data directory of a member that has been removed: it can't be added again".into(),
     };
     bail!("{address} {reason}; start it with an empty data directory")
+}
+
+/// Returns the member that `--replace` names. `None` if an earlier run has replaced the member at that
+/// address. `known` is the new server, if it is a member already.
+async fn replaced(
+    name: &str,
+    known: Option<&Member>,
+    configuration: &Configuration,
+) -> Result<Option<ServerId>> {
+    if let Some(own) = known.filter(|_| name.parse::<u64>().is_err()) {
+        match members_at(&configuration.members, name).await[..] {
+            // The earlier member at the server's own address leaves in any case.
+            [member] if member.id == own.id => return Ok(None),
+            // Before the server has its vote, this is a mistyped address.
+            [] if own.kind == MemberKind::Voter => {
+                note(&format!("no member has the address {name}, so none leaves"));
+                return Ok(None);
+            }
+            _ => {}
+        }
+    }
+    id_of(name, configuration).await.map(Some)
 }
 
 /// Refuses a `--replace` that names no member, or that would remove a member without need.

@@ -1,10 +1,9 @@
 //! Finds the member that a command line names by its id or by its address.
 
-use atomix::admin::Configuration;
+use atomix::admin::{Configuration, members_at};
 use atomix::{Member, MemberKind, ServerId};
 
 use crate::exit::{Result, bail};
-use crate::operations::answers::Resolved;
 
 /// Returns the id for a name. The leader checks an id, so only an address can fail here.
 ///
@@ -14,15 +13,8 @@ pub(super) async fn id_of(name: &str, configuration: &Configuration) -> Result<S
     if let Ok(id) = name.parse() {
         return Ok(ServerId(id));
     }
-    if let Some(member) = configuration.member_at(name) {
-        return Ok(member.id);
-    }
-    let addresses = |member: &Member| [&member.client_address, &member.peer_address].map(ToString::to_string);
-    let all = configuration.members.iter().flat_map(addresses).chain([name.to_owned()]);
-    let resolved = Resolved::of(all.collect()).await;
     let staying = configuration.members.iter().filter(|member| member.kind != MemberKind::Leaving);
-    let is_meant = |member: &&Member| addresses(member).iter().any(|own| resolved.overlap(name, own));
-    match &Vec::from_iter(staying.clone().filter(is_meant))[..] {
+    match &members_at(&configuration.members, name).await[..] {
         [member] => Ok(member.id),
         [] => bail!("no member has the address {name}: name one of {}; nothing was changed", listed(staying)),
         several => {
