@@ -294,6 +294,9 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
     let verify = format!("`atomix log verify {}` reports what is wrong", path.display());
     let advice = match problem {
         DirectoryProblem::InUse => "stop the other server, or choose another --data-dir",
+        DirectoryProblem::Unusable if files::is_data_directory(path) => {
+            "remove that cause, such as a read-only mount, then start the server again; in another --data-dir it would lack its data"
+        }
         DirectoryProblem::Unusable => "choose a --data-dir that can be created and written",
         DirectoryProblem::Failing => "check its disk, and the rights to its files, then start it again",
         DirectoryProblem::Corrupt => &format!(
@@ -360,6 +363,14 @@ mod tests {
             let failure = Failure::from(Error::CannotListen { address: "a:1".into(), reason: reason.into() });
             assert!(failure.message.contains(remedy), "{failure}");
         }
+    }
+
+    #[test]
+    fn a_server_is_not_sent_away_from_its_data() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("lock"), "").unwrap();
+        let said = advice(directory.path(), DirectoryProblem::Unusable);
+        assert!(said.contains("lack its data") && !said.contains("choose"), "{said}");
     }
 
     /// Each remedy fits its problem, and names an empty directory at most once.

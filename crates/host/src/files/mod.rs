@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 
 /// Most symbolic links that are followed, as in Linux.
 const LINKS: usize = 40;
+/// The file that each data directory has, once a server or a restore has used it.
+const LOCK: &str = "lock";
 /// Words in each text of [`obstacle()`].
 const RUNS_AS: &str = "this process runs as";
 
@@ -67,6 +69,12 @@ pub fn explained(error: &dyn Display, path: &Path, need: Need) -> String {
 #[must_use]
 pub fn is_explained(message: &str) -> bool {
     message.contains(RUNS_AS)
+}
+
+/// Returns whether a server or a restore has used a directory.
+#[must_use]
+pub fn is_data_directory(path: &Path) -> bool {
+    path.join(LOCK).is_file()
 }
 
 /// Returns the absolute path to which symbolic links lead, even if no file is there. A rename to that path

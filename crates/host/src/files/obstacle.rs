@@ -10,15 +10,13 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
 use super::users::user;
-use super::{LINKS, Need, RUNS_AS, follow_links};
+use super::{LINKS, LOCK, Need, RUNS_AS, follow_links, is_data_directory};
 
 const READ: Access = Access::READ_OK;
 const WRITE: Access = Access::WRITE_OK;
 const ENTER: Access = Access::EXEC_OK;
 /// In a directory with this bit, only the owner of a file can replace it.
 const STICKY: u32 = 0o1000;
-/// The file that each data directory has, once a server or a restore has used it.
-const LOCK: &str = "lock";
 
 /// An obstacle, and a text with cause and remedy.
 type Found = Option<(PathBuf, String)>;
@@ -114,7 +112,7 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
     let listed = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files = Vec::from_iter(listed.map(|item| item.path()).filter(|file| file.is_file()));
     // Advice to change the owner must not hit a directory that was named by mistake, such as /var/lib.
-    let is_for_data = directory.join(LOCK).is_file() || is_empty_or_closed(directory);
+    let is_for_data = is_data_directory(directory) || is_empty_or_closed(directory);
     files.retain(|file| is_for_data && (process.is_denied)(file, access));
     files.sort_by_key(|file| (!file.ends_with(LOCK), file.clone()));
     let (first, access, more) = match &files[..] {
