@@ -85,7 +85,9 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
         return Ok(None);
     }
     let has_level = parts.iter().any(|part| part.parse::<LevelFilter>().is_ok());
-    if let Some(mistake) = parts.iter().find_map(|part| mistake(part, has_level)) {
+    // Beside other parts, a word may be the name of a program's own crate.
+    let may_be_crate = |part: &str| has_level || (parts.len() > 1 && !is_like_a_level(part));
+    if let Some(mistake) = parts.iter().find_map(|part| mistake(part, may_be_crate(part))) {
         return Err(wrong(&mistake));
     }
     if !has_level {
@@ -94,8 +96,14 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
     EnvFilter::try_new(parts.join(",")).map(Some).map_err(|error| wrong(&error.to_string()))
 }
 
+fn is_like_a_level(word: &str) -> bool {
+    const SLIPS: usize = 2;
+    let levels = ["error", "warn", "info", "debug", "trace"];
+    levels.iter().any(|level| strsim::damerau_levenshtein(level, &word.to_lowercase()) <= SLIPS)
+}
+
 /// Returns why a part of a filter would select nothing. `EnvFilter` takes any word for the name of a crate.
-fn mistake(part: &str, has_level: bool) -> Option<String> {
+fn mistake(part: &str, may_be_crate: bool) -> Option<String> {
     // Spans and fields have a syntax of their own.
     if part.contains(['[', ']', '{', '}']) || part.parse::<LevelFilter>().is_ok() {
         return None;
@@ -105,7 +113,7 @@ fn mistake(part: &str, has_level: bool) -> Option<String> {
     let meant = SYNONYMS.iter().find(|(synonym, _)| synonym.eq_ignore_ascii_case(word));
     let is_name = target.chars().all(|c| c.is_alphanumeric() || "_:".contains(c));
     let is_crate =
-        is_name && (has_level || target == "atomix" || target.contains('_') || target.contains("::"));
+        is_name && (may_be_crate || target == "atomix" || target.contains('_') || target.contains("::"));
     let (target, word) = (excerpt(target), excerpt(word));
     if let Some((_, meant)) = meant {
         Some(format!("the level is `{meant}`, not `{word}`"))
@@ -133,6 +141,7 @@ mod tests {
             ("info, atomix_server=debug,", "info,atomix_server=debug"),
             ("info,hyper", "info,hyper"),
             ("atomix", "warn,atomix"),
+            ("ledger,atomix=debug", "warn,ledger,atomix=debug"),
             ("atomix_server=debug", "warn,atomix_server=debug"),
             ("off,atomix::command=trace", "off,atomix::command=trace"),
             ("info,[command{session=7}]=trace", "info,[command{session=7}]=trace"),

@@ -91,6 +91,13 @@ async fn a_variable_without_effect_is_named_before_the_failure_that_it_causes() 
     assert!(!shell.run("config check a").await.err.contains("ATOMIX_PORT"));
     let listen = &shell.json("config check a --json").await["settings"][0];
     assert_eq!(*listen, serde_json::json!({ "setting": "listen", "source": "a:1", "value": "127.0.0.1:1" }));
+    shell.export("ATOMIX_PRIORITY", "1");
+    let forming = shell.run("config check a --bootstrap 127.0.0.1:1").await;
+    forming.check(0, &["ATOMIX_PRIORITY has no effect beside --bootstrap"]);
+    shell.export("ATOMIX_PRIORITY", "");
+    shell.export("ATOMIX_LOG", "");
+    shell.export("RUST_LOG", "debug");
+    shell.run("config check a").await.check(0, &["RUST_LOG has no effect"]);
     shell.export("ATOMIX_DATADIR", "d");
     shell.export("ATOMIX_SERVERS", "127.0.0.1:1");
     let warning = "ATOMIX_DATADIR has no effect: did you mean ATOMIX_DATA_DIR?";

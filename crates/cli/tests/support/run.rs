@@ -30,7 +30,8 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 /// Another program, in the same way.
 pub(crate) fn program(program: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
-    command.args(arguments).env_remove("ATOMIX_CLUSTER").env_remove("ATOMIX_LOG").kill_on_drop(true);
+    command.args(arguments).kill_on_drop(true);
+    command.env_remove("ATOMIX_CLUSTER").env_remove("ATOMIX_LOG").env_remove("RUST_LOG");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }

@@ -185,14 +185,18 @@ impl Layers {
 
 /// Reads and checks the settings of `atomix serve`.
 pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
+    read_with_warnings(args.config.as_deref(), line)?.check()
+}
+
+/// Reads the settings, and warns of variables without effect. Such a variable may be the cause of a failure.
+fn read_with_warnings(file: Option<&Path>, line: &ArgMatches) -> Result<Layers> {
     variables::warn(Reader::Server);
-    Layers::read(args.config.as_deref(), line)?.check()
+    Layers::read(file, line).inspect(variables::warn_of_void)
 }
 
 /// Runs `atomix config check`.
 pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatches) -> Result {
-    variables::warn(Reader::Server);
-    let layers = Layers::read(file.as_deref().or(serve.config.as_deref()), line)?;
+    let layers = read_with_warnings(file.as_deref().or(serve.config.as_deref()), line)?;
     let checked = layers.check()?;
     if let Some(Err(problem)) = checked.settings.log.as_deref().map(logging::parse) {
         return Err(layers.refuse(&["log"], &problem));

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Once;
 
-use super::Setting;
-use crate::args::command_line;
+use super::{Layers, Setting};
 use crate::args::sources::{from_environment, variable};
 use crate::output::stderr;
 use crate::output::text::excerpt;
@@ -17,7 +16,7 @@ const PREFIX: &str = "ATOMIX";
 const WARNINGS: usize = 20;
 
 /// Variables of clients, without the prefix.
-const OF_CLIENTS: [&str; 6] = ["CLUSTER", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
+const OF_CLIENTS: [&str; 7] = ["CLUSTER", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
 /// Variables that commands give to their jobs. A job may start a server or a client.
 const OTHERS: [&str; 14] = [
     "ELECTION_PATH",
@@ -70,11 +69,7 @@ pub(crate) fn warn(reader: Reader) {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let all = BTreeMap::from_iter(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
         let is_set = |name: &str| from_environment(name).is_some();
-        let warnings = all.iter().filter_map(|(name, value)| warning(reader, name, value, &is_set));
-        for warning in warnings.take(WARNINGS) {
-            stderr::tell(format_args!("warning: {warning}"));
-        }
-        stderr::flush();
+        tell(all.iter().filter_map(|(name, value)| warning(reader, name, value, &is_set)));
     });
 }
 
@@ -108,7 +103,37 @@ fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> boo
         _ if reader == Reader::Client => return None,
         _ => "`atomix serve --help` lists the settings".into(),
     };
-    (!is_read_by(&command_line(), name)).then(|| format!("{shown} has no effect: {advice}"))
+    Some(format!("{shown} has no effect: {advice}"))
+}
+
+/// Writes warnings for the known variables that a server's other settings make void.
+pub(super) fn warn_of_void(layers: &Layers) {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let source = |setting: &str| layers.given.get(setting).map(|given| &*given.source);
+    let mut warnings = Vec::new();
+    // A flag that overrides `ATOMIX_JOIN` is meant to override these too.
+    if let Some(bootstrap) = source("bootstrap").filter(|_| !is_set("ATOMIX_JOIN")) {
+        for name in ["ATOMIX_AS", "ATOMIX_PRIORITY"].into_iter().filter(|name| is_set(name)) {
+            warnings.push(format!(
+                "{name} has no effect beside {bootstrap}, because it is for servers that join: use `atomix member` instead"
+            ));
+        }
+    }
+    if is_set("ATOMIX_TOKEN") && source("token-file") == Some("ATOMIX_TOKEN_FILE") {
+        warnings.push("ATOMIX_TOKEN has no effect beside ATOMIX_TOKEN_FILE: remove one of them".into());
+    }
+    // A program that embeds the command line may have its own log, which reads that variable.
+    if is_set("RUST_LOG") && source("log").is_none() && !tracing::dispatcher::has_been_set() {
+        warnings.push("RUST_LOG has no effect: did you mean ATOMIX_LOG?".into());
+    }
+    tell(warnings.into_iter());
+}
+
+fn tell(warnings: impl Iterator<Item = String>) {
+    for warning in warnings.take(WARNINGS) {
+        stderr::tell(format_args!("warning: {warning}"));
+    }
+    stderr::flush();
 }
 
 /// Returns the known name that a user has probably meant.
@@ -134,12 +159,6 @@ fn is_of_kubernetes(name: &str, value: &str) -> bool {
     words.windows(2).any(|part| matches!(part, ["SERVICE", "HOST" | "PORT"]))
         || words.windows(3).any(is_link)
         || (words.ends_with(&["PORT"]) && is_url)
-}
-
-/// Returns whether the parser of the command line reads a variable for some command.
-fn is_read_by(command: &clap::Command, name: &str) -> bool {
-    command.get_arguments().any(|flag| flag.get_env().is_some_and(|own| own == name))
-        || command.get_subcommands().any(|inner| is_read_by(inner, name))
 }
 
 #[cfg(test)]
@@ -199,6 +218,17 @@ mod tests {
             for reader in [Reader::Server, Reader::Dev, Reader::Client] {
                 assert_eq!(said(reader, assignment), "", "{reader:?}");
             }
+        }
+    }
+
+    #[test]
+    fn each_variable_of_a_flag_is_known() {
+        let mut commands = vec![crate::args::command_line()];
+        while let Some(command) = commands.pop() {
+            for name in command.get_arguments().filter_map(clap::Arg::get_env) {
+                assert_eq!(said(Reader::Server, name.to_str().unwrap()), "", "add it to OF_CLIENTS");
+            }
+            commands.extend(command.get_subcommands().cloned());
         }
     }
 
