@@ -238,7 +238,13 @@ pub(crate) enum Long {
     /// Adds to the number; prints the sum
     Add(NumberAt),
     /// Prints the number now and after each change, one a line
-    Watch(At),
+    Watch {
+        #[command(flatten)]
+        at: At,
+        /// Print JSON: one number a line, as without this flag
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 /// A number to set or to add.
@@ -321,4 +327,23 @@ Example:
 Text is printed with tabs, newlines and backslashes escaped. Messages of other types are printed as JSON. A line on standard error reports when
 the subscription has begun. If more than 5,000 messages or 8 MiB wait for this client, it loses its subscription, and exits with 1.")]
     Follow(ResourceQuery),
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::args::command_line;
+
+    #[test]
+    fn each_command_that_prints_a_list_has_json() {
+        const NAMES: [&str; 7] = ["doctor", "follow", "holders", "list", "show", "status", "watch"];
+        let mut commands = vec![command_line()];
+        while let Some(command) = commands.pop() {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let is_list = NAMES.contains(&command.get_name())
+                || ["a line", "rints all", "rints each"].iter().any(|words| about.contains(words));
+            let has_json = command.get_arguments().any(|flag| flag.get_long() == Some("json"));
+            assert!(has_json || !is_list || command.has_subcommands(), "{}: {about}", command.get_name());
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
 }

@@ -28,7 +28,7 @@ fn changes(command: &Command) -> bool {
         Command::Set(set) => !matches!(set, Set::Contains(_) | Set::List(_) | Set::Watch { .. }),
         Command::Multimap(multimap) => !matches!(multimap, MultiMap::Get(_) | MultiMap::List(_)),
         Command::Value(value) => !matches!(value, Value::Get(_) | Value::Watch(_)),
-        Command::Long(long) => !matches!(long, Long::Get(_) | Long::Watch(_)),
+        Command::Long(long) => !matches!(long, Long::Get(_) | Long::Watch { .. }),
         Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch(_)),
         Command::Tasks(tasks) => !matches!(
             tasks,

@@ -52,7 +52,7 @@ pub(crate) async fn run_long(args: Long) -> Result {
         Long::Add(NumberAt { at, number }) => {
             at.open(async |long: DistributedLong| Ok(long.add_and_get(number).await.map(print)?)).await
         }
-        Long::Watch(at) => {
+        Long::Watch { at, json: _ } => {
             let open = async |long: DistributedLong| Ok(long.watch().await?);
             let line = |number: i64| number.to_string();
             at.follow(WATCH, false, open, async |numbers| numbers.next().await.map(line)).await
