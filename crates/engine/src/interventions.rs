@@ -1,24 +1,32 @@
 //! Reports what operators do to sessions, for the log of each server.
 
-use atomix_protocol::access::ANONYMOUS;
-use atomix_protocol::{Index, SessionId};
+use atomix_protocol::Index;
+use atomix_protocol::overview::ClientInfo;
+use atomix_session::Intervention;
 
 use crate::node::Node;
 use crate::output::Notice;
 
+/// A step of an operator's command, with the clients that it concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InterventionReport {
+    /// The entry.
+    pub index: Index,
+    /// What was done.
+    pub intervention: Intervention,
+    /// The operator. `None` if the step is not the operator's command itself.
+    pub operator: Option<ClientInfo>,
+    /// The client that loses something. `None` if its session had ended before.
+    pub client: Option<ClientInfo>,
+}
+
 /// Reports the interventions of the entry that was just applied.
 pub(crate) fn report(node: &mut Node, index: Index) {
     for intervention in node.table.interventions().to_vec() {
-        let operator = intervention.operator().map(|session| name_of(node, session));
-        node.notice(Notice::Intervention { index, intervention, operator: operator.unwrap_or_default() });
-    }
-}
-
-/// Returns the name under which the rules know the client of a session.
-fn name_of(node: &Node, session: SessionId) -> String {
-    match node.table.session(session).and_then(|info| node.table.principal(info.client)) {
-        None | Some("") => ANONYMOUS.into(),
-        Some(host) if host.starts_with('@') => format!("{ANONYMOUS}{host}"),
-        Some(name) => name.into(),
+        let operator = intervention.operator().and_then(|session| node.table.client(session));
+        let client = node.table.client(intervention.session());
+        let report = InterventionReport { index, intervention, operator, client };
+        node.notice(Notice::Intervention(Box::new(report)));
     }
 }

@@ -70,6 +70,7 @@ pub use atomix_session::Intervention;
 pub use disk_watch::DiskChange;
 pub use engine::Engine;
 pub use input::Input;
+pub use interventions::InterventionReport;
 pub use node::links::LinkUse;
 pub use options::Options;
 pub use origin::Origin;

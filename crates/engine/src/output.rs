@@ -10,10 +10,11 @@ use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
 };
 use atomix_raft::Role;
-use atomix_session::{Intervention, SnapshotSource};
+use atomix_session::SnapshotSource;
 use bytes::Bytes;
 use thiserror::Error;
 
+use crate::interventions::InterventionReport;
 use crate::reads::waiting::Read;
 use crate::restore::{RetiredState, StateLoader};
 
@@ -229,14 +230,7 @@ pub enum Notice {
     /// The session of this client has expired.
     Expired(SessionId, Box<ClientInfo>),
     /// An operator has revoked a grant or ended a session, or a holder has ignored a revocation.
-    Intervention {
-        /// The entry.
-        index: Index,
-        /// What was done.
-        intervention: Intervention,
-        /// Name of the operator. Empty if the step is not the operator's command itself.
-        operator: String,
-    },
+    Intervention(Box<InterventionReport>),
     /// A received snapshot is in use.
     SnapshotInstalled(Index),
     /// An own snapshot is published.

@@ -1,43 +1,52 @@
 //! Writes to the log what operators do to sessions.
 
-use atomix_engine::Intervention;
-use atomix_protocol::Index;
+use atomix_engine::{Intervention, InterventionReport};
 use atomix_protocol::text::brief;
 use tracing::warn;
 
 /// Logs one step. The level is that of a warning, so that a quiet log has it too.
-pub(crate) fn log(server: u64, term: u64, Index(index): Index, intervention: &Intervention, operator: &str) {
-    match intervention {
-        Intervention::Revoked { operator: by, session, path, token, grace } => warn!(
+pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
+    let index = report.index.0;
+    let session = report.intervention.session().0;
+    let client = report.client.as_ref().map(ToString::to_string);
+    let operator_session = report.intervention.operator().map(|operator| operator.0);
+    let operator = report.operator.as_ref().map(ToString::to_string);
+    match &report.intervention {
+        Intervention::Revoked { path, token, grace, .. } => warn!(
             server,
             term,
             index,
-            operator,
-            operator_session = by.0,
             path = brief(path),
-            session = session.0,
             token = token.0,
             ?grace,
+            session,
+            client,
+            operator_session,
+            operator,
             "an operator has revoked a grant"
         ),
-        Intervention::Ignored { session, path, token } => warn!(
+        Intervention::Ignored { path, token, .. } => warn!(
             server,
             term,
             index,
             path = brief(path),
-            session = session.0,
             token = token.0,
+            session,
+            client,
             "a holder has kept a revoked grant; its session ends after its timeout"
         ),
-        Intervention::Ended { operator: by, session } => warn!(
+        Intervention::Ended { .. } => warn!(
             server,
             term,
             index,
+            session,
+            client,
+            operator_session,
             operator,
-            operator_session = by.0,
-            session = session.0,
             "an operator has ended a session; it keeps its grants until its timeout has passed"
         ),
-        other => warn!(server, term, index, operator, "an operator has intervened: {other:?}"),
+        other => {
+            warn!(server, term, index, session, client, operator, "an operator has intervened: {other:?}")
+        }
     }
 }

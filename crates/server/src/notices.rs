@@ -107,9 +107,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
         Notice::Expired(session, client) => {
             info!(server, term, session = session.0, client = client.to_string(), "session expired")
         }
-        Notice::Intervention { index, intervention, operator } => {
-            crate::interventions::log(server, term, *index, intervention, operator);
-        }
+        Notice::Intervention(report) => crate::interventions::log(server, term, report),
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),
         other => log_membership(server, term, other),

@@ -264,6 +264,13 @@ impl Context<'_> {
     pub fn has_ended(&self, session: SessionId) -> bool {
         self.ending.contains_key(&session)
     }
+
+    /// Returns whether a session is [expelled](crate::revocation), and waits for its end. It keeps what it
+    /// holds, but its client learns of nothing new. So it would leave a further grant unused.
+    #[must_use]
+    pub fn is_expelled(&self, session: SessionId) -> bool {
+        self.revocations.is_expelled(session)
+    }
 }
 
 /// Returns the instances of the callers, each once.

@@ -41,6 +41,15 @@ pub enum Intervention {
 }
 
 impl Intervention {
+    /// Returns the session that loses something by this step.
+    #[must_use]
+    pub fn session(&self) -> SessionId {
+        let (Intervention::Revoked { session, .. }
+        | Intervention::Ignored { session, .. }
+        | Intervention::Ended { session, .. }) = self;
+        *session
+    }
+
     /// Returns the session that this step expels.
     #[must_use]
     pub fn expelled(&self) -> Option<SessionId> {

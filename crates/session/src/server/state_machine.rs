@@ -7,7 +7,7 @@ use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
 use atomix_protocol::expulsion::Expulsion;
-use atomix_protocol::overview::ListParticipants;
+use atomix_protocol::overview::{ClientInfo, ListParticipants};
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, limits};
 use bytes::Bytes;
 use rand::SeedableRng;
@@ -230,6 +230,9 @@ pub(crate) trait Outboxes: fmt::Debug + Send + Sync + RefUnwindSafe {
 
     /// Returns the timeout of a session, if it is open.
     fn timeout(&self, session: SessionId) -> Option<Duration>;
+
+    /// Returns the client of a session, if it is open.
+    fn client(&self, session: SessionId) -> Option<ClientInfo>;
 }
 
 impl<'a> Context<'a> {
@@ -293,6 +296,13 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn timeout_of(&self, session: SessionId) -> Option<Duration> {
         self.outboxes?.timeout(session)
+    }
+
+    /// Returns the client of a session, for the reply to an operator. `None` if the session is not open. No
+    /// decision may depend on it, because a later version may keep more.
+    #[must_use]
+    pub fn client_of(&self, session: SessionId) -> Option<ClientInfo> {
+        self.outboxes?.client(session)
     }
 
     /// Returns a savepoint for [`Context::undo`].

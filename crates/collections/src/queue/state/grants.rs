@@ -72,7 +72,10 @@ impl Queue {
         // congested, or if they can't decode it.
         let is_first = self.takers.first(cx).is_none()
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
-        if is_first && let Some(item) = self.hand_out(cx, taker, claim) {
+        if is_first
+            && !cx.is_expelled(taker.session)
+            && let Some(item) = self.hand_out(cx, taker, claim)
+        {
             return Verdict::Granted(Given::Item(item));
         }
         let limit = match wait {
@@ -109,7 +112,9 @@ impl Queue {
         let mut bytes = 0;
         while self.has_task(cx) {
             let Some(taker) = self.next_taker(cx) else {
-                let has_unreachable_taker = self.takers.commands().any(|taker| !is_reachable(cx, &taker));
+                // An expelled session stays out of reach, so a later check would find the same.
+                let may_return = |taker: Caller| !is_reachable(cx, &taker) && !cx.is_expelled(taker.session);
+                let has_unreachable_taker = self.takers.commands().any(may_return);
                 if has_unreachable_taker && self.rest.is_none() {
                     self.rest = Some(cx.set_timer_after(CONGESTION_PAUSE));
                 }
@@ -302,7 +307,7 @@ impl Queue {
 
 /// Returns whether a request can get an event with a task now.
 fn is_reachable(cx: &Context<'_>, taker: &Caller) -> bool {
-    !cx.is_congested(taker.session) && !cx.has_ended(taker.session)
+    !cx.is_congested(taker.session) && !cx.has_ended(taker.session) && !cx.is_expelled(taker.session)
 }
 
 /// Returns a number that looks random, by Fibonacci hashing. All servers compute the same.

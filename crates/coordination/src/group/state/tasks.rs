@@ -213,7 +213,8 @@ impl Group {
     /// Returns why a member can't get a task now.
     fn refusal(&self, cx: &Context<'_>, to: &str, name: &str) -> Option<TaskRefusal> {
         let Some(member) = self.members.get(to) else { return Some(TaskRefusal::NoMember) };
-        if member.status == Status::Dead || cx.has_ended(member.client.session) {
+        let session = member.client.session;
+        if member.status == Status::Dead || cx.has_ended(session) || cx.is_expelled(session) {
             return Some(TaskRefusal::Dead);
         }
         let is_served = self.serving(cx, member.client).is_some_and(|serving| serving.names.contains(name));

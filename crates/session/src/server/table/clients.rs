@@ -26,6 +26,25 @@ pub(super) struct FormerClient {
     pub(super) description: Option<Arc<Description>>,
 }
 
+/// Returns what the table knows of the client of a session.
+pub(super) fn client_info(
+    session: SessionId,
+    principal: &str,
+    description: Option<&Description>,
+) -> ClientInfo {
+    let mut client = ClientInfo::default();
+    client.session = session;
+    match principal.strip_prefix('@') {
+        Some(host) => client.address = non_empty(host),
+        None => client.name = non_empty(principal),
+    }
+    if let Some(description) = description {
+        client.address = non_empty(&description.address);
+        client.reported.clone_from(&description.reported);
+    }
+    client
+}
+
 impl Table {
     /// Returns the client of an open session, or of the session that has ended last.
     #[must_use]
@@ -37,17 +56,7 @@ impl Table {
                 (&former.principal, &former.description)
             }
         };
-        let mut client = ClientInfo::default();
-        client.session = session;
-        match principal.strip_prefix('@') {
-            Some(host) => client.address = non_empty(host),
-            None => client.name = non_empty(principal),
-        }
-        if let Some(description) = description {
-            client.address = non_empty(&description.address);
-            client.reported.clone_from(&description.reported);
-        }
-        Some(client)
+        Some(client_info(session, principal, description.as_deref()))
     }
 
     /// Returns whether replicas keep descriptions of clients, and the times of entries.

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::session::{Acknowledged, Overflow};
 use atomix_protocol::{Index, Sequence, SessionId, Term};
 use bytes::Bytes;
 use imbl::OrdMap;
 
+use super::clients::client_info;
 use super::outbox::Draft;
 use super::record::Record;
 use super::{Backlog, Effect, Event, State, Table};
@@ -104,6 +106,11 @@ impl Outboxes for OrdMap<SessionId, Record> {
 
     fn timeout(&self, session: SessionId) -> Option<Duration> {
         self.get(&session).map(Record::timeout)
+    }
+
+    fn client(&self, session: SessionId) -> Option<ClientInfo> {
+        let record = self.get(&session)?;
+        Some(client_info(session, &record.principal, record.description.as_deref()))
     }
 }
 
