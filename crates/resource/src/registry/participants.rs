@@ -1,9 +1,10 @@
 //! Asks resources for the sessions that hold them, wait for them or watch them.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use atomix_protocol::overview::{ListParticipants, Selection};
-use atomix_protocol::{InstanceId, ResourceId, SessionId};
+use atomix_protocol::overview::{ListParticipants, Position, Selection};
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId};
 use atomix_session::{Participants, ResourceParticipants};
 
 use super::state::State;
@@ -15,6 +16,15 @@ impl State {
     pub(crate) fn participants<'a>(
         &'a self,
         ListParticipants { selection, from, .. }: &ListParticipants,
+    ) -> Box<dyn Iterator<Item = ResourceParticipants<'a>> + 'a> {
+        let revoked = self.revocations.revoked_tokens();
+        Box::new(self.select(selection, from).map(move |found| mark_revoked(found, &revoked)))
+    }
+
+    fn select<'a>(
+        &'a self,
+        selection: &Selection,
+        from: &Position,
     ) -> Box<dyn Iterator<Item = ResourceParticipants<'a>> + 'a> {
         let of_all = |resource| self.ask(resource, None);
         match selection {
@@ -57,4 +67,16 @@ impl State {
         let _ = guarded(|| slot.machine.participants(&mut list));
         Some(ResourceParticipants::new(resource, &slot.path, kind_name(slot.kind), list))
     }
+}
+
+/// Marks the grants that an operator has revoked. Only the registry keeps a record of that.
+fn mark_revoked<'a>(
+    mut found: ResourceParticipants<'a>,
+    revoked: &BTreeMap<(ResourceId, SessionId), Index>,
+) -> ResourceParticipants<'a> {
+    for entry in &mut found.entries {
+        let through = revoked.get(&(found.resource, entry.session));
+        entry.is_revoked |= entry.token.zip(through).is_some_and(|(token, through)| token <= *through);
+    }
+    found
 }

@@ -58,6 +58,16 @@ impl Revocations {
         self.expelled.get(&session).or_else(ended).copied()
     }
 
+    /// Returns the greatest revoked token of each holder whose grace period runs.
+    pub(crate) fn revoked_tokens(&self) -> BTreeMap<(ResourceId, SessionId), Index> {
+        let mut tokens = BTreeMap::new();
+        for Grace { resource, session, through } in self.graces.values().copied() {
+            let greatest = tokens.entry((resource, session)).or_insert(through);
+            *greatest = through.max(*greatest);
+        }
+        tokens
+    }
+
     /// Notes that a session has ended at this index.
     pub(crate) fn session_ended(&mut self, index: Index, session: SessionId) {
         if !self.is_expelled(session) {
