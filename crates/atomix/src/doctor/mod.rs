@@ -38,13 +38,19 @@ use crate::{Atomix, Error, IntoAddresses};
 const TOP: usize = 3;
 
 /// Examines a cluster. Get one from [`Atomix::doctor`], or from [`Doctor::new`] if no client can connect.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[must_use]
 pub struct Doctor {
     options: ClientOptions,
     transport: Arc<dyn Transport>,
     timeout: Duration,
     thresholds: Thresholds,
+}
+
+impl std::fmt::Debug for Doctor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Doctor").field("thresholds", &self.thresholds).finish_non_exhaustive()
+    }
 }
 
 /// The values from which on something is a finding, where they depend on the programs.
