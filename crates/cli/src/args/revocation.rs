@@ -15,7 +15,7 @@ Examples:
   atomix revoke /downloads --session 26 --cluster 127.0.0.1:8701
 
 Works on locks, semaphores and elections. Waiting clients stay, and the next one goes on. A deposed leader becomes the last candidate. With --token,
-a retry or a race can't hit the next holder. `atomix lock status` prints the session and the token.
+a retry or a race can't hit the next holder. `atomix lock status` prints the session and the token, and `atomix holders` the client.
 
 The next client gets the grant when the holder has let go. If the holder keeps it beyond --grace, the cluster ends the holder's session, with
 all that the session holds. It then waits out the session timeout, so two holders never overlap. This goes on if the command is interrupted.
@@ -34,7 +34,7 @@ pub(crate) struct Revoke {
     /// Revoke the shares or permits of all holders
     #[arg(long, conflicts_with = "session")]
     pub(crate) all: bool,
-    /// Time for a holder to let go, before it loses its session [default: half of its session timeout]
+    /// Time for a holder to let go before it loses its session, at most 24h [default: half of its session timeout]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
     /// Do not wait until the holders have lost their grants
@@ -55,7 +55,8 @@ them for that long. This goes on if the command is interrupted. `atomix revoke` 
 
 A client that recovers opens a new session. To keep it out, remove its rights with `atomix permit`.
 
-Waits until the session has ended. Exits with 1 if no such session is open, and with 4 if the wait fails. Needs the right `manage` at /.")]
+Prints the client, and waits until the session has ended. Exits with 1 if no such session is open, and with 4 if the wait fails. Needs the
+right `manage` at /.")]
 pub(crate) struct EndSession {
     /// Id of the session
     #[arg(value_name = "SESSION")]
@@ -63,6 +64,9 @@ pub(crate) struct EndSession {
     /// Do not wait until the session has ended
     #[arg(long)]
     pub(crate) no_wait: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) cluster: Cluster,
 }

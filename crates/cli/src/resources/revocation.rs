@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
-use atomix::{ResourceError, Revocation, Revoked, RevokedHolder, SessionId};
+use atomix::overview::ClientInfo;
+use atomix::{EndingSession, Handover, ResourceError, Revocation, Revoked, RevokedHolder, SessionId};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::args::{At, Cluster, EndSession, Revoke};
 use crate::client::session;
 use crate::exit::{Result, bail, say};
+use crate::output::clients::{client_json, json_line};
 use crate::output::stderr;
 use crate::output::text::name;
+use crate::resources::holders::holders_in_words;
+use crate::resources::tasks::forms::{milliseconds, rough};
 
 /// Time after which the command says why it waits. Most holders let go sooner.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
@@ -18,34 +22,39 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 /// Runs `atomix revoke`.
 pub(crate) async fn revoke(args: &Revoke) -> Result {
     let At { path, cluster } = &args.at;
+    let shown = name(path);
     session::with(cluster, async |atomix| {
+        let holders = async || holders_in_words(atomix, path).await.map(|words| format!(": {words}"));
         let handover = match atomix.revoke(path, revocation_of(args)).await? {
             Revoked::Begun(handover) => handover,
             Revoked::OtherHolder => {
-                bail!("the named holder has no grant of {path}, but another one has; nothing was changed")
+                let holders = holders().await.unwrap_or_default();
+                bail!("nothing was changed: the named holder has no grant of {shown}, but another one has{holders}")
             }
             Revoked::SeveralHolders => {
-                bail!("several sessions hold {path}: name one with --session, or use --all")
+                let holders = holders().await.unwrap_or_default();
+                bail!("several sessions hold {shown}, so name one with --session, or use --all{holders}")
             }
-            _ => bail!("no client holds {path}; nothing was changed"),
+            _ => bail!("no client holds {shown}; nothing was changed"),
         };
-        print_holders(path, handover.holders(), args.json);
+        print_handover(path, &handover, args.json);
         if args.no_wait {
             return Ok(());
         }
         let longest = |holder: &RevokedHolder| holder.grace.saturating_add(holder.session_timeout);
         let longest = handover.holders().iter().map(longest).max().unwrap_or_default();
-        wait(handover.completed(), &format!("{path} is revoked, but still held"), longest, cluster).await
+        wait(handover.completed(), &format!("{shown} is revoked, but still held"), longest, cluster).await
     })
     .await
 }
 
 /// Runs `atomix session end`.
-pub(crate) async fn end_session(EndSession { session, no_wait, cluster }: &EndSession) -> Result {
+pub(crate) async fn end_session(EndSession { session, no_wait, json, cluster }: &EndSession) -> Result {
     session::with(cluster, async |atomix| {
         let Some(ending) = atomix.end_session(SessionId(*session)).await? else {
             bail!("session {session} is not open; `atomix session list` prints those that are")
         };
+        print_ending(&ending, *json);
         if *no_wait {
             return Ok(());
         }
@@ -69,21 +78,50 @@ fn revocation_of(args: &Revoke) -> Revocation {
     if args.all { revocation.all() } else { revocation }
 }
 
-fn print_holders(path: &str, holders: &[RevokedHolder], is_json: bool) {
+fn print_handover(path: &str, handover: &Handover, is_json: bool) {
     if is_json {
         let row = |holder: &RevokedHolder| {
             json!({
                 "session": holder.session,
+                "client": holder.client.as_ref().map(client_json),
                 "token": holder.token,
-                "grace_ms": holder.grace.as_millis(),
-                "session_timeout_ms": holder.session_timeout.as_millis(),
+                "grace_ms": milliseconds(holder.grace),
+                "session_timeout_ms": milliseconds(holder.session_timeout),
             })
         };
-        return say!("{}", holders.iter().map(row).collect::<Value>());
+        let holders: Value = handover.holders().iter().map(row).collect();
+        let json =
+            json!({ "path": path, "holders": holders, "operator": operator_json(handover.operator()) });
+        return say!("{}", json_line(&json));
     }
-    for RevokedHolder { session, token, .. } in holders {
-        say!("revoked {} from session {session} with token {token}", name(path));
+    for RevokedHolder { session, client, token, .. } in handover.holders() {
+        let client = client.as_ref().map(|client| format!(" of {client}")).unwrap_or_default();
+        say!("revoked {} with token {token} from session {session}{client}", name(path));
     }
+    print_operator(handover.operator());
+}
+
+fn print_ending(ending: &EndingSession, is_json: bool) {
+    let client = ending.client();
+    if is_json {
+        let json = json!({
+            "session": client.session,
+            "client": client_json(client),
+            "session_timeout_ms": milliseconds(ending.timeout()),
+            "operator": operator_json(ending.operator()),
+        });
+        return say!("{}", json_line(&json));
+    }
+    say!("ending session {} of {client}", client.session);
+    print_operator(ending.operator());
+}
+
+fn print_operator(operator: &ClientInfo) {
+    say!("logged as done by session {} of {operator}", operator.session);
+}
+
+fn operator_json(operator: &ClientInfo) -> Value {
+    json!({ "session": operator.session, "client": client_json(operator) })
 }
 
 /// Waits for the completion of a command that has taken effect. It takes `longest` under one leader. `state`
@@ -96,9 +134,9 @@ async fn wait(
 ) -> Result {
     let explain = async {
         tokio::time::sleep(EXPLAIN_AFTER).await;
-        let seconds = longest.as_secs_f64().ceil();
+        let longest = rough(longest);
         stderr::tell(format_args!(
-            "{state}: the cluster waits until the client can't count on it, for up to {seconds} s in all"
+            "{state}: the cluster waits until the client can't count on it, for about {longest} in all"
         ));
         std::future::pending().await
     };

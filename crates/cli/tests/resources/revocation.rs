@@ -22,6 +22,10 @@ async fn awaited(all: &str, kind: &str, path: &str) -> Value {
     until("a waiting client", WAIT, look).await.expect("it waits")
 }
 
+fn names_both(text: &str) -> bool {
+    text.contains("label nightly") && text.contains("label ticket-7")
+}
+
 async fn begun(arguments: &[&str]) -> Process {
     let mut process = start(arguments);
     assert_eq!(process.line().await, "begun");
@@ -31,24 +35,33 @@ async fn begun(arguments: &[&str]) -> Process {
 #[tokio::test]
 async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session() {
     let (cluster, all) = cluster(1).await;
-    let job = lock_run(&all, "/job", &["--session-timeout", "2s"], HANGS);
+    let job = lock_run(&all, "/job", &["--session-timeout", "2s", "--label", "nightly"], HANGS);
     run(&["revoke", "/job", "--cluster", &all]).await.check(1, &["no client holds /job"]);
     let first = begun(&job).await;
     let mut second = start(&job);
     let token = awaited(&all, "lock", "/job").await["holder"]["token"].to_string();
 
-    let revoke = ["revoke", "/job", "--token", &token, "--grace", "1m", "--cluster", &all];
+    let revoke =
+        ["revoke", "/job", "--token", &token, "--grace", "1m", "--label", "ticket-7", "--cluster", &all];
     let revoked = run(&revoke).await;
     revoked.check(0, &[]);
-    assert!(revoked.out.starts_with("revoked /job from session "), "{revoked:?}");
+    assert!(
+        revoked.out.starts_with(&format!("revoked /job with token {token} from session ")),
+        "{revoked:?}"
+    );
+    assert!(names_both(&revoked.out), "{revoked:?}");
     first.ended().await.check(5, &["an operator has revoked it"]);
     assert_eq!(second.line().await, "begun");
-    run(&revoke).await.check(1, &["another one has"]);
+    run(&revoke).await.check(1, &["another one has", "label nightly"]);
 
     let third = start(&lock_run(&all, "/job", &[], &["true"]));
     let session = awaited(&all, "lock", "/job").await["holder"]["session"].to_string();
-    let end = ["session", "end", &session, "--cluster", &all];
-    run(&end).await.check(0, &[]);
+    let end = ["session", "end", &session, "--json", "--label", "ticket-7", "--cluster", &all];
+    let ended = run(&end).await;
+    ended.check(0, &[]);
+    let ended: Value = serde_json::from_str(&ended.out).expect("JSON");
+    assert_eq!(ended["client"]["reported"]["label"], "nightly");
+    assert_eq!(ended["operator"]["client"]["reported"]["label"], "ticket-7");
     second.ended().await.check(5, &["an operator has ended the session"]);
     third.ended().await.check(0, &[]);
     run(&end).await.check(1, &["is not open"]);
@@ -56,7 +69,7 @@ async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session(
 
     let log = fs::read_to_string(cluster.log(0)).expect("a log");
     for words in ["an operator has revoked a grant", "an operator has ended a session"] {
-        assert!(log.lines().any(|line| line.contains(words) && line.contains("anonymous")), "{log}");
+        assert!(log.lines().any(|line| line.contains(words) && names_both(line)), "{log}");
     }
     cluster.stop().await.expect("stopped");
 }

@@ -176,3 +176,22 @@ fn earlier_servers_are_called_too_old() {
     assert_eq!(ready(end_session(&operator, SessionId(1))).unwrap_err(), refused);
     assert_eq!(guard.loss(), None);
 }
+
+#[test]
+fn a_reply_names_operator_and_clients_within_bounds() {
+    let loopback = loopback();
+    let operator = loopback.session();
+    let sessions: Vec<_> = (0..101).map(|_| loopback.session()).collect();
+    let read = |session| ready(ready(DistributedReadWriteLock::open(session, "/shares")).unwrap().read());
+    let _shares: Vec<_> = sessions.iter().map(|session| read(session).unwrap()).collect();
+
+    let handover = begun(&operator, "/shares", Revocation::new().all().grace(Duration::MAX));
+    let [first, .., last] = handover.holders() else { panic!("{handover:?}") };
+    assert_eq!(handover.operator().session, operator.id());
+    assert_eq!(first.client.as_ref().map(|client| client.session), Some(sessions[0].id()));
+    assert_eq!((last.session, &last.client), (sessions[100].id(), &None));
+    assert_eq!(first.grace, Duration::from_hours(24));
+
+    let ending = ready(end_session(&operator, last.session)).unwrap().unwrap();
+    assert_eq!((ending.client().session, ending.operator().session), (last.session, operator.id()));
+}

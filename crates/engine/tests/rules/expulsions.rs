@@ -1,38 +1,138 @@
-//! An operator ends sessions: the right for that, the wait for the timeout, and what clients learn (L19).
+//! An operator takes permits away and ends sessions: the right for that, the wait for the timeout, and what
+//! clients learn (L19).
 
 use std::time::Duration;
 
+use atomix_coordination::semaphore::Semaphore;
+use atomix_coordination::semaphore::op::{Acquire, Inspect};
+use atomix_engine::{Input, Notice};
 use atomix_protocol::access::Right;
-use atomix_protocol::client::{ClientRequest, ClientResponse, EndReason, KeepAlive, OpenSession};
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, Consistency, KeepAlive, OpenSession};
 use atomix_protocol::codec::{self, Frame};
-use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
+use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::handshake::{Hello, OPERATORS};
-use atomix_protocol::{BootNonce, ClientId, Index, Sequence, SessionId, SessionKey};
+use atomix_protocol::{BootNonce, ClientId, Index, LinkId, Sequence, SessionId, SessionKey};
+use atomix_resource::Resource;
+use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::permissions::PATH;
 use atomix_session::SessionEnd;
+use atomix_variables::long::Long;
 use bytes::Bytes;
 
-use crate::support::access_rules::{FORBIDDEN, Open};
-use crate::support::world::World;
+use crate::support::access_rules::{FORBIDDEN, Open, opening};
+use crate::support::world::{CLIENTS, World};
 
-fn order(path: &str, configuration: Bytes) -> Bytes {
-    let (path, kind) = (path.into(), REVOCATIONS.into());
+const PERMIT: &str = "/permit";
+
+fn open_with(kind: &str, path: &str, configuration: Bytes) -> Bytes {
+    let (path, kind) = (path.into(), kind.into());
     Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared }).encode()
 }
 
+/// Returns the order to revoke the only grant at a path, with the default grace period.
+fn revocation(path: &str) -> Bytes {
+    open_with(REVOCATIONS, path, Bytes::from_static(&[0; 5]))
+}
+
 fn ending(path: &str, session: SessionId) -> Bytes {
-    order(path, codec::tagged(1, &session, &[]))
+    open_with(REVOCATIONS, path, codec::tagged(1, &session, &[]))
 }
 
 fn set_up() -> (World, Open) {
-    let (mut world, permissions) = World::with_rules(1, |_| ());
+    let (mut world, permissions) = World::with_rules(1, |options| options.snapshot_log_bytes = 4_096);
     world.until("the level", |world| world.engine(0).table().levels().of(REVOCATIONS) > 0);
+    world.permit(permissions, "anonymous", Right::Own, "/");
     (world, permissions)
 }
 
+/// Returns whether no server that runs has applied the end of a session.
 fn is_open(world: &World, session: SessionId) -> bool {
-    world.leader().is_none_or(|leader| world.engine(leader).table().session(session).is_some())
+    let mut tables = world.servers.iter().filter_map(|server| Some(server.engine.as_ref()?.table()));
+    tables.all(|table| table.applied().0 < Index(session.0) || table.session(session).is_some())
+}
+
+/// Requests the only permit of a semaphore. The client never gives it back.
+fn acquire(world: &mut World, client: usize) -> (Open, Verdict<()>) {
+    let opening = open_with(Semaphore::KIND, PERMIT, codec::to_bytes(&Some(1_u32)));
+    let reply = world.command(client, opening).expect("allowed");
+    let Ok(OpenReply::Opened { instance, .. }) = codec::from_bytes(&reply.body) else { panic!("{reply:?}") };
+    let open = Open { client, instance };
+    (open, world.call(open, &Acquire { permits: 1, wait: Wait::Forever }))
+}
+
+/// How a holder reaches the cluster.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Route {
+    Direct,
+    /// It has a second link, to a follower.
+    ReadsFromFollower,
+    Relayed,
+    /// It is cut off just before the order.
+    Lost,
+}
+
+impl Route {
+    fn client(self, world: &mut World) -> usize {
+        let follower = (world.leader().expect("a leader") + 1) % 3;
+        match self {
+            Route::Direct | Route::Lost => world.client(None),
+            Route::ReadsFromFollower => world.client(Some(follower)),
+            Route::Relayed => {
+                world.servers[follower].alias = Some("tunnel".into());
+                for server in (0..3).filter(|server| *server != follower) {
+                    world.cut(server, CLIENTS + world.clients.len());
+                }
+                world.client_with(|_, options| options.servers = vec!["tunnel".into()])
+            }
+        }
+    }
+}
+
+/// What happens to the servers after an order.
+#[derive(Clone, Copy, Debug)]
+enum Upset {
+    Nothing,
+    LeaderCrashes,
+    /// The leader loses the other servers, and keeps its clients.
+    LeaderIsCutOff,
+    AllRestart,
+    AllRestartFromSnapshots,
+}
+
+const UPSETS: [Upset; 5] = [
+    Upset::Nothing,
+    Upset::LeaderCrashes,
+    Upset::LeaderIsCutOff,
+    Upset::AllRestart,
+    Upset::AllRestartFromSnapshots,
+];
+
+impl Upset {
+    fn cause(self, world: &mut World, operator: usize, order: Index) {
+        let leader = world.leader().expect("a leader");
+        match self {
+            Upset::Nothing => {}
+            Upset::LeaderCrashes => world.crash(leader),
+            Upset::LeaderIsCutOff => {
+                world.cut(leader, (leader + 1) % 3);
+                world.cut(leader, (leader + 2) % 3);
+                world.until("another leader", |world| world.leader().is_some_and(|next| next != leader));
+            }
+            Upset::AllRestart => {
+                (0..3).for_each(|server| world.crash(server));
+                world.start_all();
+            }
+            Upset::AllRestartFromSnapshots => {
+                let filler = opening(Long::KIND, &format!("/{}", "a".repeat(200)));
+                while (0..3).any(|server| world.status(server).snapshot_index < order) {
+                    world.command(operator, filler.clone()).expect("allowed");
+                }
+                Upset::AllRestart.cause(world, operator, order);
+            }
+        }
+        world.until("a leader", |world| world.leader().is_some());
+    }
 }
 
 #[test]
@@ -40,13 +140,11 @@ fn l19_an_order_needs_the_right_to_manage() {
     let (mut world, permissions) = set_up();
     world.permit(permissions, "team", Right::Manage, "/team");
     world.permit(permissions, "team", Right::Own, "/");
-    world.permit(permissions, "team", Right::Write, "/");
     let team = world.named("team");
     world.session(team);
     let target = world.session(permissions.client);
-    let revocation = Bytes::from_static(&[0; 5]);
-    assert!(world.command(team, order("/team/lock", revocation.clone())).is_ok());
-    assert_eq!(world.command(team, order("/other/lock", revocation)), FORBIDDEN);
+    assert!(world.command(team, revocation("/team/lock")).is_ok());
+    assert_eq!(world.command(team, revocation("/other/lock")), FORBIDDEN);
     assert_eq!(world.command(team, ending(PATH, target)), FORBIDDEN);
     // The right at another path does not end a session.
     assert!(world.command(team, ending("/team", target)).is_ok());
@@ -54,53 +152,107 @@ fn l19_an_order_needs_the_right_to_manage() {
 }
 
 #[test]
-fn l19_an_ended_session_outlasts_its_validity_also_under_a_new_leader() {
-    for (is_reachable, loses_leader) in [(true, false), (true, true), (false, true)] {
-        let (mut world, permissions) = set_up();
-        world.permit(permissions, "team", Right::Own, "/");
-        let team = world.named("team");
-        let session = world.session(team);
-        world.run(Duration::from_millis(100));
-        if !is_reachable {
-            world.cut_off(team);
+fn l19_the_next_holder_waits_until_the_last_one_no_longer_counts_on_its_grant() {
+    for reason in [SessionEnd::EndedByOperator, SessionEnd::RevocationIgnored] {
+        for route in [Route::Direct, Route::ReadsFromFollower, Route::Relayed, Route::Lost] {
+            for upset in UPSETS {
+                println!("{reason:?}, {route:?}, {upset:?}");
+                hand_over(reason, route, upset);
+            }
         }
-        world.command(permissions.client, ending(PATH, session)).expect("allowed");
-        if loses_leader {
-            world.run(Duration::from_millis(100));
-            world.crash(world.leader().expect("a leader"));
-        }
-        world.until("the end", |world| !is_open(world, session));
-        assert!(world.clients[team].core.valid_until() <= world.now);
-        world.heal();
-        world.until("the reason", |world| world.clients[team].core.end().is_some());
-        assert_eq!(world.clients[team].core.end(), Some(SessionEnd::EndedByOperator));
     }
 }
 
-#[test]
-fn l19_an_earlier_client_gets_no_confirmation_and_then_the_expiry() {
-    let (mut world, permissions) = set_up();
-    world.permit(permissions, "anonymous", Right::Own, "/");
-    let hello = Hello { feature_level: OPERATORS - 1, ..Hello::of_client(None, BootNonce(1)) };
-    let open = OpenSession { client: ClientId(1), attempt: 1, key: SessionKey(1), timeout_ms: 2_000 };
-    let (link, frames) =
-        world.exchange(None, &[Frame::Hello(hello), Frame::Request(ClientRequest::Open(open))]);
-    let opened = frames.iter().find_map(|frame| match frame {
-        Frame::Response(ClientResponse::Opened(opened)) => Some(opened.session),
-        _ => None,
-    });
-    let session = opened.expect("a session");
-    world.command(permissions.client, ending(PATH, session)).expect("allowed");
+fn hand_over(reason: SessionEnd, route: Route, upset: Upset) {
+    let (mut world, Open { client: operator, .. }) = set_up();
+    let holder = route.client(&mut world);
+    let session = world.session(holder);
+    let (permit, verdict) = acquire(&mut world, holder);
+    assert_eq!(verdict, Verdict::Granted(()));
+    world.query(holder, permit.body(&Inspect {}), Consistency::Sequential).expect("an answer");
+    let waiter = world.client(None);
+    assert_eq!(acquire(&mut world, waiter).1, Verdict::Waiting);
+    world.run(Duration::from_millis(100));
+    assert!(world.clients[holder].core.valid_until() > world.now);
 
-    let mut heard = Vec::new();
-    for contact in 1..100 {
-        if !is_open(&world, session) {
-            break;
+    if route == Route::Lost {
+        world.cut_off(holder);
+    }
+    let is_ended = reason == SessionEnd::EndedByOperator;
+    let order = if is_ended { ending(PATH, session) } else { revocation(PERMIT) };
+    let order = world.command(operator, order).expect("allowed").index;
+    upset.cause(&mut world, operator, order);
+
+    world.until("the end", |world| !is_open(world, session) || !world.clients[waiter].events.is_empty());
+    assert!(world.clients[holder].core.valid_until() <= world.now);
+    world.until("the grant", |world| !world.clients[waiter].events.is_empty());
+    world.heal();
+    world.until("the reason", |world| world.clients[holder].core.end().is_some());
+    assert_eq!(world.clients[holder].core.end(), Some(reason));
+}
+
+#[test]
+fn l19_no_leader_confirms_an_earlier_client_of_an_ended_session() {
+    let hello = Frame::Hello(Hello { feature_level: OPERATORS - 1, ..Hello::of_client(None, BootNonce(1)) });
+    let key = SessionKey(1);
+    for upset in UPSETS {
+        let (mut world, Open { client: operator, .. }) = set_up();
+        let open = OpenSession { client: ClientId(1), attempt: 1, key, timeout_ms: 3_000 };
+        let (link, frames) =
+            world.exchange(None, &[hello.clone(), Frame::Request(ClientRequest::Open(open))]);
+        let opened = frames.iter().find_map(|frame| match frame {
+            Frame::Response(ClientResponse::Opened(opened)) => Some(opened.session),
+            _ => None,
+        });
+        let session = opened.expect("a session");
+        assert!(is_confirmed(&mut world, link, 1));
+        let order = world.command(operator, ending(PATH, session)).expect("allowed").index;
+        assert!(!is_confirmed(&mut world, link, 2));
+        upset.cause(&mut world, operator, order);
+
+        let attach = Attach { session, key, last_event: Index::ZERO, read_only: false };
+        let (link, frames) =
+            world.exchange(None, &[hello.clone(), Frame::Request(ClientRequest::Attach(attach))]);
+        assert!(
+            matches!(frames[..], [_, Frame::Response(ClientResponse::Attached(_))]),
+            "{upset:?}: {frames:?}"
+        );
+        let mut contacts = 3..100;
+        while is_open(&world, session) {
+            let contact = contacts.next().expect("the session expires");
+            assert!(!is_confirmed(&mut world, link, contact), "{upset:?}");
         }
-        let alive = KeepAlive { contact, acknowledged_event: Index::ZERO, lowest_unanswered: Sequence(1) };
-        heard.extend(world.go_on(link, &[Frame::Request(ClientRequest::KeepAlive(alive))]));
+    }
+}
+
+/// Sends a keep-alive, and waits for some quorum rounds. Each frame must be one that earlier clients decode.
+fn is_confirmed(world: &mut World, link: LinkId, contact: u64) -> bool {
+    let alive = KeepAlive { contact, acknowledged_event: Index::ZERO, lowest_unanswered: Sequence(1) };
+    let mut heard = world.go_on(link, &[Frame::Request(ClientRequest::KeepAlive(alive))]);
+    world.run(Duration::from_millis(200));
+    heard.extend(world.go_on(link, &[]));
+    heard.iter().any(|frame| matches!(frame, Frame::Response(ClientResponse::Confirmed { .. })))
+}
+
+#[test]
+fn each_server_reports_operator_and_client_also_with_full_disks() {
+    let (mut world, permissions) = set_up();
+    world.permit(permissions, "team", Right::Own, "/");
+    let holder = world.named("team");
+    let session = world.session(holder);
+    acquire(&mut world, holder);
+    let leader = world.leader().expect("a leader");
+    for server in [leader + 1, leader + 2, leader] {
+        world.step(server % 3, Input::Room(false));
         world.run(Duration::from_millis(200));
     }
-    heard.extend(world.go_on(link, &[]));
-    assert_eq!(heard, [Frame::Response(ClientResponse::Ended { session, reason: EndReason::Expired })]);
+    world.command(permissions.client, revocation(PERMIT)).expect("an order needs no room");
+    world.until("the end", |world| !is_open(world, session));
+    for server in &world.servers {
+        let reports = server.notices.iter().filter_map(|notice| {
+            let Notice::Intervention(report) = notice else { return None };
+            Some([&report.operator, &report.client].map(|client| client.as_ref()?.name.as_deref()))
+        });
+        assert_eq!(Vec::from_iter(reports), [[Some("operator"), Some("team")], [None, Some("team")]]);
+    }
 }

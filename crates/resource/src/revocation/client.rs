@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::OpenReply;
+use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Index, SessionId, codec};
 use atomix_session::{NotDone, Session, SessionError};
@@ -16,8 +17,9 @@ use crate::error::ResourceError;
 use crate::path::{full_path, is_valid_path};
 use crate::permissions;
 
-/// Time between two queries for the progress.
-const POLL: Duration = Duration::from_millis(50);
+/// First pause between two queries for the progress. Most holders let go at once, so it is short, and grows.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 /// The holders that a revocation is meant for, and their time to let go.
 ///
@@ -60,7 +62,7 @@ impl Revocation {
     }
 
     /// Sets the time for a holder to give its grants back. Then the cluster expels its session. The default
-    /// is half of the holder's session timeout.
+    /// is half of the holder's session timeout. The cluster allows at most 24 hours.
     pub fn grace(self, grace: Duration) -> Self {
         Revocation(Selection { grace_ms: Some(millis(grace)), ..self.0 })
     }
@@ -81,11 +83,13 @@ pub enum Revoked {
 }
 
 /// A session whose grants are revoked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RevokedHolder {
     /// The session.
     pub session: SessionId,
+    /// Its client. `None` if the session has just ended, and for all but the first 100 holders.
+    pub client: Option<ClientInfo>,
     /// Greatest token of its revoked grants.
     pub token: Index,
     /// Time for it to give them back.
@@ -97,12 +101,19 @@ pub struct RevokedHolder {
 /// A revocation that is under way. It goes on if this is dropped.
 #[derive(Clone)]
 pub struct Handover {
-    operator: Arc<dyn Session>,
+    caller: Arc<dyn Session>,
+    operator: Box<ClientInfo>,
     path: String,
     holders: Vec<RevokedHolder>,
 }
 
 impl Handover {
+    /// Returns the caller, as the logs of the servers name it.
+    #[must_use]
+    pub fn operator(&self) -> &ClientInfo {
+        &self.operator
+    }
+
     /// Returns the sessions whose grants are revoked, in ascending order.
     #[must_use]
     pub fn holders(&self) -> &[RevokedHolder] {
@@ -116,7 +127,7 @@ impl Handover {
     pub async fn completed(&self) -> Result<(), ResourceError> {
         for &RevokedHolder { session, token, .. } in &self.holders {
             let progress = Progress::Handover { path: self.path.clone(), session, through: token };
-            wait_for(&*self.operator, &progress).await?;
+            wait_for(&*self.caller, &progress).await?;
         }
         Ok(())
     }
@@ -135,12 +146,25 @@ impl fmt::Debug for Handover {
 /// dropped.
 #[derive(Clone)]
 pub struct EndingSession {
-    operator: Arc<dyn Session>,
-    session: SessionId,
+    caller: Arc<dyn Session>,
+    operator: ClientInfo,
+    client: ClientInfo,
     timeout: Duration,
 }
 
 impl EndingSession {
+    /// Returns the client whose session ends.
+    #[must_use]
+    pub fn client(&self) -> &ClientInfo {
+        &self.client
+    }
+
+    /// Returns the caller, as the logs of the servers name it.
+    #[must_use]
+    pub fn operator(&self) -> &ClientInfo {
+        &self.operator
+    }
+
     /// Returns the session's timeout. The session keeps its grants for at most this long. After a change of
     /// leader, the time begins again.
     #[must_use]
@@ -153,14 +177,14 @@ impl EndingSession {
     /// # Errors
     /// As [`Handover::completed`].
     pub async fn completed(&self) -> Result<(), ResourceError> {
-        wait_for(&*self.operator, &Progress::Ending(self.session)).await
+        wait_for(&*self.caller, &Progress::Ending(self.client.session)).await
     }
 }
 
 impl fmt::Debug for EndingSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("EndingSession")
-            .field("session", &self.session)
+            .field("client", &self.client)
             .field("timeout", &self.timeout)
             .finish_non_exhaustive()
     }
@@ -179,18 +203,19 @@ pub fn revoke(
 ) -> impl Future<Output = Result<Revoked, ResourceError>> + Send + use<> {
     let path = full_path(path).into_owned();
     let reply = is_valid_path(&path).then(|| submit(&**operator, &path, Order::Revoke(revocation.0)));
-    let operator = operator.clone();
+    let caller = operator.clone();
     async move {
         match reply.ok_or_else(|| ResourceError::BadPath(path.clone()))?.await? {
-            OrderReply::Revoked(holdings) => {
+            OrderReply::Revoked { operator, holdings } => {
                 let holders = holdings.into_iter().map(holder_of).collect();
-                Ok(Revoked::Begun(Handover { operator, path, holders }))
+                Ok(Revoked::Begun(Handover { caller, operator: Box::new(operator), path, holders }))
             }
             OrderReply::NotHeld => Ok(Revoked::NotHeld),
             OrderReply::OtherHolder => Ok(Revoked::OtherHolder),
             OrderReply::SeveralHolders => Ok(Revoked::SeveralHolders),
             OrderReply::NotRevocable(kind) => Err(ResourceError::Declined(format!(
-                "{} is of the kind `{}`, which has no lock, permit or leadership to revoke",
+                "{} is of the kind `{}`, which has no lock, permit or leadership to revoke; to take \
+                 anything else away, end the session of its client",
                 brief(path),
                 brief(kind)
             ))),
@@ -214,12 +239,15 @@ pub fn end_session(
     session: SessionId,
 ) -> impl Future<Output = Result<Option<EndingSession>, ResourceError>> + Send + use<> {
     let reply = submit(&**operator, permissions::PATH, Order::End(session));
-    let operator = operator.clone();
+    let caller = operator.clone();
     async move {
         match reply.await? {
-            OrderReply::Ending { timeout_ms } => {
-                Ok(Some(EndingSession { operator, session, timeout: Duration::from_millis(timeout_ms) }))
-            }
+            OrderReply::Ending { operator, client, timeout_ms } => Ok(Some(EndingSession {
+                caller,
+                operator,
+                client,
+                timeout: Duration::from_millis(timeout_ms),
+            })),
             OrderReply::NotOpen => Ok(None),
             OrderReply::OwnSession => {
                 Err(ResourceError::Declined(format!("session {session} is that of this client")))
@@ -229,9 +257,15 @@ pub fn end_session(
     }
 }
 
-fn holder_of(Holding { session, through, grace_ms, timeout_ms }: Holding) -> RevokedHolder {
+fn holder_of(Holding { session, client, through, grace_ms, timeout_ms }: Holding) -> RevokedHolder {
     let grace = Duration::from_millis(grace_ms);
-    RevokedHolder { session, token: through, grace, session_timeout: Duration::from_millis(timeout_ms) }
+    RevokedHolder {
+        session,
+        client,
+        token: through,
+        grace,
+        session_timeout: Duration::from_millis(timeout_ms),
+    }
 }
 
 /// Immediately submits an order.
@@ -257,11 +291,13 @@ fn submit(
 }
 
 async fn wait_for(operator: &dyn Session, progress: &Progress) -> Result<(), ResourceError> {
+    let mut pause = FIRST_PAUSE;
     loop {
         let answer = operator.query(progress.encode(), Consistency::Linearizable).await?;
         if Progress::read_answer(&answer.body).ok_or(ResourceError::Undecodable)? {
             return Ok(());
         }
-        operator.sleep_until(operator.now() + POLL).await;
+        operator.sleep_until(operator.now() + pause).await;
+        pause = (pause * 3 / 2).min(LONGEST_PAUSE);
     }
 }

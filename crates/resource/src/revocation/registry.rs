@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::envelope::OpenResource;
 use atomix_protocol::expulsion::{Expulsion, REVOCATIONS};
-use atomix_protocol::{Index, ResourceId, SessionId, codec};
+use atomix_protocol::{Index, ResourceId, SessionId, codec, limits};
 use atomix_session::{Context as EntryContext, Intervention, TimerId};
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -21,6 +21,10 @@ use crate::state::resource::kind_name;
 
 /// Most ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
 const REMEMBERED: usize = 1_024;
+/// Most holders whose clients a reply describes, so that it fits a frame.
+const DESCRIBED: usize = 100;
+/// Longest grace period. Its timer stays until the end, also after a release.
+const LONGEST_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 
 /// The revocations and expulsions that are under way. It stays empty until the first order, at which an
 /// earlier server stops.
@@ -115,7 +119,8 @@ impl State {
         let Some(timeout) = cx.timeout_of(session) else { return OrderReply::NotOpen };
         self.revocations.expelled.entry(session).or_insert(Expulsion::Ordered);
         cx.intervene(Intervention::Ended { operator, session });
-        OrderReply::Ending { timeout_ms: millis(timeout) }
+        let [operator, client] = [operator, session].map(|session| cx.client_of(session).unwrap_or_default());
+        OrderReply::Ending { operator, client, timeout_ms: millis(timeout) }
     }
 
     fn revoke(
@@ -152,7 +157,7 @@ impl State {
         for (session, through) in holders {
             // The clean-up of an ended session takes its grants soon.
             let timeout = cx.timeout_of(session).unwrap_or_default();
-            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis);
+            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis).min(LONGEST_GRACE);
             let deadline = cx.time().plus(grace);
             self.revocations.graces.insert(cx.timers().set(deadline), Grace { resource, session, through });
             cx.intervene(Intervention::Revoked {
@@ -162,9 +167,16 @@ impl State {
                 token: through,
                 grace,
             });
-            holdings.push(Holding { session, through, grace_ms: millis(grace), timeout_ms: millis(timeout) });
+            let client = if holdings.len() < DESCRIBED { cx.client_of(session) } else { None };
+            holdings.push(Holding {
+                session,
+                client,
+                through,
+                grace_ms: millis(grace),
+                timeout_ms: millis(timeout),
+            });
         }
-        OrderReply::Revoked(holdings)
+        OrderReply::Revoked { operator: cx.client_of(operator).unwrap_or_default(), holdings }
     }
 
     /// Expels a holder that still has its revoked grants, if this timer ends its grace period.

@@ -5,6 +5,7 @@
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
+use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::{Index, InstanceId, SessionId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -34,10 +35,13 @@ pub(super) struct Selection {
     pub(super) grace_ms: Option<u64>,
 }
 
-/// The reply to an [`Order`].
+/// The reply to an [`Order`]. A later version may add a tail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum OrderReply {
-    Revoked(Vec<Holding>),
+    Revoked {
+        operator: ClientInfo,
+        holdings: Vec<Holding>,
+    },
     NotHeld,
     OtherHolder,
     SeveralHolders,
@@ -46,6 +50,8 @@ pub(super) enum OrderReply {
     /// The resource has stopped, for this reason.
     Stopped(String),
     Ending {
+        operator: ClientInfo,
+        client: ClientInfo,
         timeout_ms: u64,
     },
     NotOpen,
@@ -54,9 +60,10 @@ pub(super) enum OrderReply {
 }
 
 /// The revoked grants of one session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holding {
     pub(super) session: SessionId,
+    pub(super) client: Option<ClientInfo>,
     /// The greatest token among them.
     pub(super) through: Index,
     pub(super) grace_ms: u64,
@@ -87,7 +94,8 @@ impl OrderReply {
     }
 
     pub(super) fn decode(reply: &[u8]) -> Option<Self> {
-        codec::from_bytes(reply.strip_prefix(&[ORDER_REPLY])?).ok()
+        let (reply, _tail) = postcard::take_from_bytes(reply.strip_prefix(&[ORDER_REPLY])?).ok()?;
+        Some(reply)
     }
 }
 
@@ -138,21 +146,31 @@ mod tests {
         assert_eq!(Order::Revoke(selection).encode("/a")[..], *revoke);
         assert_eq!(Order::End(session).encode("/a")[..], *b"\x01\x02/a\x0d(revocations)\x02\x01\x07\x00");
 
-        let holding = Holding { session, through, grace_ms: 5, timeout_ms: 10 };
+        let (mut operator, mut client) = (ClientInfo::default(), ClientInfo::default());
+        (operator.session, operator.name) = (SessionId(8), Some("o".into()));
+        client.session = session;
+        let holding = Holding { session, client: Some(client.clone()), through, grace_ms: 5, timeout_ms: 10 };
         let replies: [(_, &[u8]); 10] = [
-            (OrderReply::Revoked(vec![holding]), &[44, 0, 1, 7, 9, 5, 10]),
+            (
+                OrderReply::Revoked { operator: operator.clone(), holdings: vec![holding] },
+                &[44, 0, 8, 1, 1, b'o', 0, 0, 0, 1, 7, 1, 7, 0, 0, 0, 0, 9, 5, 10],
+            ),
             (OrderReply::NotHeld, &[44, 1]),
             (OrderReply::OtherHolder, &[44, 2]),
             (OrderReply::SeveralHolders, &[44, 3]),
             (OrderReply::NotRevocable("m".into()), &[44, 4, 1, b'm']),
             (OrderReply::Stopped("s".into()), &[44, 5, 1, b's']),
-            (OrderReply::Ending { timeout_ms: 10 }, &[44, 6, 10]),
+            (
+                OrderReply::Ending { operator, client, timeout_ms: 10 },
+                &[44, 6, 8, 1, 1, b'o', 0, 0, 0, 7, 0, 0, 0, 0, 10],
+            ),
             (OrderReply::NotOpen, &[44, 7]),
             (OrderReply::OwnSession, &[44, 8]),
             (OrderReply::Malformed, &[44, 9]),
         ];
         for (reply, bytes) in replies {
             assert_eq!(reply.encode()[..], *bytes);
+            assert_eq!(OrderReply::decode(&[bytes, b"tail"].concat()).as_ref(), Some(&reply));
             assert_eq!(OrderReply::decode(bytes), Some(reply));
             assert!(codec::from_bytes::<OpenReply>(bytes).is_err());
         }

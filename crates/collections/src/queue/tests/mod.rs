@@ -1,5 +1,6 @@
 //! Queues against a naive model, single promises, and the bytes of the operations.
 
+mod expelled;
 mod released;
 mod task_model;
 mod tasks;

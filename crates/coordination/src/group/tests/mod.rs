@@ -242,6 +242,19 @@ fn the_tasks_of_a_member_that_goes_are_lost() {
 }
 
 #[test]
+fn l19_a_member_whose_session_an_operator_has_ended_gets_no_task() {
+    let loopback = loopback();
+    let (session, operator) = (loopback.session(), loopback.session());
+    let (worker, caller) = (open(&session), open(&operator));
+    ready(worker.join_with(&String::new())).unwrap();
+    let target = ready(caller.members()).unwrap().remove(0);
+    let mut serving = pin!(worker.serve(Tasks::new().on(|Double(_)| std::future::pending())));
+    assert!(poll(&mut serving).is_pending());
+    ready(atomix_resource::revocation::end_session(&operator, session.id())).unwrap().unwrap();
+    assert_eq!(ready(target.execute(&Double(1))), Err(GroupError::NotRun(TaskRefusal::Dead)));
+}
+
+#[test]
 fn data_that_does_not_decode_is_an_error_of_that_member() {
     let loopback = loopback();
     ready(

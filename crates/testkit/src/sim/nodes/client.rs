@@ -165,6 +165,12 @@ impl Client {
         Some(self.core.as_ref()?.with(|core| read(core)))
     }
 
+    /// Whether the process stands for one of an earlier version, as a third of them do. It reports nothing of
+    /// itself, and no leader tells it of an expulsion.
+    pub(crate) fn is_earlier(&self) -> bool {
+        self.name.0.is_multiple_of(3)
+    }
+
     /// The model's record of the client's session.
     pub(crate) fn record<'a>(&self, model: &'a Model) -> Option<&'a SessionRecord> {
         model.sessions.get(&self.session.id?)
@@ -200,8 +206,7 @@ impl Client {
         let core = Core::new(options, self.random.next(), now).with_waiting_bytes(settings.waiting_bytes);
         let mut introduction = Introduction::default();
         introduction.label = self.name.0.to_string();
-        // A third of the clients report nothing, like those of earlier versions.
-        let core = if self.name.0.is_multiple_of(3) { core } else { core.with_introduction(&introduction) };
+        let core = if self.is_earlier() { core } else { core.with_introduction(&introduction) };
         let patience = settings.patience.map(Duration::from_micros);
         self.core = Some(SharedCore::new(core, self.shown.clone(), patience));
     }

@@ -1,7 +1,11 @@
 //! Steps of clients.
 
+use atomix_protocol::GroupId;
 use atomix_protocol::client::EndReason;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{Hello, OPERATORS};
 use atomix_session::core::{Core, Input, Output};
+use bytes::Bytes;
 
 use crate::sim::checks::{Check, Subject, lock_exclusion};
 use crate::sim::devices::network::Delivery;
@@ -102,6 +106,7 @@ impl World {
         match output {
             Output::Dial(link, address) => self.dial(node, link, &address),
             Output::Send(link, frame) => {
+                let frame = if self.clients[number].is_earlier() { as_earlier(frame) } else { frame };
                 self.send_frame(node, link, frame.clone());
                 self.after_client_frame(number, link, frame.first().copied());
             }
@@ -199,4 +204,10 @@ impl World {
             .count(Situation::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
         self.turn_client(number, true)
     }
+}
+
+/// Returns a frame as a client before the level [`OPERATORS`] sends it.
+fn as_earlier(frame: Bytes) -> Bytes {
+    let Ok(Frame::Hello(hello)) = Frame::decode(&frame) else { return frame };
+    Frame::Hello(Hello { feature_level: OPERATORS - 1, ..hello }).encode(GroupId::DEFAULT)
 }
