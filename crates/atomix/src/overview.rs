@@ -5,7 +5,7 @@
 //! | the busiest client | [`Atomix::sessions`] |
 //! | all that one client holds | [`Atomix::session_details`] |
 //! | the holder of a lock, and the clients that wait | [`Atomix::participants_at`], [`Atomix::participants`] |
-//! | the clients that this one waits for | [`Atomix::awaited_at`] |
+//! | the clients that this one waits for | [`Atomix::wait_at`], [`Atomix::late_watchers`] |
 //!
 //! ```
 //! # #[cfg(all(unix, feature = "tcp", feature = "coordination"))]
@@ -49,6 +49,16 @@ pub struct SessionDetails {
     pub participants: Vec<Participant>,
 }
 
+/// A request of this client that waits, and the clients that it waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Wait {
+    /// The request.
+    pub request: Participant,
+    /// The holders, then the earlier waiters, at most ten in all. It has no entry of this client.
+    pub ahead: Vec<Participant>,
+}
+
 const TOO_OLD: ResourceError = ResourceError::NotUnderstood { kind: "list of clients", operation: 1 };
 
 impl Atomix {
@@ -61,6 +71,16 @@ impl Atomix {
     /// If the cluster can't be reached, or its leader has an earlier version.
     pub async fn sessions(&self) -> Result<Vec<SessionSummary>, Error> {
         self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
+    }
+
+    /// Returns whether [`Atomix::sessions`] has the sessions of other names too.
+    ///
+    /// # Errors
+    /// As [`Atomix::sessions`].
+    pub async fn sees_all_sessions(&self) -> Result<bool, Error> {
+        let none = ListSessions::new(SessionId(0), SessionId(0)).encode();
+        let page = self.read_page::<SessionSummary, SessionId>(none, Page::decode).await?;
+        Ok(!page.is_filtered)
     }
 
     /// Returns one session with all that it holds, waits for and watches. `None` if it is not among
@@ -98,15 +118,23 @@ impl Atomix {
         self.select(Selection::At(full_path(path)?)).await
     }
 
-    /// Returns the other clients before this one's waiting request at `path`: the holders, then the earlier
-    /// waiters, at most ten in all. `None` if this client does not wait there.
+    /// Returns this client's first waiting request at `path`, with the clients that it waits for. `None` if
+    /// this client does not wait there.
     ///
     /// # Errors
     /// As [`Atomix::participants`].
-    pub async fn awaited_at(&self, path: &str) -> Result<Option<Vec<Participant>>, Error> {
+    pub async fn wait_at(&self, path: &str) -> Result<Option<Wait>, Error> {
         let mut found = self.select(Selection::Awaited(full_path(path)?)).await?;
-        let own = found.pop();
-        Ok(own.map(|_| found))
+        Ok(found.pop().map(|request| Wait { request, ahead: found }))
+    }
+
+    /// Returns up to ten watchers of the resource at `path` that have owed an acknowledgement for 300 ms or
+    /// more. An atomic publication waits for them, and so does a member that joins a group.
+    ///
+    /// # Errors
+    /// As [`Atomix::participants`].
+    pub async fn late_watchers(&self, path: &str) -> Result<Vec<Participant>, Error> {
+        self.select(Selection::LateWatchers(full_path(path)?)).await
     }
 
     async fn sessions_between(
@@ -128,21 +156,28 @@ impl Atomix {
         query: impl Fn(P) -> Bytes,
         decode: fn(&Bytes) -> Option<Page<T, P>>,
     ) -> Result<Vec<T>, Error> {
+        let mut rows = Vec::new();
+        let mut next = Some(first);
+        while let Some(from) = next {
+            let page = self.read_page(query(from), decode).await?;
+            rows.extend(page.rows);
+            next = page.next;
+        }
+        Ok(rows)
+    }
+
+    async fn read_page<T, P>(
+        &self,
+        query: Bytes,
+        decode: fn(&Bytes) -> Option<Page<T, P>>,
+    ) -> Result<Page<T, P>, Error> {
         let session = self.session().await?;
         // An earlier server with rules would deny the query, and log that.
         if self.client().await?.server_feature_level() < OPERATORS {
             return Err(TOO_OLD.into());
         }
-        let mut rows = Vec::new();
-        let mut next = Some(first);
-        while let Some(from) = next {
-            let answer =
-                session.query(query(from), Consistency::Linearizable).await.map_err(ResourceError::from)?;
-            let page = decode(&answer.body).ok_or(TOO_OLD)?;
-            rows.extend(page.rows);
-            next = page.next;
-        }
-        Ok(rows)
+        let answer = session.query(query, Consistency::Linearizable).await.map_err(ResourceError::from)?;
+        Ok(decode(&answer.body).ok_or(TOO_OLD)?)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Answers for operators: the sessions, and what they hold, wait for and watch. Only a leader gives them,
 //! because clients are connected to it.
 
+use core::time::Duration;
+
 use atomix_protocol::access::ANONYMOUS;
 use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::introduction::{Introduction, QueryCount};
@@ -23,6 +25,8 @@ const PAGE_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = 100;
 /// Resources after which a page ends, so that other requests need not wait long.
 const PAGE_RESOURCES: usize = 4_096;
+/// Time after which a watcher is late with an acknowledgement. Each watcher of a busy topic owes one briefly.
+const LATE: Duration = Duration::from_millis(300);
 
 /// A query that this module answers.
 pub(crate) enum Query {
@@ -40,7 +44,10 @@ impl Query {
     pub(crate) fn answer(&self, node: &Node, leader: &Leader, link: LinkId, session: SessionId) -> Bytes {
         let (_, applied) = node.table.applied();
         let now = node.raft.as_ref().map_or(applied, |raft| raft.cluster_time(node.now));
-        let viewer = Viewer { node, leader, session, name: access::name_at(node, link), now };
+        let name = access::name_at(node, link);
+        let sees_all_sessions =
+            access::rules_for(node, name).is_none_or(|rules| rules.allows(name, Action::Manage));
+        let viewer = Viewer { node, leader, session, name, sees_all_sessions, now };
         match self {
             Query::Sessions(query) => viewer.sessions(query).encode(),
             Query::Participants(query) => viewer.participants(query).encode(),
@@ -54,6 +61,7 @@ struct Viewer<'a> {
     leader: &'a Leader,
     session: SessionId,
     name: &'a str,
+    sees_all_sessions: bool,
     now: ClusterTime,
 }
 
@@ -64,8 +72,7 @@ impl Viewer<'_> {
         // Anonymous clients are not one client.
         let is_own =
             session == self.session || self.name != ANONYMOUS && client.name.as_deref() == Some(self.name);
-        let rules = access::rules_for(self.node, self.name);
-        (is_own || rules.is_none_or(|rules| rules.allows(self.name, Action::Manage))).then_some(client)
+        (is_own || self.sees_all_sessions).then_some(client)
     }
 
     /// Returns the bytes after which a page ends. A further row still fits into the frame.
@@ -75,6 +82,7 @@ impl Viewer<'_> {
 
     fn sessions(&self, query: &ListSessions) -> Page<SessionSummary, SessionId> {
         let mut page = Page::default();
+        page.is_filtered = !self.sees_all_sessions;
         let mut bytes = 0;
         for session in self.node.table.sessions_in(query.first..=query.last) {
             if bytes > self.page_bytes() {
@@ -96,6 +104,7 @@ impl Viewer<'_> {
         summary.age = self.node.table.elapsed(Index(session.0), self.now);
         summary.timeout = info.timeout;
         summary.commands = info.last_sequence.0;
+        summary.is_ending = info.given_up;
         if let Some(traffic) = self.leader.traffic(self.node, session) {
             summary.silence = Some(self.node.now.since(traffic.heard));
             summary.requests_per_second = traffic.rate(self.node.now);
@@ -104,16 +113,20 @@ impl Viewer<'_> {
     }
 
     fn participants(&self, query: &ListParticipants) -> Page<Participant, Position> {
-        let mut resources = self.node.machine.participants(query);
-        match query.selection {
-            Selection::Session(session) if self.visible_client(session).is_none() => Page::default(),
-            Selection::Awaited(_) => {
-                let mut page = Page::default();
-                page.rows = resources.next().and_then(|found| self.awaited(&found)).unwrap_or_default();
-                page
-            }
-            _ => self.page(resources, &query.from),
-        }
+        let mut page = Page::default();
+        page.rows = match &query.selection {
+            Selection::Session(session) if self.visible_client(*session).is_none() => Vec::new(),
+            Selection::Awaited(path) => self.awaited(path).unwrap_or_default(),
+            Selection::LateWatchers(path) => self.late_watchers(path).unwrap_or_default(),
+            _ => return self.page(self.node.machine.participants(query), &query.from),
+        };
+        page
+    }
+
+    /// Returns the holders and waiters of one resource.
+    fn resource_at(&self, path: &str) -> Option<ResourceParticipants<'_>> {
+        let query = ListParticipants::new(Selection::At(path.into()), Position::default());
+        self.node.machine.participants(&query).next()
     }
 
     /// Fills a page. It ends within a resource only if that resource alone fills it. So the participants of
@@ -153,12 +166,34 @@ impl Viewer<'_> {
     }
 
     /// Returns the first other sessions before the viewer's waiting request, and that request.
-    fn awaited(&self, found: &ResourceParticipants<'_>) -> Option<Vec<Participant>> {
+    fn awaited(&self, path: &str) -> Option<Vec<Participant>> {
+        let found = &self.resource_at(path)?;
         let is_own = |entry: &Participation| entry.session == self.session;
         let place = found.entries.iter().position(|entry| is_own(entry) && entry.role == Role::Waiter)?;
-        let others = found.entries[..place].iter().filter(|entry| !is_own(entry));
+        let own = &found.entries[place];
+        let others = found.entries[..place].iter().filter(|entry| !is_own(entry) && entry.item == own.item);
         let others = others.filter_map(|entry| self.row(found, entry)).take(MOST_AWAITED);
-        Some(others.chain(self.row(found, &found.entries[place])).collect())
+        Some(others.chain(self.row(found, own)).collect())
+    }
+
+    /// Returns the first watchers of a resource for whose acknowledgements writers have to wait.
+    fn late_watchers(&self, path: &str) -> Option<Vec<Participant>> {
+        let resource = self.resource_at(path)?.resource;
+        let late = |session| {
+            let duration = self.node.table.elapsed(self.leader.owed_event(self.node, session)?, self.now);
+            if duration.time < LATE {
+                return None;
+            }
+            let query = ListParticipants::new(Selection::Session(session), Position::new(path, resource, 0));
+            let found =
+                self.node.machine.participants(&query).next().filter(|found| found.resource == resource)?;
+            let watch = found.entries.iter().find(|entry| entry.role == Role::Watcher)?;
+            let mut row = self.row(&found, watch)?;
+            row.detail = "an unacknowledged event".into();
+            row.duration = duration;
+            Some(row)
+        };
+        Some(self.node.table.withheld().filter_map(late).take(MOST_AWAITED).collect())
     }
 
     /// Returns `None` for a session that has ended, and whose clean-up has not reached the resource yet.
@@ -170,13 +205,18 @@ impl Viewer<'_> {
         row.role = entry.role;
         row.detail.clone_from(&entry.detail);
         row.token = entry.token;
-        row.is_revoked = entry.is_revoked;
+        row.is_revoked = entry.is_revoked || (entry.role != Role::Watcher && self.is_expelled(entry.session));
         row.duration = match entry.since {
             Some(Since::Entry(index)) => self.node.table.elapsed(index, self.now),
             Some(Since::Time(time)) => Elapsed::known(self.now - time),
             _ => Elapsed::default(),
         };
         Some(row)
+    }
+
+    fn is_expelled(&self, session: SessionId) -> bool {
+        let is_given_up = self.node.table.session(session).is_some_and(|info| info.given_up);
+        is_given_up && self.node.machine.expulsion(session).is_some()
     }
 }
 

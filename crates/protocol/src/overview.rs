@@ -105,6 +105,9 @@ pub struct SessionSummary {
     /// Commands and queries per second at all servers, over the last 5 to 10 seconds. The count begins anew
     /// when the client connects to a leader.
     pub requests_per_second: f64,
+    /// Whether the cluster has given the session up, as after `atomix session end`. The session keeps its
+    /// grants until its timeout has passed.
+    pub is_ending: bool,
     extension: Extension,
 }
 
@@ -138,7 +141,8 @@ pub struct Participant {
     pub detail: String,
     /// The token or epoch of a grant.
     pub token: Option<Index>,
-    /// Whether the grant is revoked, but the holder has not given it back yet.
+    /// Whether the grant is revoked, but the holder has not given it back yet. That includes all grants and
+    /// waits of a session that ends because of an operator.
     pub is_revoked: bool,
     /// Time since the grant, or since the wait began.
     pub duration: Elapsed,
@@ -191,6 +195,8 @@ pub enum Selection {
     Awaited(String),
     /// All that one session holds, waits for and watches.
     Session(SessionId),
+    /// The first [`MOST_AWAITED`] watchers of one resource that are late with the acknowledgement of an event.
+    LateWatchers(String),
 }
 
 impl Selection {
@@ -198,7 +204,10 @@ impl Selection {
     #[must_use]
     pub fn path(&self) -> Option<&str> {
         match self {
-            Selection::Below(path) | Selection::At(path) | Selection::Awaited(path) => Some(path),
+            Selection::Below(path)
+            | Selection::At(path)
+            | Selection::Awaited(path)
+            | Selection::LateWatchers(path) => Some(path),
             Selection::Session(_) => None,
         }
     }
@@ -262,11 +271,14 @@ pub struct Page<T, P> {
     pub rows: Vec<T>,
     /// Where the next page begins. `None` on the last page.
     pub next: Option<P>,
+    /// Whether the list leaves out what the caller has no right to see. It does not tell that there is such a
+    /// row.
+    pub is_filtered: bool,
 }
 
 impl<T, P> Default for Page<T, P> {
     fn default() -> Self {
-        Page { rows: Vec::new(), next: None }
+        Page { rows: Vec::new(), next: None, is_filtered: false }
     }
 }
 
@@ -315,8 +327,9 @@ mod tests {
             requests_per_second: 2.0,
             ..SessionSummary::default()
         };
-        let page = Page { rows: vec![row], next: Some(SessionId(8)) };
-        let golden = b"\0\x01\x07\x01\x01n\x01\x01a\0\0\x03\0\0\x05\0\0\x09\0\0\0\0\0\0\0\x40\0\x01\x08";
+        let page = Page { rows: vec![row], next: Some(SessionId(8)), is_filtered: true };
+        let golden =
+            b"\0\x01\x07\x01\x01n\x01\x01a\0\0\x03\0\0\x05\0\0\x09\0\0\0\0\0\0\0\x40\0\0\x01\x08\x01";
         assert_eq!(page.encode()[..], *golden);
         assert_eq!(Page::decode(&page.encode()), Some(page));
         let of_earlier_server = codec::to_bytes(&OperationStatus::Malformed);
@@ -331,6 +344,7 @@ mod tests {
             (Selection::At("/".into()), b"\x29\x01\x01/\x02/b\x04\x05"),
             (Selection::Awaited("/".into()), b"\x29\x02\x01/\x02/b\x04\x05"),
             (Selection::Session(SessionId(7)), b"\x29\x03\x07\x02/b\x04\x05"),
+            (Selection::LateWatchers("/".into()), b"\x29\x04\x01/\x02/b\x04\x05"),
         ] {
             let query = ListParticipants::new(selection, from.clone());
             assert_eq!(query.encode()[..], *golden);
@@ -346,8 +360,8 @@ mod tests {
             client: client(),
             ..Participant::default()
         };
-        let page = Page::<_, Position> { rows: vec![row], next: None };
-        let golden = b"\0\x01\x02/p\x01k\x01\x01d\x01\x06\0\0\0\x01\x07\x01\x01n\x01\x01a\0\0\0\0";
+        let page = Page::<_, Position> { rows: vec![row], ..Page::default() };
+        let golden = b"\0\x01\x02/p\x01k\x01\x01d\x01\x06\0\0\0\x01\x07\x01\x01n\x01\x01a\0\0\0\0\0";
         assert_eq!(page.encode()[..], *golden);
         assert_eq!(Page::decode(&page.encode()), Some(page));
         assert_eq!(codec::from_bytes(&[9]), Ok(Role::Other));

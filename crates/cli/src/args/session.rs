@@ -22,7 +22,7 @@ Examples:
 
 `client` is the name that a certificate or a token has proved, and `address` is what the servers saw. The last column is what the client reports
 of itself: no server has verified it. `requests/s` counts the commands and queries of the last 5 to 10 seconds. `heard` is the time since the leader
-last heard the client. The session of this command is left out.")]
+last heard the client; `ending` marks a session that the cluster has given up. The session of this command is left out.")]
     List {
         #[command(flatten)]
         look: ClusterQuery,

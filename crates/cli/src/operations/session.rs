@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::args::{ClusterQuery, Session, SessionOrder};
 use crate::client::session;
-use crate::exit::{Result, failure, say};
+use crate::exit::{Result, failure, note, say};
 use crate::output::clients::{
     CLIENT_HEADS, activity, client_cells, client_json, client_name, elapsed, elapsed_ms, json_line,
     participant_json,
@@ -32,7 +32,13 @@ async fn list(
 ) -> Result {
     let mut sessions = session::with(cluster, async |atomix| {
         let own = atomix.session().await?.id();
-        let mut sessions = atomix.sessions().await.map_err(explain_version)?;
+        let (mut sessions, are_all) =
+            tokio::try_join!(atomix.sessions(), atomix.sees_all_sessions()).map_err(explain_version)?;
+        if !are_all {
+            note(
+                "these are only the sessions of this client's name: all others need the right `manage` at /",
+            );
+        }
         sessions.retain(|summary| summary.client.session != own);
         Ok(sessions)
     })
@@ -80,7 +86,8 @@ fn rate(summary: &SessionSummary) -> String {
 }
 
 fn heard(summary: &SessionSummary) -> String {
-    summary.silence.map_or("not connected".into(), |silence| format!("{} ago", rough(silence)))
+    let heard = summary.silence.map_or("not connected".into(), |silence| format!("{} ago", rough(silence)));
+    if summary.is_ending { heard + " (ending)" } else { heard }
 }
 
 pub(crate) fn as_json(summary: &SessionSummary) -> Value {
@@ -91,6 +98,7 @@ pub(crate) fn as_json(summary: &SessionSummary) -> Value {
         "age_is_lower_bound": summary.age.is_lower_bound,
         "timeout_ms": milliseconds(summary.timeout),
         "silence_ms": summary.silence.map(milliseconds),
+        "ending": summary.is_ending,
         "commands": summary.commands,
         "requests_per_second": (summary.requests_per_second * 100.0).round() / 100.0,
     })

@@ -12,6 +12,7 @@ use crate::exit::{Exit, Result, ensure, say};
 use crate::output::table::Table;
 use crate::output::text::{escape, name, shown, typed};
 use crate::process::job::{self, Grant};
+use crate::resources::holders::Awaited;
 
 /// A membership does not expire while its client recovers. It ends only if it is removed, or if another
 /// process joins with the same id.
@@ -46,10 +47,13 @@ pub(crate) async fn run(args: Group) -> Result<u8> {
             let data = typed(&data, json)?;
             let request = async |atomix: &Atomix| {
                 let group: AnyGroup = atomix.get(&at.path).await?;
-                let member = match id {
-                    Some(id) => group.join_as(&id, &data).await?,
-                    None => group.join_with(&data).await?,
+                let join = async {
+                    match &id {
+                        Some(id) => group.join_as(id, &data).await,
+                        None => group.join_with(&data).await,
+                    }
                 };
+                let member = Awaited::Watchers.announced(atomix, &at.path, join).await?;
                 let id = member.id().to_owned();
                 let path = at.path.clone();
                 Ok((group, vec![("ATOMIX_MEMBER_ID", Some(id)), ("ATOMIX_GROUP_PATH", Some(path))]))

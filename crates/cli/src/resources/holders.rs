@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use atomix::overview::{Elapsed, Participant, Role};
+use atomix::overview::{Elapsed, Participant, Role, Wait};
 use atomix::resource::ResourceHandle;
+use atomix::resource::text::shell_word;
 use atomix::{Atomix, Error, ResourceError};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -15,6 +16,7 @@ use crate::client::session;
 use crate::exit::{Failure, Result, failure, note, say};
 use crate::output::clients::{activity, elapsed, json_line, participant_json, participant_table};
 use crate::output::stderr;
+use crate::output::text::name;
 
 /// Most lines of holders and waiters in the status of a resource.
 const STATUS_LINES: usize = 100;
@@ -22,8 +24,8 @@ const STATUS_LINES: usize = 100;
 const NAMED: usize = 3;
 /// Time after which a command says that it waits. A shorter wait is not worth a line in a job's log.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// How often a command looks for its request among the waiters. A slow cluster may not have applied it yet.
-const LOOKS: u32 = 5;
+/// Longest time between two attempts to learn what a command waits for.
+const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 
 /// Runs `atomix holders`.
 pub(crate) async fn run(Holders { under, look, sort, limit }: &Holders) -> Result {
@@ -86,7 +88,7 @@ impl Named {
         if rest.is_empty() {
             return text;
         }
-        let path = crate::output::text::name(&first.path);
+        let path = name(&shell_word(&first.path));
         format!("{text}\nand {} more: see `atomix holders {path}`", rest.len())
     }
 
@@ -122,33 +124,80 @@ impl At {
     }
 }
 
-/// Runs a request that may wait at a path. If it does, says once for which clients.
-pub(crate) async fn announced<T>(atomix: &Atomix, path: &str, request: impl Future<Output = T>) -> T {
-    tokio::select! {
-        biased;
-        result = request => result,
-        never = announce(atomix, path) => match never {},
+/// What a command may wait for.
+#[derive(Clone, Copy)]
+pub(crate) enum Awaited {
+    /// Its turn among the waiters of a resource.
+    Turn,
+    /// The acknowledgements of the resource's watchers.
+    Watchers,
+    /// The release of the resource by all its holders.
+    Release,
+}
+
+impl Awaited {
+    /// Runs a request that may wait at a path. If it does, says once for which clients.
+    pub(crate) async fn announced<T>(
+        self,
+        atomix: &Atomix,
+        path: &str,
+        request: impl Future<Output = T>,
+    ) -> T {
+        tokio::select! {
+            biased;
+            result = request => result,
+            never = self.announce(atomix, path) => match never {},
+        }
+    }
+
+    /// Failures stay silent here, because the request reports those that matter.
+    async fn announce(self, atomix: &Atomix, path: &str) -> Infallible {
+        let mut pause = PATIENCE;
+        loop {
+            sleep(pause).await;
+            // A slow cluster may not have applied the request yet.
+            if let Ok(Some(line)) = self.describe(atomix, path).await {
+                stderr::tell(format_args!("{line}"));
+                return std::future::pending().await;
+            }
+            pause = LONGEST_PAUSE.min(2 * pause);
+        }
+    }
+
+    /// Returns `None` if the cluster knows of no such wait.
+    async fn describe(self, atomix: &Atomix, path: &str) -> Result<Option<String>, Error> {
+        let (what, others) = match self {
+            Awaited::Turn => {
+                let Some(Wait { request, ahead, .. }) = atomix.wait_at(path).await? else { return Ok(None) };
+                let what = if request.detail.is_empty() { "its turn" } else { &request.detail };
+                let line = format!("waiting for {what} at {path}");
+                return Ok(Some(if ahead.is_empty() {
+                    line
+                } else {
+                    format!("{line}: {}", in_words(&ahead))
+                }));
+            }
+            Awaited::Watchers => ("the watchers", atomix.late_watchers(path).await?),
+            Awaited::Release => ("the release", holders(atomix, path).await?),
+        };
+        Ok((!others.is_empty()).then(|| format!("waiting for {what} of {path}: {}", in_words(&others))))
     }
 }
 
-/// Failures stay silent here, because the request reports those that matter.
-async fn announce(atomix: &Atomix, path: &str) -> Infallible {
-    for look in 0..LOOKS {
-        sleep(PATIENCE * (1 << look)).await;
-        match atomix.awaited_at(path).await {
-            Ok(Some(before)) if before.is_empty() => stderr::tell(format_args!("waiting at {path}")),
-            Ok(Some(before)) => stderr::tell(format_args!("waiting at {path}, where {}", in_words(&before))),
-            Ok(None) | Err(_) => continue,
-        }
-        break;
-    }
-    std::future::pending().await
+/// Runs a request that may wait for its turn at a path. If it does, says once for which clients.
+pub(crate) async fn announced<T>(atomix: &Atomix, path: &str, request: impl Future<Output = T>) -> T {
+    Awaited::Turn.announced(atomix, path, request).await
+}
+
+async fn holders(atomix: &Atomix, path: &str) -> Result<Vec<Participant>, Error> {
+    let mut found = atomix.participants_at(path).await?;
+    found.retain(|participant| participant.role == Role::Holder);
+    Ok(found)
 }
 
 /// Returns the holders of a resource in words, if the cluster names them at once.
 pub(crate) async fn holders_in_words(atomix: &Atomix, path: &str) -> Option<String> {
-    let mut found = timeout(session::COURTESY, atomix.participants_at(path)).await.ok()?.ok()?;
-    found.retain(|participant| participant.role == Role::Holder);
+    let found = timeout(session::COURTESY, holders(atomix, path)).await.ok()?.ok()?;
     (!found.is_empty()).then(|| in_words(&found))
 }
 

@@ -9,6 +9,7 @@ use crate::client::session;
 use crate::exit::{Result, bail, ensure, failure, print, say};
 use crate::output::text::name;
 use crate::process::cluster::POLL;
+use crate::resources::holders::Awaited;
 
 /// Runs `atomix delete`.
 pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
@@ -19,14 +20,18 @@ pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
         let deleted = atomix.delete_forced(path).await?;
         ensure(deleted != Deleted::NotThere, nothing_at(path))?;
         let begin = Instant::now();
-        while deleted != Deleted::Gone && atomix.exists(path).await?.is_some() {
-            if begin.elapsed() > cluster.timeout {
-                let end = "it goes at the end of the holder's session, which `atomix revoke` brings about";
-                bail!(OutcomeUnknown, "{path} is revoked, but its holder has not released it: {end}");
+        let release = async {
+            while deleted != Deleted::Gone && atomix.exists(path).await?.is_some() {
+                if begin.elapsed() > cluster.timeout {
+                    let end =
+                        "it goes at the end of the holder's session, which `atomix revoke` brings about";
+                    bail!(OutcomeUnknown, "{path} is revoked, but its holder has not released it: {end}");
+                }
+                tokio::time::sleep(POLL).await;
             }
-            tokio::time::sleep(POLL).await;
-        }
-        Ok(())
+            Ok(())
+        };
+        Awaited::Release.announced(atomix, path, release).await
     })
     .await
 }

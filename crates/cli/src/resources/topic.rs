@@ -1,11 +1,14 @@
 //! `atomix topic`.
 
+use atomix::Atomix;
 use atomix::messaging::{Delivery, DistributedTopic, Messages};
 use atomix::resource::encoding::Any;
 
 use crate::args::{ResourceQuery, Topic, ValueAt};
+use crate::client::session;
 use crate::exit::{Result, failure, print};
 use crate::output::text::{field, read};
+use crate::resources::holders::Awaited;
 
 type AnyTopic = DistributedTopic<Any>;
 
@@ -16,12 +19,21 @@ pub(crate) async fn run(args: Topic) -> Result {
             let message = read(value.as_deref(), None, json)?;
             let delivery = if atomic { Delivery::Atomic } else { Delivery::Sequential };
             let late = "not all subscribers have answered in time; the message may have been sent";
-            let publish = async |topic: AnyTopic| {
+            let publish = async |atomix: &Atomix| {
+                let topic = atomix.get::<AnyTopic>(&at.path).await?.with(delivery);
+                let sent = async {
+                    let sent = topic.publish(&message);
+                    if atomic {
+                        Awaited::Watchers.announced(atomix, &at.path, sent).await
+                    } else {
+                        sent.await
+                    }
+                };
                 // A subscriber that does not answer can delay an atomic message for long.
-                let sent = tokio::time::timeout(at.cluster.timeout, topic.with(delivery).publish(&message));
+                let sent = tokio::time::timeout(at.cluster.timeout, sent);
                 Ok(sent.await.map_err(|_| failure!(OutcomeUnknown, "{late}"))?.map(print)?)
             };
-            at.open(publish).await
+            session::with(&at.cluster, publish).await
         }
         Topic::Follow(ResourceQuery { at, json }) => {
             let open = async |topic: AnyTopic| Ok(topic.on_message().await?);

@@ -1,11 +1,16 @@
 //! Operators see clients, holders and waiters: `atomix session`, `atomix holders`, and `status` of a resource.
 
+use std::time::{Duration, Instant};
+
+use atomix::Atomix;
 use atomix_cli::cluster::until;
+use futures_util::future::join_all;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::process::Process;
 use crate::support::run::WAIT;
-use crate::support::servers::served;
+use crate::support::servers::{cluster, served};
 use crate::support::shell::Shell;
 
 /// Starts a command whose job runs until the test ends.
@@ -76,8 +81,8 @@ async fn each_kind_of_resource_names_its_holders_and_waiters() {
     let mut late = shell.start("latch wait /a/latch --count 1");
     candidate.says("holds the leadership").await;
     next.says("holds 2 permits").await;
-    party.says("waiting at /a/barrier").await;
-    late.says("waiting at /a/latch").await;
+    party.says("waiting for the other parties at /a/barrier").await;
+    late.says("waiting for the opening at /a/latch").await;
 
     let expected = json!([
         ["/a/barrier", "waiter", "the other parties", party.pid()],
@@ -106,5 +111,108 @@ async fn each_kind_of_resource_names_its_holders_and_waiters() {
     }
     assert_eq!(shell.out("latch status /a/latch --json").await, "{\"count\":1,\"left\":1,\"waiting\":1}\n");
     shell.run("holders /a//b").await.check(2, &["not a path"]);
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
+async fn commands_that_wait_for_a_worker_a_watcher_or_a_release_name_it() {
+    let (cluster, shell) = served().await;
+    let first = holding(&shell, "lock run /job --label stopped").await;
+    let mut follower = shell.start("topic follow /news --label follower");
+    let mut watcher = shell.start("group watch /group --label watcher");
+    let mut idle = shell.start("tasks run /mails --label worker --session-timeout 1m -- sleep 60");
+    follower.says("following").await;
+    watcher.says("watching").await;
+    idle.says("waiting for a task at /mails").await;
+    for process in [&first, &follower, &watcher] {
+        process.signal(Signal::STOP);
+    }
+    let commands = [
+        ("tasks submit /mails mail --outcome", "label worker) holds task "),
+        ("topic publish /news hello --atomic", "label follower) has an unacknowledged event"),
+        ("group join /group -- true", "label watcher) has an unacknowledged event"),
+        ("delete /job --force", "label stopped) holds the lock (revoked)"),
+    ];
+    for (mut process, words) in commands.map(|(line, words)| (shell.start(line), words)) {
+        process.says(words).await;
+    }
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
+async fn revoked_grants_and_ending_sessions_are_marked() {
+    let (cluster, shell) = served().await;
+    let mut holders = Vec::new();
+    for _ in 0..3 {
+        let holder = holding(&shell, "semaphore run /permits --permits 3").await;
+        holder.signal(Signal::STOP);
+        holders.push(holder);
+    }
+    let found = shell.json("holders --json").await;
+    let [revoked, ended] = [0, 1].map(|place| &found[place]["session"]);
+    shell.out(&format!("revoke /permits --session {revoked} --no-wait")).await;
+    shell.out(&format!("session end {ended} --no-wait")).await;
+    let found = shell.json("holders --json").await;
+    assert_eq!([0, 1, 2].map(|place| found[place]["revoked"].clone()), [true, true, false], "{found}");
+    let sessions = shell.json("session list --json").await;
+    assert_eq!([0, 1, 2].map(|place| sessions[place]["ending"].clone()), [false, true, false], "{sessions}");
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
+async fn a_client_learns_that_its_rights_hide_sessions_and_paths() {
+    let (cluster, mut shell) = served().await;
+    for name in ["operator", "billing"] {
+        shell.write(name, shell.out(&format!("permit token add {name}")).await);
+    }
+    shell.export("ATOMIX_TOKEN_FILE", "operator");
+    shell.out("permit add operator manage / --and billing own /billing").await;
+    let _secret = holding(&shell, "lock run /secret --label hidden").await;
+    let _own = holding(&shell, "lock run /billing/job --token-file billing").await;
+    let all = shell.run("session list").await;
+    assert_eq!((all.out.lines().count(), all.err.as_str()), (3, ""), "{all:?}");
+    let hidden = shell.json("holders /secret --json").await[0]["session"].clone();
+
+    shell.export("ATOMIX_TOKEN_FILE", "billing");
+    let own = shell.run("session list").await;
+    own.check(0, &["only the sessions of this client's name"]);
+    assert!(own.out.lines().count() == 2 && !own.out.contains("hidden"), "{own:?}");
+    shell.run(&format!("session show {hidden}")).await.check(1, &["`manage` at /"]);
+    shell.run("holders").await.check(1, &["read"]);
+    assert_eq!(shell.out("holders /billing").await.lines().count(), 2);
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "prints times; run it with `--ignored --nocapture`"]
+async fn lists_of_200_clients_with_10_000_locks() {
+    let (cluster, all) = cluster(3).await;
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", &all);
+    let mut clients = Vec::new();
+    for client in 0..200 {
+        let builder = Atomix::builder().label(format!("worker {client}"));
+        let builder = builder.session_timeout(Duration::from_secs(60));
+        let atomix = builder.connect(cluster.addresses()).await.expect("connected");
+        let hold = async |lock| {
+            let lock = atomix.lock(&format!("/jobs/{client}/{lock}")).await.expect("opened");
+            lock.lock().await.expect("granted")
+        };
+        let guards = join_all((0..50).map(hold)).await;
+        clients.push((atomix, guards));
+    }
+    let session = clients[7].0.session().await.expect("a session").id();
+    for (line, lines) in [
+        ("session list --sort rate", 201),
+        (&format!("session show {session}"), 65),
+        ("lock status /jobs/7/7", 4),
+        ("holders /jobs/7", 51),
+        ("holders --sort duration --limit 10", 11),
+        ("holders", 10_001),
+    ] {
+        let begin = Instant::now();
+        assert_eq!(shell.out(line).await.lines().count(), lines, "{line}");
+        println!("{:>5} ms  atomix {line}", begin.elapsed().as_millis());
+    }
     cluster.stop().await.expect("stopped");
 }

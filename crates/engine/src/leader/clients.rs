@@ -87,6 +87,11 @@ impl Leader {
         Some(node.links.client(self.link_of(session)?)?.traffic)
     }
 
+    /// Returns the first event whose writer waits for the acknowledgement of a session.
+    pub(crate) fn owed_event(&self, node: &Node, session: SessionId) -> Option<Index> {
+        self.deliveries.first_atomic(&node.table, session)
+    }
+
     /// Adds the queries of a link that only reads to the traffic of their session.
     pub(crate) fn on_query_count(&self, node: &mut Node, count: QueryCount) {
         if let Some(client) = self.link_of(count.session).and_then(|id| node.links.client_mut(id)) {

@@ -80,7 +80,11 @@ impl Node {
     }
 
     /// Closes a link whose other end violated the protocol.
-    pub(crate) fn reject(&mut self, id: LinkId, detail: String) {
+    pub(crate) fn reject(&mut self, id: LinkId, mut detail: String) {
+        let session = self.links.client(id).and_then(|client| client.session.or(client.reads_as));
+        if let Some(client) = session.and_then(|session| self.table.client(session)) {
+            detail = format!("{detail}; the link has session {} of {client}", client.session);
+        }
         self.stats.frames_refused += 1;
         self.notice(Notice::Refused { link: id, detail });
         self.close(id);

@@ -8,6 +8,8 @@ use atomix_engine::{Notice, Options};
 use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
 use atomix_protocol::client::Consistency;
+use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
+use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::introduction::Introduction;
 use atomix_protocol::overview::{
     Elapsed, ListParticipants, ListSessions, Page, Participant, Position, Role, Selection, SessionSummary,
@@ -17,6 +19,7 @@ use atomix_resource::prelude::{CommandContext, Participants, resource};
 use atomix_resource::{Registry, Resource};
 use atomix_session::CLIENTS as LEVEL;
 use atomix_session::core::Core;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::support::access_rules::{FORBIDDEN, Open, certificate};
@@ -241,7 +244,9 @@ fn rights_decide_which_sessions_and_resources_a_client_sees() {
     );
     assert_eq!(world.below(billing, "/billing")[0].client.name.as_deref(), Some("operator"));
     let secret = || "/secret".to_owned();
-    for selection in [Selection::Below("/".into()), Selection::At(secret()), Selection::Awaited(secret())] {
+    let of_secret =
+        [Selection::At, Selection::Awaited, Selection::LateWatchers].map(|select| select(secret()));
+    for selection in of_secret.into_iter().chain([Selection::Below("/".into())]) {
         let query = ListParticipants::new(selection, Position::default()).encode();
         assert_eq!(world.query(billing, query, Consistency::Linearizable), FORBIDDEN);
     }
@@ -324,14 +329,36 @@ fn promoted_candidates_keep_their_durations_and_watches_show_in_their_session() 
 }
 
 #[test]
+fn a_revoked_grant_shows_as_revoked_and_waiters_keep_their_durations() {
+    let mut world = current(|_| ());
+    let clients = ["holder", "other"].map(|label| world.labelled("service", label));
+    for client in [clients[0], clients[0], clients[1]] {
+        world.acquire(client, "/job");
+        world.run(2 * SECOND);
+    }
+    let configuration = Bytes::from_static(&[0; 5]);
+    let order = OpenResource {
+        path: "/job".into(),
+        kind: REVOCATIONS.into(),
+        configuration,
+        sharing: Sharing::Shared,
+    };
+    world.command(clients[1], Envelope::Open(order).encode()).expect("applied");
+    let found = world.below(clients[1], "/job");
+    let rows = Vec::from_iter(found.iter().map(|it| (label(it), it.is_revoked, seconds(it.duration))));
+    let expected =
+        [(Some("holder"), true, Some(6)), (Some("other"), false, Some(2)), (Some("holder"), false, Some(4))];
+    assert_eq!(rows, expected);
+}
+
+#[test]
 fn a_programs_own_resource_takes_part_and_its_panic_does_no_harm() {
     let mut world = current(|_| ());
     let guest = world.labelled("guest", "");
     let instance = world.open(guest, Hall::KIND, "/hall").instance;
     let enter = atomix_protocol::envelope::Operation { instance, number: 1 };
     for seats in 1..=2 {
-        let command =
-            atomix_protocol::envelope::Envelope::encode_operation(&enter, &[0u8; 0]).expect("it encodes");
+        let command = Envelope::encode_operation(&enter, &[0u8; 0]).expect("it encodes");
         world.command(guest, command).expect("applied");
         let found = world.below(guest, "/");
         assert_eq!((found.len(), found[0].kind.as_str(), found[0].detail.len()), (seats, "test/hall", 200));

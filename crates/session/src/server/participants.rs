@@ -32,6 +32,8 @@ pub struct Participation {
     pub role: Role,
     /// What the session holds or waits for.
     pub detail: String,
+    /// The item that the session holds or waits for, if the resource has several.
+    pub item: Option<u64>,
     /// The token of a grant.
     pub token: Option<Index>,
     /// Whether the grant is revoked, and not given back yet.
@@ -107,6 +109,7 @@ impl Participants {
             session,
             role,
             detail,
+            item: None,
             token: None,
             is_revoked: false,
             since: None,
@@ -127,6 +130,13 @@ impl Participation {
     /// Sets what the session holds or waits for, in a few words. Operators see the first 200 bytes.
     pub fn detail(&mut self, detail: impl AsRef<str>) -> &mut Self {
         self.detail = cut(detail.as_ref()).into();
+        self
+    }
+
+    /// Sets the item that the session holds or waits for, such as the id of a task. A waiter then counts as
+    /// waiting only for the participants with the same item.
+    pub fn item(&mut self, item: u64) -> &mut Self {
+        self.item = Some(item);
         self
     }
 

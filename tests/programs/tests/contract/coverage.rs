@@ -16,6 +16,7 @@ const SOURCES: &[&str] = &[
     "atomix/src/atomix/mod.rs",
     "atomix/src/atomix/revoking.rs",
     "atomix/src/families.rs",
+    "atomix/src/overview.rs",
     "resource/src/client/value_watch.rs",
     "resource/src/permissions/handle.rs",
     "resource/src/client/stream",

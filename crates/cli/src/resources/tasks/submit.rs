@@ -12,6 +12,7 @@ use crate::args::{Submission, Submit, ValueAt};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note, say, try_write};
 use crate::output::text::{read, typed};
+use crate::resources::holders::announced;
 
 /// Most bytes of the lines that are submitted together. They fit into one command, so the queue adds all of
 /// them or none.
@@ -39,7 +40,7 @@ pub(super) async fn run(args: &Submit) -> Result {
     session::with(&at.cluster, async |atomix| {
         let tasks = settings::open(atomix, &at.path, &args.settings).await?;
         if args.outcome {
-            return await_outcome(&tasks, &task).await;
+            return announced(atomix, &at.path, await_outcome(&tasks, &task)).await;
         }
         // Servers of all versions know this operation.
         if !args.long && args.options == Submission::default() {

@@ -9,7 +9,7 @@ impl Queue {
         for (id, owner) in &self.owners {
             let Some(grant) = self.grants.get(owner) else { continue };
             let late = if self.in_hand.contains_key(id) { "" } else { ", late" };
-            let holder = list.holder(owner.session).detail(format!("task {id}{late}"));
+            let holder = list.holder(owner.session).detail(format!("task {id}{late}")).item(id.0);
             if let Some(lease) = grant.lease {
                 holder.token(lease.token).since_time(lease.since);
             } else if let Some(time) = grant.handed_out {
@@ -19,7 +19,8 @@ impl Queue {
         self.takers.list_in(list, |()| "a task");
         for (id, submitter) in &self.submitters {
             let task = self.in_hand.get(id).or_else(|| self.waiting.tasks().get(id));
-            let waiter = list.waiter(submitter.session).detail(format!("the outcome of task {id}"));
+            let waiter =
+                list.waiter(submitter.session).detail(format!("the outcome of task {id}")).item(id.0);
             match task.and_then(|task| task.details.added) {
                 Some(added) => waiter.since_time(added),
                 // Until the queue is extended, the id of a task is the index of its entry.

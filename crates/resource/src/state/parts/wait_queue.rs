@@ -44,7 +44,7 @@ pub struct WaitQueue<T: Clone> {
     arrivals: Arrivals,
 }
 
-/// When the commands that [`WaitQueue::promote`] has moved began to wait. For the others, that is their place.
+/// When the commands that have changed their places began to wait. For the others, that is their place.
 ///
 /// Only operators see this. It is no part of the replicated state, because released snapshots have no room for
 /// it.
@@ -145,6 +145,7 @@ impl<T: Clone> WaitQueue<T> {
         commands.sort_by_key(|(command, _)| command.session == session);
         for (place, (command, wants)) in places.into_iter().zip(commands) {
             if let Some((before, _)) = self.places.get_mut(&command) {
+                self.arrivals.0.entry(command).or_insert(*before);
                 *before = place;
             }
             self.queue.insert(place, (command, wants));

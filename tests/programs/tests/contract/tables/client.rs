@@ -86,6 +86,13 @@ pub(super) fn management() -> Table {
             calls exists: atomix.exists(&x.path).await?;
             calls keys: atomix.keys(&x.path).await?;
             calls sizes: atomix.sizes(&x.path).await?;
+            calls sessions: atomix.sessions().await?;
+            calls sees_all_sessions: atomix.sees_all_sessions().await?;
+            calls session_details: atomix.session_details(atomix.session().await?.id()).await?;
+            calls participants: atomix.participants(&x.path).await?;
+            calls participants_at: atomix.participants_at(&x.path).await?;
+            calls wait_at: atomix.wait_at(&x.path).await?;
+            calls late_watchers: atomix.late_watchers(&x.path).await?;
             calls keys_of: atomix.keys_of::<DistributedCountDownLatch>(&x.path).await?;
         }
     })

@@ -25,6 +25,7 @@ use crate::exit::{Exit, Failure, Result, bail};
 use crate::output::stderr;
 use crate::process::job;
 use crate::process::signals::Signals;
+use crate::resources::holders::announced;
 
 /// Time before a worker asks again after an error.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ pub(super) async fn run_one(
         let taken = tokio::select! {
             biased;
             _ = signals.next() => bail!(Interrupted, "interrupted"),
-            taken = take(&tasks, wait) => taken,
+            taken = announced(&atomix, &at.path, take(&tasks, wait)) => taken,
         };
         let task = match taken {
             Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) if legacy::suffices(handler) => {
