@@ -14,8 +14,6 @@ pub(crate) struct AckTimer {
     running: Option<(Index, LocalTime)>,
     /// Duration of the last completed measurement.
     last: Duration,
-    /// End of that measurement.
-    ended: LocalTime,
 }
 
 impl AckTimer {
@@ -28,7 +26,6 @@ impl AckTimer {
     pub(crate) fn on_durable(&mut self, now: LocalTime, durable: Index, sent: Index) {
         let Some((_, since)) = self.running.filter(|(index, _)| *index <= durable) else { return };
         self.last = now.since(since);
-        self.ended = now;
         self.running = (sent > durable).then_some((sent, now));
     }
 
@@ -49,12 +46,8 @@ impl AckTimer {
         self.last.max(self.running_for(now))
     }
 
-    /// The same, without an acknowledgement that arrived more than `age` ago.
-    pub(crate) fn recent_lag(&self, now: LocalTime, age: Duration) -> Duration {
-        if now.since(self.ended) <= age { self.lag(now) } else { self.running_for(now) }
-    }
-
-    fn running_for(&self, now: LocalTime) -> Duration {
+    /// Returns how long the next acknowledgement has taken so far.
+    pub(crate) fn running_for(&self, now: LocalTime) -> Duration {
         self.running.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }
 }

@@ -18,6 +18,8 @@ use crate::server::Server;
 const VOTES: u32 = 2;
 /// Limit on that wait, in multiples of the time for the write before. One slow write makes no slow disk.
 const EARLIER_WRITES: u32 = 4;
+/// Limit on that wait, in multiples of the longest election timeout. The disks may have recovered meanwhile.
+const LONGEST_WAIT: u32 = 20;
 
 /// How a server waits for the election of its term.
 #[derive(Debug, Default)]
@@ -60,10 +62,9 @@ impl Server {
             // this server campaigns before it. Any other candidate wins first, and its heartbeat ends that.
             return self.timers.hasten_election(now, &self.config, &mut self.rng);
         }
+        let longest = self.config.election_timeout.1;
         let wait = (took * VOTES).min(self.last_write * EARLIER_WRITES);
-        let wait = wait.max(took.min(self.config.election_timeout.1));
-        self.leader_view.patience.until = now + wait;
-        // What is left of the election timeout is random, and keeps the servers apart.
-        self.timers.election = self.timers.election.max(now) + wait;
+        // The random election timeouts go on meanwhile, and keep the servers apart afterwards.
+        self.leader_view.patience.until = now + wait.clamp(took.min(longest), longest * LONGEST_WAIT);
     }
 }

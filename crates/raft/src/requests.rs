@@ -82,8 +82,8 @@ impl Raft {
         };
         let configuration = target.unwrap_or_else(|_| current.clone());
         let leader = self.as_leader();
-        let answers = |id| leader.is_some_and(|leader| leader.answers(&self.server, now, id));
-        let tolerance = |configuration: &Configuration| quorum::tolerance(configuration, answers);
+        let works = |id| leader.is_some_and(|leader| leader.is_working(&self.server, now, id));
+        let tolerance = |configuration: &Configuration| quorum::tolerance(configuration, works);
         let during = joint(current, &configuration).map(|joint| tolerance(&joint));
         let before = tolerance(current);
         let after = tolerance(&configuration);

@@ -249,6 +249,15 @@ impl Storage for RedbStorage {
         self.run(|this| this.shared.has_room())
     }
 
+    fn probe(&mut self) -> Result<bool, StorageError> {
+        // The commit of an empty transaction writes and syncs the header of the database.
+        match self.run(|this| this.shared.write(0, |_| Ok(()))) {
+            Ok(()) => Ok(true),
+            Err(StorageError::Full(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         Ok(Box::new(self.run(|this| Ok(RedbSnapshotWriter::new(this.shared.clone(), this.list.clone())))?))
     }

@@ -72,27 +72,24 @@ fn bare_consensus() {
     check(Profile::Core, 0..20);
 }
 
-/// `ATOMIX_SEEDS=A..B` runs others.
+/// Every fourth seed has whole servers. `ATOMIX_SEEDS=A..B` runs others.
 #[test]
-fn d6_slow_and_hung_disks_do_not_stop_the_cluster() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..12".into());
+fn d6_ordinary_seeds_have_slow_and_hung_disks() {
+    use sim::Class::{AllDisksSlow, LastingHungDisks, LastingSlowDisks};
+    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "20..36".into());
     let (first, end) = seeds.split_once("..").expect("A..B");
     let mut coverage = sim::Coverage::default();
+    let mut violations = Vec::new();
     for seed in first.parse().expect("a number")..end.parse().expect("a number") {
         let profile = if seed % 4 == 0 { Profile::Full } else { Profile::Core };
         let report = sim::run(seed, &Options::new(profile));
-        if let Some(violation) = report.violation {
-            println!("{violation}");
-        }
+        violations.extend(report.violation.map(|violation| violation.to_string()));
         coverage.add(&report.coverage);
     }
-    println!(
-        "slow {} hung {} all {} lost {}",
-        coverage.faults(sim::Class::LastingSlowDisks),
-        coverage.faults(sim::Class::LastingHungDisks),
-        coverage.faults(sim::Class::AllDisksSlow),
-        coverage.occurrences(sim::Situation::LeaderLostOnSlowDisks)
-    );
+    let counts = [AllDisksSlow, LastingSlowDisks, LastingHungDisks].map(|class| coverage.faults(class));
+    println!("{counts:?}");
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(counts.iter().all(|count| *count > 0), "never met: {counts:?}");
 }
 
 #[test]

@@ -36,9 +36,9 @@ impl Leader {
         for id in promoted(current, target) {
             self.check_caught_up(server, now, id)?;
         }
-        // If no quorum of the new voters answers, the change would stop the cluster as soon as it begins.
+        // If no quorum of the new voters works, the change would stop the cluster as soon as it begins.
         let Tolerance { voters, quorum, answering, .. } =
-            quorum::tolerance(target, |id| self.answers(server, now, id));
+            quorum::tolerance(target, |id| self.is_working(server, now, id));
         if answering < quorum {
             return Err(ChangeRefused::NoQuorum { answering, voters });
         }

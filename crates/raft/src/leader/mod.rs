@@ -17,11 +17,16 @@ use atomix_protocol::election::ElectionCause;
 use atomix_protocol::{Entry, EntryKind, Index, LocalTime, Round, ServerId};
 
 use crate::lease::Lease;
-use crate::progress::Progress;
+use crate::progress::{Mode, Progress};
 use crate::server::Server;
 use crate::{Output, quorum};
 use read_index::Reads;
 use transfer::Transfer;
+
+/// Age of a write at which its disk counts as hung, in multiples of the longest election timeout.
+const HUNG: u32 = 8;
+/// On a slow disk, the write must also have waited this many times as long as the one before.
+const HUNG_WRITES: u32 = 4;
 
 /// Volatile state of a leader (Figure 3.1).
 #[derive(Debug)]
@@ -147,6 +152,22 @@ impl Leader {
         id == server.id || self.progress.get(&id).is_some_and(|p| p.answered && recent(p.contact))
     }
 
+    /// Whether a server [answers](Leader::answers), and its disk is not known to hang.
+    ///
+    /// A server whose disk hangs still answers heartbeats, but helps to commit nothing.
+    pub(crate) fn is_working(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
+        let (waited, before) = match self.progress.get(&id) {
+            // A snapshot, a probe and a full disk delay acknowledgements too.
+            Some(progress) if matches!(progress.mode, Mode::Replicate) && progress.room => {
+                (progress.acks.running_for(now), progress.acks.last())
+            }
+            Some(_) => (Duration::ZERO, Duration::ZERO),
+            None => (server.durability.outstanding_for(now).unwrap_or_default(), server.last_write),
+        };
+        let hangs = waited >= (server.config.election_timeout.1 * HUNG).max(before * HUNG_WRITES);
+        self.answers(server, now, id) && !hangs
+    }
+
     /// Whether a disk that is full or nearly full keeps a quorum of voters from storing commands.
     ///
     /// A voter that has not answered yet counts as one with free space until it is silent for the longest
@@ -178,7 +199,10 @@ impl LeaderContext<'_> {
         }
         if self.leader.has_lost_quorum(self.server, self.now) {
             self.server.stats.check_quorum_step_down += 1;
-            self.server.resign(ElectionCause::QuorumLost);
+            // A successor is silent while it writes its vote. The cause of that hand-over stays the cause.
+            if !self.leader.has_sent_timeout_now() {
+                self.server.resign(ElectionCause::QuorumLost);
+            }
             return true;
         }
         self.resend_chunks();

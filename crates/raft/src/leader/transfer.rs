@@ -11,7 +11,7 @@ use atomix_protocol::election::ElectionCause;
 use atomix_protocol::peer::{PeerMessage, TimeoutNow};
 use atomix_protocol::{Index, LocalTime, MemberKind, ServerId};
 
-use crate::leader::{Leader, LeaderContext};
+use crate::leader::{HUNG, Leader, LeaderContext};
 use crate::{Output, quorum};
 
 /// Shortest leadership before a hand-over to a higher priority, in multiples of the longest election timeout.
@@ -23,9 +23,6 @@ const PAUSE: u32 = 20;
 /// A disk is better than the leader's if it is this many times as fast. On equal disks, one write may take
 /// several times as long as another: it may begin a segment, or wait behind a snapshot and a compaction.
 const BETTER: u32 = 10;
-/// Age of a write after which the leader counts on the votes of silent voters, in multiples of the longest
-/// election timeout.
-const HUNG: u32 = 8;
 /// Writes of a slow successor for which a transfer waits: the rest of the log, and then term and vote.
 const SUCCESSOR_WRITES: u32 = 5;
 
@@ -104,9 +101,9 @@ impl LeaderContext<'_> {
             let room = progress.room;
             let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.repairing;
             let lag = progress.acks.lag(self.now);
-            let (shortest, longest) = self.server.config.election_timeout;
-            let is_slower = progress.acks.recent_lag(self.now, longest * SETTLED)
-                > shortest.max(self.server.last_write * 2);
+            // A measurement counts until the next one. Otherwise an idle cluster would return the leadership
+            // to a slow disk again and again.
+            let is_slower = lag > self.server.config.election_timeout.0.max(self.server.last_write * 2);
             eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room, lag, is_slower })
         })
     }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use atomix_protocol::change::Change;
-use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{MemberKind, ServerId};
-use atomix_raft::{Config, Role};
+use atomix_protocol::change::{Change, ChangeRefused};
+use atomix_protocol::peer::{PeerMessage, PreVoteReply};
+use atomix_protocol::{MemberKind, ServerId, Term};
+use atomix_raft::{Config, Input, Role};
 
 use crate::support::{Cluster, Settings};
 
@@ -77,6 +77,30 @@ fn d6_a_slow_leader_hands_over_once_to_a_better_disk() {
 }
 
 #[test]
+fn d6_an_idle_cluster_does_not_return_the_leadership_to_slow_disks() {
+    let settings = Settings { priorities: vec![1, 1, 0, 0, 0], ..Settings::default() };
+    let mut cluster = slowed(&[1_000, 1_000, 0, 0, 0], settings);
+    write_for(&mut cluster, 1_000);
+    cluster.run(15_000);
+    assert!(matches!(leadership(&cluster), Some((3..=5, 2))), "{:?}", leadership(&cluster));
+    cluster.server_mut(2).sync = Duration::ZERO;
+    write_for(&mut cluster, 1_000);
+    assert_eq!(leadership(&cluster), Some((2, 3)));
+}
+
+#[test]
+fn d6_a_change_that_needs_a_hung_disk_is_refused() {
+    let mut cluster = with_syncs(&[0; 3]);
+    cluster.hang(3, true);
+    write_for(&mut cluster, 5_000);
+    let removal = |id| Change { remove: vec![ServerId(id)], ..Change::default() };
+    assert_eq!(cluster.plan(1, &removal(2)).before.answering, 2);
+    assert_eq!(cluster.change(1, &removal(2)), Err(ChangeRefused::NoQuorum { answering: 1, voters: 2 }));
+    cluster.change(1, &removal(3)).unwrap();
+    assert!(write_for(&mut cluster, 500) > 5);
+}
+
+#[test]
 fn d6_a_leader_whose_disk_hangs_hands_over_to_slow_disks() {
     for promise in [0, 300] {
         let config = Config { promise: Duration::from_millis(promise), ..Config::default() };
@@ -113,7 +137,7 @@ fn d6_a_leader_stays_while_too_many_disks_hang_and_answers_reads() {
     }
 }
 
-/// fluree/db#1373: each election was replaced by the next one before its votes arrived.
+/// rethinkdb/rethinkdb#6038: on slow disks, each election timed out before it had ended.
 #[test]
 fn d7_a_leader_is_elected_although_votes_take_longer_than_the_timeout() {
     let all: [&[u64]; 6] =
@@ -132,6 +156,34 @@ fn d7_a_leader_is_elected_although_votes_take_longer_than_the_timeout() {
         assert!((0..2).any(|_| cluster.elect().is_some()), "{syncs:?}, seed {seed}");
         let elected = leadership(&cluster).unwrap();
         assert!(elected.1 <= 3, "{syncs:?}, seed {seed}: {elected:?}");
+    }
+}
+
+#[test]
+fn d7_a_late_vote_counts_only_in_its_term() {
+    for is_term_over in [false, true] {
+        let mut cluster = with_syncs(&[0; 3]);
+        cluster.stop(1);
+        cluster.isolate(3);
+        cluster.run(700);
+        cluster.heal();
+        cluster.campaign(2);
+        cluster.exchange(2, 3);
+        cluster.persist(2);
+        cluster.hold(3, 2);
+        cluster.settle();
+        // The vote of 3 is on its way, while 2 asks for pre-votes again.
+        cluster.campaign(2);
+        assert_eq!((cluster.raft(2).role(), cluster.raft(2).term()), (Role::PreCandidate, Term(2)));
+        if is_term_over {
+            let refusal = PreVoteReply { asked: Term(3), granted: false, current: Term(3), sticky: false };
+            let message = PeerMessage::PreVoteReply(refusal);
+            cluster.input(2, Input::Received { from: ServerId(1), message });
+            cluster.persist(2);
+            cluster.campaign(2);
+        }
+        cluster.deliver(3, 2, 0, false);
+        assert_eq!(cluster.raft(2).role() == Role::Leader, !is_term_over);
     }
 }
 

@@ -130,10 +130,12 @@ impl World {
             self.start_client(visitor)?;
         }
         let before = self.history.ledger.last();
+        // The disks may have taken the entries under way before the fault began.
+        let under_way = self.leader().and_then(|leader| self.servers[leader].raft()).map(Raft::last);
         let has_committed = |world: &World| {
             let ledger = &world.history.ledger;
             let mut new = (before.0 + 1..=ledger.last().0).filter_map(|index| ledger.at(Index(index)));
-            new.any(|committed| committed.entry.kind == EntryKind::Session)
+            new.any(|new| new.entry.kind == EntryKind::Session && Some(new.entry.id) > under_way)
         };
         let problem = format!("nothing commits {when}");
         self.expect(Invariant::SlowDiskProgress, self.slow_deadline(sync), &problem, has_committed)

@@ -43,6 +43,8 @@ impl PlannedCrash {
             (Class::VoteWriteFailure, Task::Do(Output::Write(_, batch))) if vote(batch) => {
                 Some(if self.seed.is_multiple_of(2) { DiskCall::Write } else { DiskCall::Sync })
             }
+            // Probes are frequent, and would take most of these faults away from the other reads.
+            (Class::ReadFailure, Task::Do(Output::Probe)) if !self.seed.is_multiple_of(4) => None,
             (Class::ReadFailure, task) if task.moment().is_none() => Some(DiskCall::Read),
             _ => None,
         }

@@ -51,7 +51,7 @@ impl World {
     /// Time for which a server may still wait for an election, because its last write was slow.
     fn patience(&self) -> Time {
         let slowest = self.servers.iter().filter_map(Server::raft).map(Raft::last_write_time).max();
-        2 * slowest.unwrap_or_default().as_micros() as Time
+        (4 * slowest.unwrap_or_default().as_micros() as Time).min(20 * self.settings.longest_election())
     }
 
     /// Time limit for a new command.
