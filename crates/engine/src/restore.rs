@@ -11,7 +11,7 @@ use bytes::Bytes;
 pub struct StateLoader(pub(crate) Box<dyn StateMachine>);
 
 /// The state that was read, or why it could not be.
-pub struct LoadedState(pub(crate) Result<(SessionTable, Box<dyn StateMachine>), RestoreError>);
+pub struct LoadedState(pub(crate) Result<(Box<SessionTable>, Box<dyn StateMachine>), RestoreError>);
 
 /// A state that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
 /// client waits.
@@ -23,7 +23,9 @@ impl StateLoader {
     #[must_use]
     pub fn read(self, snapshot: &Bytes) -> LoadedState {
         let StateLoader(mut machine) = self;
-        LoadedState(SessionTable::read(snapshot, machine.as_mut()).map(|sessions| (sessions, machine)))
+        let sessions = SessionTable::read(snapshot, machine.as_mut());
+        // The box keeps every input of the engine small.
+        LoadedState(sessions.map(|sessions| (Box::new(sessions), machine)))
     }
 }
 

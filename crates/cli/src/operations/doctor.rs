@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::args;
 use crate::exit::{Exit, Result, print_report};
-use crate::output::clients::participant_json;
+use crate::output::clients::{elapsed, participant_json};
 use crate::output::sizes::{bytes_in_words, size_json};
 use crate::output::table::{Table, or_dash};
 
@@ -125,7 +125,7 @@ fn overview(report: &Report) -> Vec<String> {
     }
     let mut waits = Table::new(["longest waits", "for", "session", "client"]);
     for waiter in &report.longest_waits {
-        waits.mixed_row(&[&waiter.path, &waiter.duration, &waiter.client.session, &waiter.client]);
+        waits.mixed_row(&[&waiter.path, &elapsed(waiter.duration), &waiter.client.session, &waiter.client]);
     }
     let tables = [
         (servers, report.servers.len()),

@@ -190,7 +190,7 @@ impl Snapshots {
     pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: LoadedState) -> bool {
         self.replace_state(node, last, |node| {
             let (sessions, machine) = restored.0?;
-            let old_sessions = node.table.replace(sessions);
+            let old_sessions = node.table.replace(*sessions);
             let old_machine = core::mem::replace(&mut node.machine, machine);
             node.push(Output::Retire(RetiredState(old_sessions, old_machine)));
             Ok(())

@@ -152,7 +152,7 @@ fn s16_a_session_and_its_events_outlast_each_loss_of_a_leader() {
             let atomix = connect(process).await.expect("a session");
             let _guard = atomix.lock("/lock").await?.lock().await?;
             let topic = atomix.topic::<u64>("/news").await?;
-            let mut news = topic.subscribe().await?;
+            let mut news = topic.on_message().await?;
             for number in 1.. {
                 topic.publish(&number).await.expect("the session goes on");
                 assert_eq!(news.next().await.expect("the session goes on"), number);

@@ -295,6 +295,7 @@ impl Registry {
             unwritten: _,
             deleted_kinds,
             revocations: _,
+            totals: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()
