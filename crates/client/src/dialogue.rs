@@ -104,13 +104,18 @@ impl Dialogue {
         address: &Address,
     ) -> Result<(Self, Hello), Failure> {
         let connection = transport.connect(address.as_str()).await.map_err(|error| error.to_string())?;
+        Self::greet_on(connection).await
+    }
+
+    /// Exchanges handshakes on a new connection.
+    pub(crate) async fn greet_on(connection: Connection) -> Result<(Self, Hello), Failure> {
         let mut dialogue =
             Dialogue { connection, received: VecDeque::new(), handshake_done: false, offers_relay: false };
         let hello = dialogue.handshake().await?;
         Ok((dialogue, hello))
     }
 
-    async fn handshake(&mut self) -> Result<Hello, Failure> {
+    pub(crate) async fn handshake(&mut self) -> Result<Hello, Failure> {
         self.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;
         loop {
             if let Frame::Hello(hello) = self.next().await? {
@@ -132,6 +137,9 @@ impl Dialogue {
             let bytes = self.next_bytes().await?;
             if RelayFrame::decode(&bytes) == Some(RelayFrame::Granted) {
                 return Ok(());
+            }
+            if let Ok(Frame::Refusal(refusal)) = Frame::decode(&bytes) {
+                return Err(Failure::Refused(brief(refusal.detail)));
             }
             self.decode(&bytes)?;
         }

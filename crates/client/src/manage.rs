@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_protocol::Address;
 use atomix_protocol::change::{ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
+use atomix_protocol::{Address, ClusterId};
 use atomix_transport::Transport;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -57,6 +57,8 @@ pub async fn manage(
     let mut search = Search {
         transport: with_relays(transport, addresses),
         action,
+        cluster: None,
+        is_misled: false,
         may_be_done: false,
         refusal: None,
         tried: Vec::new(),
@@ -87,6 +89,11 @@ enum Answer {
 struct Search {
     transport: Arc<dyn Transport>,
     action: ManageAction,
+    /// Cluster of the first server that has answered.
+    cluster: Option<ClusterId>,
+    /// Whether an address has led to another cluster. Members' addresses may mean something else in this
+    /// network.
+    is_misled: bool,
     /// Whether a request that must not be repeated was sent and not refused.
     may_be_done: bool,
     /// The latest refusal after which the request was repeated.
@@ -151,13 +158,21 @@ impl Search {
         if !self.tried.contains(address) {
             self.tried.push(address.clone());
         }
-        let (mut dialogue, _) = match timeout(HANDSHAKE, Dialogue::open(&*self.transport, address)).await {
+        let (mut dialogue, hello) = match timeout(HANDSHAKE, Dialogue::open(&*self.transport, address)).await
+        {
             Ok(dialogue) => dialogue?,
             Err(_) => return Err(format!("{address} did not answer within {} s", HANDSHAKE.as_secs()).into()),
         };
+        if let Some(cluster) = hello.cluster
+            && *self.cluster.get_or_insert(cluster) != cluster
+        {
+            self.is_misled = true;
+            return Err(format!("{address} belongs to another cluster").into());
+        }
         let answer = self.send(&mut dialogue).await?;
+        let Answer::NotLeader(leader) = &answer else { return Ok(answer) };
         // A reserve member knows no leader. And the leader's address may lead elsewhere in this network.
-        let is_dead_end = matches!(&answer, Answer::NotLeader(leader) if leader.as_ref().is_none_or(|leader| leader == address));
+        let is_dead_end = self.is_misled || leader.as_ref().is_none_or(|leader| leader == address);
         if is_dead_end
             && dialogue.offers_relay()
             && let Ok(Ok(_)) = timeout(HANDSHAKE, dialogue.relay_to_leader()).await

@@ -6,15 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::relay::Destination;
-use atomix_protocol::{Address, limits};
-use atomix_transport::{Connection, Listener, Transport, TransportError};
+use atomix_protocol::status::Status;
+use atomix_protocol::{Address, ClusterId, limits};
+use atomix_transport::{Connection, FrameReceiver, Listener, Transport, TransportError};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::dialogue::Dialogue;
+use crate::ClientError;
+use crate::dialogue::{Dialogue, Failure};
 use crate::server_list::read_addresses;
+use crate::status::{status_on, within};
 
 /// Time that a direct attempt has before the servers are asked for a relay.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -27,8 +33,8 @@ const HANDSHAKE: Duration = Duration::from_millis(1_500);
 /// load balancer. It is for requests to single servers, such as [`status`](crate::status()). Sessions and
 /// [`manage`](crate::manage()) find a relay by themselves.
 ///
-/// If a member's address fails, or is silent for 250 ms, one of `servers` relays the connection. The member
-/// sees the certificate and the token of `transport`, so add the token first.
+/// If a member's address fails, leads to another cluster, or is silent for 250 ms, one of `servers` relays
+/// the connection. The member sees the certificate and the token of `transport`, so add the token first.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -39,70 +45,185 @@ const HANDSHAKE: Duration = Duration::from_millis(1_500);
 pub fn with_relays(transport: Arc<dyn Transport>, servers: &[Address]) -> Arc<dyn Transport> {
     // The caller meets an address that can't be read when it uses that address itself.
     let servers = read_addresses(&*transport, servers).unwrap_or_default();
-    Arc::new(WithRelays { inner: transport, servers, relayed: Mutex::default() })
+    Arc::new(WithRelays { inner: transport, servers, clusters: Arc::default(), relayed: Mutex::default() })
+}
+
+/// Requests the status of a server that an operator wants to add, through one of `servers` and the leader. So
+/// `address` must be reachable only for the leader. A server that is no member never gets the client's token.
+///
+/// # Errors
+/// [`ClientError::Denied`] if the client lacks the right `manage` at `/`. [`ClientError::Unreachable`]
+/// without a leader, or if neither a member nor a server with an empty data directory answers within
+/// `time_limit`.
+pub async fn newcomer_status(
+    transport: Arc<dyn Transport>,
+    servers: &[Address],
+    address: &Address,
+    time_limit: Duration,
+) -> Result<Status, ClientError> {
+    let servers = read_addresses(&*transport, servers)?;
+    let asking = first_of(servers, |server| {
+        let transport = transport.clone();
+        let newcomer = Destination::Newcomer(address.clone());
+        async move {
+            let mut dialogue = enter(&*transport, &server).await?;
+            dialogue.relay_to_leader().await?;
+            dialogue.relay(newcomer).await?;
+            dialogue.handshake().await?;
+            status_on(&mut dialogue).await
+        }
+    });
+    within(address, time_limit, asking).await
+}
+
+/// Begins an attempt at one server after the other. Returns the first success, or else the first refusal.
+async fn first_of<T, A>(servers: Vec<Address>, attempt: impl Fn(Address) -> A) -> Result<T, Failure>
+where
+    T: Send + 'static,
+    A: Future<Output = Result<T, Failure>> + Send + 'static,
+{
+    let mut servers = servers.into_iter().take(limits::MEMBERS);
+    let mut attempts = JoinSet::new();
+    let mut failure = Failure::Other("no server relays".into());
+    loop {
+        if let Some(server) = servers.next() {
+            attempts.spawn(attempt(server));
+        }
+        match timeout(STAGGER, attempts.join_next()).await {
+            Ok(None) => return Err(failure),
+            Ok(Some(Ok(Ok(found)))) => return Ok(found),
+            Ok(Some(Ok(Err(later)))) if matches!(failure, Failure::Other(_)) => failure = later,
+            _ => {}
+        }
+    }
+}
+
+/// Connects to a server that offers relays.
+async fn enter(transport: &dyn Transport, server: &Address) -> Result<Dialogue, Failure> {
+    let greeted = timeout(HANDSHAKE, Dialogue::greet(transport, server)).await;
+    let (dialogue, hello) = greeted.map_err(|_| format!("{server} does not answer"))??;
+    if dialogue.offers_relay() {
+        return Ok(dialogue);
+    }
+    let reason =
+        if hello.feature_level < OPERATORS { "it is too old: upgrade it" } else { "it is no member" };
+    Err(Failure::Refused(format!("the server at {server} can't relay this client: {reason}")))
 }
 
 struct WithRelays {
     inner: Arc<dyn Transport>,
     servers: Vec<Address>,
+    /// Clusters that have answered at these servers.
+    clusters: Arc<Mutex<BTreeSet<ClusterId>>>,
     /// Addresses whose last connection was relayed. Their direct attempts get no head start.
     relayed: Mutex<BTreeSet<String>>,
 }
 
 impl WithRelays {
     /// Returns the first connection that one of the servers relays.
-    async fn through_any(&self, member: &str) -> Option<Connection> {
-        let mut attempts = JoinSet::new();
-        for server in self.servers.iter().filter(|server| server.as_str() != member).take(limits::MEMBERS) {
-            attempts.spawn(through(self.inner.clone(), server.clone(), member.into()));
-            if let Ok(Some(Ok(Some(connection)))) = timeout(STAGGER, attempts.join_next()).await {
-                return Some(connection);
+    async fn through_any(&self, member: &str) -> Result<Connection, Failure> {
+        let others = self.servers.iter().filter(|server| server.as_str() != member).cloned().collect();
+        let connection = first_of(others, |server| {
+            let transport = self.inner.clone();
+            let member = Destination::Member(member.into());
+            async move {
+                let mut dialogue = enter(&*transport, &server).await?;
+                let granted = timeout(limits::HANDSHAKE_TIMEOUT, dialogue.relay(member)).await;
+                granted.map_err(|_| format!("{server} does not answer"))??;
+                Ok(dialogue.into_connection())
             }
+        })
+        .await?;
+        self.relayed.lock().insert(member.into());
+        Ok(connection)
+    }
+
+    /// Dials an address. If a server has named it, it may lead to another server in this network.
+    async fn direct(&self, address: &str) -> Result<Connection, TransportError> {
+        let connection = self.inner.connect(address).await?;
+        self.relayed.lock().remove(address);
+        if self.servers.iter().any(|server| server.as_str() == address) {
+            let receiver = Noting { inner: connection.receiver, clusters: Some(self.clusters.clone()) };
+            return Ok(Connection { receiver: Box::new(receiver), ..connection });
         }
-        loop {
-            if let Ok(Some(connection)) = attempts.join_next().await? {
-                return Some(connection);
-            }
+        if self.clusters.lock().is_empty() {
+            return Ok(connection);
         }
+        match self.verified(connection, address).await {
+            Some(connection) => Ok(connection),
+            // The caller finds out what answers there.
+            None => self.inner.connect(address).await,
+        }
+    }
+
+    /// Returns a connection to the member that has this address in the cluster's own network.
+    async fn verified(&self, connection: Connection, address: &str) -> Option<Connection> {
+        let (mut dialogue, hello) = Dialogue::greet_on(connection).await.ok()?;
+        let is_ours = self.clusters.lock().contains(&hello.cluster?);
+        if !is_ours {
+            return self.through_any(address).await.ok();
+        }
+        if !dialogue.offers_relay() {
+            return None;
+        }
+        // The member itself grants this at once, and expects another handshake.
+        dialogue.relay(Destination::Member(address.into())).await.ok()?;
+        Some(dialogue.into_connection())
     }
 }
 
-async fn through(transport: Arc<dyn Transport>, server: Address, member: Address) -> Option<Connection> {
-    let (mut dialogue, _) = timeout(HANDSHAKE, Dialogue::greet(&*transport, &server)).await.ok()?.ok()?;
-    if !dialogue.offers_relay() {
-        return None;
+/// Notes the cluster in the first frame of a connection.
+struct Noting {
+    inner: Box<dyn FrameReceiver>,
+    clusters: Option<Arc<Mutex<BTreeSet<ClusterId>>>>,
+}
+
+#[async_trait]
+impl FrameReceiver for Noting {
+    async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
+        let before = frames.len();
+        let goes_on = self.inner.receive(frames).await?;
+        if let Some(clusters) = self.clusters.take()
+            && let Some(Ok(Frame::Hello(hello))) = frames.get(before).map(Frame::decode)
+        {
+            clusters.lock().extend(hello.cluster);
+        }
+        Ok(goes_on)
     }
-    timeout(limits::HANDSHAKE_TIMEOUT, dialogue.relay(Destination::Member(member))).await.ok()?.ok()?;
-    Some(dialogue.into_connection())
+}
+
+/// Adds why no server relays, unless the direct attempt has reached the member's machine.
+fn with_refusal(error: TransportError, failure: Failure) -> TransportError {
+    match (error, failure) {
+        (TransportError::Unreachable { address, reason }, Failure::Refused(refusal))
+            if !reason.contains("refused") =>
+        {
+            TransportError::Unreachable { address, reason: format!("{reason}; {refusal}") }
+        }
+        (error, _) => error,
+    }
 }
 
 #[async_trait]
 impl Transport for WithRelays {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let head_start = if self.relayed.lock().contains(address) { Duration::ZERO } else { HEAD_START };
-        let mut direct = pin!(self.inner.connect(address));
-        let mut relayed = pin!(async {
-            let connection = self.through_any(address).await?;
-            self.relayed.lock().insert(address.into());
-            Some(connection)
-        });
+        let mut direct = pin!(self.direct(address));
+        let mut relayed = pin!(self.through_any(address));
         let connected = match timeout(head_start, &mut direct).await {
             Ok(connected) => connected,
             Err(_) => tokio::select! {
                 biased;
                 connected = &mut direct => connected,
-                connection = &mut relayed => match connection {
-                    Some(connection) => return Ok(connection),
-                    None => return direct.await,
+                connection = &mut relayed => return match connection {
+                    Ok(connection) => Ok(connection),
+                    Err(failure) => direct.await.map_err(|error| with_refusal(error, failure)),
                 },
             },
         };
         match connected {
-            Ok(connection) => {
-                self.relayed.lock().remove(address);
-                Ok(connection)
-            }
-            Err(error) => relayed.await.ok_or(error),
+            Ok(connection) => Ok(connection),
+            Err(error) => relayed.await.map_err(|failure| with_refusal(error, failure)),
         }
     }
 

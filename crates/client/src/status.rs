@@ -116,7 +116,7 @@ pub async fn setup(
     .await
 }
 
-async fn within<T>(
+pub(crate) async fn within<T>(
     address: &Address,
     time_limit: Duration,
     request: impl Future<Output = Result<T, Failure>>,

@@ -7,11 +7,12 @@
 //!   Request     ───────► Hello        ───────►
 //!                                     ◄─────── Hello
 //!               ◄─────── Granted
-//!                        Introduction ───────►
+//!                        Client       ───────►
 //! ```
 //!
 //! From then on the relay passes all frames on unchanged, beginning with the client's handshake for the
-//! member. A relay that can't do so sends a [`Refusal`](crate::handshake::Refusal), and closes the connection.
+//! member. A relay that can't do so sends a [`Refusal`](crate::handshake::Refusal), and closes the
+//! connection.
 
 use alloc::string::String;
 
@@ -39,7 +40,7 @@ pub enum RelayFrame {
     /// The first frame in each direction between relay and member. It has the role [`Role::Peer`].
     Hello(Hello),
     /// From the relay: the connection stands for this client from now on.
-    Introduction(Introduction),
+    Client(RelayedClient),
 }
 
 /// The server that a client wants to reach.
@@ -50,12 +51,15 @@ pub enum Destination {
     Leader,
     /// The member with this address.
     Member(Address),
+    /// The server that an operator wants to add: a member, or a server without a cluster. It needs the right
+    /// `manage` at `/`.
+    Newcomer(Address),
 }
 
 /// What a relay knows about its client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Introduction {
+pub struct RelayedClient {
     /// Name that the transport has authenticated.
     pub peer: Option<String>,
     /// Address from which the client has connected.
@@ -75,7 +79,7 @@ impl RelayFrame {
             RelayFrame::Request(destination) => codec::frame(RELAY_REQUEST, group, destination, &[]),
             RelayFrame::Granted => codec::frame(RELAY_GRANTED, group, &(), &[]),
             RelayFrame::Hello(hello) => codec::frame(RELAY_HELLO, group, hello, &[]),
-            RelayFrame::Introduction(client) => codec::frame(RELAYED_CLIENT, group, client, &[]),
+            RelayFrame::Client(client) => codec::frame(RELAYED_CLIENT, group, client, &[]),
         }
     }
 
@@ -93,7 +97,7 @@ impl RelayFrame {
             RELAY_REQUEST => codec::from_bytes(header).map(RelayFrame::Request),
             RELAY_GRANTED => codec::from_bytes(header).map(|()| RelayFrame::Granted),
             RELAY_HELLO => codec::from_bytes(header).map(RelayFrame::Hello),
-            RELAYED_CLIENT => codec::from_bytes(header).map(RelayFrame::Introduction),
+            RELAYED_CLIENT => codec::from_bytes(header).map(RelayFrame::Client),
             _ => return None,
         };
         frame.ok()
@@ -126,21 +130,22 @@ mod tests {
     #[test]
     fn golden_bytes_that_earlier_versions_do_not_take_for_something_else() {
         let hello = Hello { role: Role::Peer, feature_level: 5, ..Hello::of_client(None, BootNonce(7)) };
-        let client = Introduction {
+        let client = RelayedClient {
             peer: Some("p".into()),
             remote: "h:1".into(),
             token: Some(AccessToken::new("t")),
             earlier_relays: 1,
         };
-        let golden: [(RelayFrame, &[u8]); 5] = [
+        let golden: [(RelayFrame, &[u8]); 6] = [
             (RelayFrame::Request(Destination::Leader), b"\x2d\0\0\0\0\x01\0\0\0\0"),
             (RelayFrame::Request(Destination::Member("a:1".into())), b"\x2d\0\0\0\0\x05\0\0\0\x01\x03a:1"),
+            (RelayFrame::Request(Destination::Newcomer("a:1".into())), b"\x2d\0\0\0\0\x05\0\0\0\x02\x03a:1"),
             (RelayFrame::Granted, b"\x44\0\0\0\0\0\0\0\0"),
             (
                 RelayFrame::Hello(hello),
                 b"\x0a\0\0\0\0\x0e\0\0\0\xd8\x9a\xd1\x8a\x04\x01\x01\0\0\0\0\0\x07\x05",
             ),
-            (RelayFrame::Introduction(client), b"\x2e\0\0\0\0\x0b\0\0\0\x01\x01p\x03h:1\x01\x01t\x01"),
+            (RelayFrame::Client(client), b"\x2e\0\0\0\0\x0b\0\0\0\x01\x01p\x03h:1\x01\x01t\x01"),
         ];
         for (frame, bytes) in golden {
             assert_eq!(frame.encode()[..], *bytes, "{frame:?}");

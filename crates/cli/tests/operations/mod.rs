@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod log;
+mod mapped_port;
 mod member_names;
 mod member_safeguards;
 mod members;

@@ -1,14 +1,15 @@
 //! Relays clients to members that they can't reach (A8).
 //!
-//! Each client gets a link of its own to the member. So the member paces and limits it like any client, a slow
-//! one holds up no other, and no frame of a client shares a link with consensus.
+//! Each client gets a link of its own to the member. So the member paces and limits it like any client, a
+//! slow one holds up no other, and no frame of a client shares a link with consensus.
 
+use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{OPERATORS, Refusal, RefusalReason, Role};
-use atomix_protocol::relay::{Destination, Introduction, MOST_RELAYS, RelayFrame};
+use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame, RelayedClient};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LinkId, Member, MemberKind, ServerId};
 use atomix_session::Action;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 
 use super::{identity, relayed};
 use crate::node::Node;
-use crate::node::links::{LinkStage, RelayStage};
+use crate::node::links::{Callee, LinkStage, RelayStage};
 use crate::output::Output;
 use crate::{access, limits};
 
@@ -27,13 +28,18 @@ const CALLS: usize = 32;
 /// requested that may wait for the answer.
 const LAST_FRAMES: Duration = Duration::from_secs(1);
 
+/// Longest address of a new server: a host name and a port.
+const ADDRESS_BYTES: usize = 261;
+
 /// The relays that are being set up, by their destinations.
 #[derive(Debug, Default)]
 pub(crate) struct Relays {
     /// Links of clients that have no call yet.
-    waiting: BTreeSet<(ServerId, LinkId)>,
+    waiting: BTreeSet<(Callee, LinkId)>,
     /// Links to members whose handshake has not arrived yet.
-    calls: BTreeSet<(ServerId, LinkId)>,
+    calls: BTreeSet<(Callee, LinkId)>,
+    /// Number of requests so far, by which voters take turns.
+    requests: u64,
 }
 
 impl Relays {
@@ -43,53 +49,75 @@ impl Relays {
         {
             return node.turn_away(id, "a link that is in use can't be relayed");
         }
-        if let Err(denial) = access::authorize(node, id, Action::Connect) {
+        // A manager can make the servers dial any address in any case, by adding a member.
+        let action = if matches!(to, Destination::Newcomer(_)) { Action::Manage } else { Action::Connect };
+        if let Err(denial) = access::authorize(node, id, action) {
             return access::deny(node, id, denial);
         }
-        let server = match choose(node, id, to) {
+        self.requests += 1;
+        let server = match choose(node, to, self.requests) {
             Ok(server) => server,
             Err(reason) => return decline(node, id, &reason),
         };
         node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
-        if node.server() == Some(server) {
-            // A load balancer has led the client to its destination.
+        if node.server().map(Callee::Member) == Some(server) {
+            // The client is at its destination already, as behind a load balancer.
             node.links.set_stage(id, LinkStage::Greeting);
             return send(node, id, &RelayFrame::Granted);
         }
         if earlier_relays(node, id) >= MOST_RELAYS {
             return decline(node, id, "the connection has passed too many servers");
         }
-        let as_leader = *to == Destination::Leader && leader(node) == Some(server);
+        let as_leader = *to == Destination::Leader && leader(node).map(Callee::Member) == Some(server);
         node.links.set_stage(id, LinkStage::Relay(RelayStage::Waiting { server, as_leader, call: None }));
-        self.waiting.insert((server, id));
-        self.call_waiting(node, server);
+        match to {
+            Destination::Newcomer(address) if server == Callee::Newcomer => {
+                if self.may_call(server) {
+                    self.call(node, id, server, address.clone());
+                } else {
+                    decline(node, id, "too many calls to new servers are under way");
+                }
+            }
+            _ => {
+                self.waiting.insert((server, id));
+                self.call_waiting(node, server);
+            }
+        }
+    }
+
+    fn may_call(&self, server: Callee) -> bool {
+        self.calls.range(links_of(server)).count() < CALLS
     }
 
     /// Dials a member for the clients that wait, as far as the limit of calls allows.
-    fn call_waiting(&mut self, node: &mut Node, server: ServerId) {
-        let of_server = || (server, LinkId(0))..=(server, LinkId(u64::MAX));
-        while self.calls.range(of_server()).count() < CALLS
-            && let Some((_, client)) = self.waiting.range(of_server()).next().copied()
+    fn call_waiting(&mut self, node: &mut Node, server: Callee) {
+        let Callee::Member(member) = server else { return };
+        while self.may_call(server)
+            && let Some((_, client)) = self.waiting.range(links_of(server)).next().copied()
         {
             self.waiting.remove(&(server, client));
-            let Some(RelayStage::Waiting { as_leader, .. }) = node.links.relay(client) else { continue };
-            let address = match address_of(node, server) {
-                Ok(_) if limits::is_crowded(node) => Err("too many clients".into()),
-                address => address,
-            };
-            match address {
-                Ok(address) => {
-                    let call = node.links.next_id();
-                    let calling = LinkStage::Relay(RelayStage::Calling { server, client });
-                    node.links.insert(call, Some(address.clone()), calling);
-                    let waiting = RelayStage::Waiting { server, as_leader, call: Some(call) };
-                    node.links.set_stage(client, LinkStage::Relay(waiting));
-                    self.calls.insert((server, call));
-                    node.push(Output::Dial(call, address));
-                }
+            match address_of(node, member) {
+                Ok(address) => self.call(node, client, server, address),
                 Err(reason) => decline(node, client, &reason),
             }
         }
+    }
+
+    fn call(&mut self, node: &mut Node, client: LinkId, server: Callee, address: Address) {
+        let Some(RelayStage::Waiting { as_leader, .. }) = node.links.relay(client) else { return };
+        if limits::is_crowded(node) {
+            return decline(node, client, "too many clients");
+        }
+        let call = node.links.next_id();
+        node.links.insert(
+            call,
+            Some(address.clone()),
+            LinkStage::Relay(RelayStage::Calling { server, client }),
+        );
+        let waiting = RelayStage::Waiting { server, as_leader, call: Some(call) };
+        node.links.set_stage(client, LinkStage::Relay(waiting));
+        self.calls.insert((server, call));
+        node.push(Output::Dial(call, address));
     }
 
     /// Handles a frame on a link that takes part in a relay.
@@ -103,9 +131,10 @@ impl Relays {
     }
 
     /// Takes the first frame of a called member. The client's token leaves only after this check.
-    fn on_answer(&mut self, node: &mut Node, id: LinkId, server: ServerId, client: LinkId, bytes: &Bytes) {
+    fn on_answer(&mut self, node: &mut Node, id: LinkId, server: Callee, client: LinkId, bytes: &Bytes) {
         let answered = match (RelayFrame::decode_first(bytes), Frame::decode_first(bytes)) {
-            (Some(hello), _) => relayed::member_at(node, id, &hello),
+            (Some(hello), _) if server == Callee::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
+            (Some(hello), _) => relayed::member_at(node, id, &hello).map(Callee::Member),
             (_, Ok(Frame::Refusal(refusal))) => Err(brief(refusal.detail)),
             _ => Err("its first frame is not a handshake".into()),
         };
@@ -115,10 +144,10 @@ impl Relays {
                 join(node, id, server, client);
                 return self.call_waiting(node, server);
             }
-            Ok(found) => format!("server {found} answers at its address"),
+            Ok(found) => format!("{found} answers at its address"),
             Err(reason) => reason,
         };
-        decline(node, client, &format!("the call to server {server} has failed: {reason}"));
+        decline(node, client, &format!("the call to {server} has failed: {reason}"));
         node.close(id);
     }
 
@@ -133,7 +162,7 @@ impl Relays {
             }
             RelayStage::Calling { server, client } => {
                 self.calls.remove(&(server, id));
-                decline(node, client, &format!("server {server} does not answer"));
+                decline(node, client, &format!("{server} does not answer"));
                 self.call_waiting(node, server);
             }
             RelayStage::Called { .. } => {}
@@ -149,7 +178,7 @@ pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
 /// Closes a link whose relay was not set up in time, or has had the time for its last frames.
 pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
     match stage {
-        RelayStage::Waiting { server, .. } => decline(node, id, &format!("server {server} does not answer")),
+        RelayStage::Waiting { server, .. } => decline(node, id, &format!("{server} does not answer")),
         _ => node.close(id),
     }
 }
@@ -158,7 +187,7 @@ pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
 pub(crate) fn on_leader_changed(node: &mut Node, leader: Option<ServerId>) {
     for id in node.links.ids() {
         if let Some(RelayStage::Waiting { server, as_leader: true, .. }) = node.links.relay(id)
-            && leader != Some(server)
+            && leader.map(Callee::Member) != Some(server)
         {
             decline(node, id, "the leader has changed");
         }
@@ -167,7 +196,7 @@ pub(crate) fn on_leader_changed(node: &mut Node, leader: Option<ServerId>) {
 
 /// Checks a link again after a change of the configuration.
 pub(super) fn check_link(node: &mut Node, id: LinkId) {
-    if let Some(RelayStage::Forwarding { server, .. }) = node.links.relay(id)
+    if let Some(RelayStage::Forwarding { server: Callee::Member(server), .. }) = node.links.relay(id)
         && relayed::member(node, server).is_none()
     {
         close_soon(node, id);
@@ -184,14 +213,17 @@ pub(crate) fn close_soon(node: &mut Node, id: LinkId) -> bool {
 }
 
 /// Introduces a client to the called member, and passes their frames on from now on.
-fn join(node: &mut Node, call: LinkId, server: ServerId, client: LinkId) {
+fn join(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
     let Some(origin) = node.links.link(client).map(|link| &link.origin) else { return node.close(call) };
-    let mut introduction = Introduction::default();
+    let mut introduction = RelayedClient::default();
     introduction.peer = origin.peer.as_deref().map(Into::into);
     introduction.remote = origin.remote.to_string();
-    introduction.token = origin.token.as_ref().map(|(token, _)| token.clone());
+    // Only members get tokens.
+    if server != Callee::Newcomer {
+        introduction.token = origin.token.as_ref().map(|(token, _)| token.clone());
+    }
     introduction.earlier_relays = earlier_relays(node, client);
-    send(node, call, &RelayFrame::Introduction(introduction));
+    send(node, call, &RelayFrame::Client(introduction));
     send(node, client, &RelayFrame::Granted);
     for (id, other) in [(call, client), (client, call)] {
         node.links.set_stage(id, LinkStage::Relay(RelayStage::Forwarding { server, other }));
@@ -200,28 +232,37 @@ fn join(node: &mut Node, call: LinkId, server: ServerId, client: LinkId) {
     node.stats.relays += 1;
 }
 
-/// Returns the member that a destination stands for.
-fn choose(node: &Node, id: LinkId, to: &Destination) -> Result<ServerId, String> {
+fn links_of(server: Callee) -> RangeInclusive<(Callee, LinkId)> {
+    (server, LinkId(0))..=(server, LinkId(u64::MAX))
+}
+
+/// Returns the server that a destination stands for.
+fn choose(node: &Node, to: &Destination, turn: u64) -> Result<Callee, String> {
     let Some(raft) = &node.raft else { return Err("it takes no part in a cluster".into()) };
-    let members = &raft.configuration().members;
     let own = raft.configuration().member(raft.server());
-    match to {
-        Destination::Member(address) => {
-            let is_there =
-                |member: &&Member| [&member.client_address, &member.peer_address].contains(&address);
-            let found = own.into_iter().chain(members).find(is_there);
-            found.map(|member| member.id).ok_or_else(|| "no member has that address".into())
-        }
+    let member_at = |address: &Address| {
+        let is_there = |member: &&Member| [&member.client_address, &member.peer_address].contains(&address);
+        own.into_iter().chain(&raft.configuration().members).find(is_there).map(|member| member.id)
+    };
+    let member = match to {
+        Destination::Member(address) => member_at(address).ok_or("no member has that address")?,
+        Destination::Newcomer(address) => match member_at(address) {
+            Some(member) if member == raft.server() || node.peers.reaches(member) => member,
+            _ if !node.is_current() => return Err("it may have old rules".into()),
+            _ if address.as_str().len() > ADDRESS_BYTES => return Err("the address is too long".into()),
+            _ => return Ok(Callee::Newcomer),
+        },
         Destination::Leader if own.is_some_and(|own| own.kind == MemberKind::Reserve) => {
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
             let voters: Vec<ServerId> = voters.collect();
             // The voters take turns, because one may be cut off from the leader.
-            let place = id.0.checked_rem(voters.len() as u64).ok_or("it reaches no voter")?;
-            Ok(voters[place as usize])
+            let place = turn.checked_rem(voters.len() as u64).ok_or("it reaches no voter")?;
+            voters[place as usize]
         }
-        Destination::Leader => leader(node).ok_or_else(|| "it knows no leader".into()),
-        _ => Err("it does not know that kind of destination".into()),
-    }
+        Destination::Leader => leader(node).ok_or("it knows no leader")?,
+        _ => return Err("it does not know that kind of destination".into()),
+    };
+    Ok(Callee::Member(member))
 }
 
 fn leader(node: &Node) -> Option<ServerId> {

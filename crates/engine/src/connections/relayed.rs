@@ -17,20 +17,29 @@ const ORIGIN_BYTES: usize = 16 << 10;
 
 /// Takes the first frame of a server that wants to relay a client.
 pub(super) fn on_hello(node: &mut Node, id: LinkId, hello: &Hello) {
-    match member_at(node, id, hello) {
-        Ok(by) => {
-            node.release_connection(id);
-            node.links.set_stage(id, LinkStage::Relay(RelayStage::Called { by }));
-            relay::send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
-        }
-        Err(detail) => node.refuse(id, RefusalReason::NotAMember, &detail),
+    // A server without a cluster has nothing to protect, and closes the link when it gets a cluster.
+    let is_server = node.links.link(id).is_some_and(|link| link.origin.fits(None, None));
+    let by = match member_at(node, id, hello) {
+        Ok(by) => Some(by),
+        Err(_) if is_server && is_newcomer(&identity::hello(node, Role::Peer)) => None,
+        Err(detail) => return node.refuse(id, RefusalReason::NotAMember, &detail),
+    };
+    if by.is_some() {
+        node.release_connection(id);
     }
+    node.links.set_stage(id, LinkStage::Relay(RelayStage::Called { by }));
+    relay::send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
+}
+
+/// Returns whether a handshake is that of a server without a cluster.
+pub(super) fn is_newcomer(hello: &Hello) -> bool {
+    hello.magic == MAGIC && hello.role == Role::Peer && hello.cluster.is_none()
 }
 
 /// Replaces all that is known about the other end of a link, also the relay's own token, by what the relay
 /// knows about its client. The client's handshake follows.
-pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: ServerId, bytes: &Bytes) {
-    let Some(RelayFrame::Introduction(client)) = RelayFrame::decode(bytes) else {
+pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>, bytes: &Bytes) {
+    let Some(RelayFrame::Client(client)) = RelayFrame::decode(bytes) else {
         return node.reject(id, "the relay has not introduced its client".into());
     };
     let Some(link) = node.links.link_mut(id) else { return };
@@ -49,13 +58,13 @@ pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: ServerId, bytes: 
     }
 }
 
-/// Closes a link if the server that has spoken for its client has left the cluster.
+/// Closes a link unless a member has spoken for its client, and still is one.
 pub(super) fn check_link(node: &mut Node, id: LinkId) {
     let by = match node.links.relay(id) {
         Some(RelayStage::Called { by }) => Some(by),
         _ => node.links.link(id).and_then(|link| link.relayed).map(|relayed| relayed.by),
     };
-    if by.is_some_and(|by| member(node, by).is_none()) {
+    if by.is_some_and(|by| by.and_then(|by| member(node, by)).is_none()) {
         node.close(id);
     }
 }
@@ -70,7 +79,7 @@ pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<Server
     let record = hello.server.and_then(|server| member(node, server));
     let Some(server) = record.filter(|record| is_of_cluster && record.incarnation == hello.incarnation)
     else {
-        return Err("only members take part in a relay".into());
+        return Err("the two servers are not members of one cluster".into());
     };
     let server = server.id;
     if let Some(detail) = access::certificate_mismatch(node, id, Role::Peer, Some(server), hello.incarnation)
@@ -90,7 +99,8 @@ pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<Server
     Ok(server)
 }
 
-/// Returns the record of a member. A removal counts once it is committed, because it may be undone until then.
+/// Returns the record of a member. A removal counts once it is committed, because it may be undone until
+/// then.
 pub(super) fn member(node: &Node, server: ServerId) -> Option<&Member> {
     let mut configurations = node.configuration().into_iter().chain(&node.roster.committed);
     configurations.find_map(|configuration| configuration.member(server))

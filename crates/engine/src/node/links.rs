@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, Seen};
@@ -76,20 +77,37 @@ pub(crate) enum LinkStage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RelayStage {
     /// From a client that has asked for a relay. `call` is the link to the destination, once it is dialled.
-    Waiting { server: ServerId, as_leader: bool, call: Option<LinkId> },
+    Waiting { server: Callee, as_leader: bool, call: Option<LinkId> },
     /// To the destination, which has not sent its handshake yet.
-    Calling { server: ServerId, client: LinkId },
+    Calling { server: Callee, client: LinkId },
     /// Either link of a complete relay. Its frames leave on the other one.
-    Forwarding { server: ServerId, other: LinkId },
-    /// At the destination, from a member that has not introduced its client yet.
-    Called { by: ServerId },
+    Forwarding { server: Callee, other: LinkId },
+    /// At the destination, from a relay that has not introduced its client yet. `by` is as in [`Relayed`].
+    Called { by: Option<ServerId> },
+}
+
+/// The server that a relay calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Callee {
+    Member(ServerId),
+    /// A server without a cluster, which an operator wants to add.
+    Newcomer,
+}
+
+impl fmt::Display for Callee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Callee::Member(server) => write!(f, "server {server}"),
+            Callee::Newcomer => f.write_str("the new server"),
+        }
+    }
 }
 
 /// How a relayed client reaches this server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Relayed {
-    /// The member at the other end of the link.
-    pub(crate) by: ServerId,
+    /// The member at the other end of the link. `None` if this server had no cluster, and so knew no members.
+    pub(crate) by: Option<ServerId>,
     /// Number of relays on the way.
     pub(crate) relays: u8,
 }

@@ -7,7 +7,7 @@ use atomix_protocol::access::{AccessToken, Denial, Limit, Right};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OPERATORS};
-use atomix_protocol::relay::{Destination, Introduction, RelayFrame};
+use atomix_protocol::relay::{Destination, RelayFrame, RelayedClient};
 use atomix_protocol::{BootNonce, ClusterId, LinkId, MemberKind};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::RemoveToken;
@@ -66,10 +66,10 @@ impl SingleServer {
     fn introduced(&mut self, relay: Option<&str>, name: Option<&str>, remote: &str) -> LinkId {
         let link = self.accept_from(relay, "relay:1");
         self.hear_bytes(link, &RelayFrame::Hello(peer(2)).encode());
-        let mut client = Introduction::default();
+        let mut client = RelayedClient::default();
         client.peer = name.map(Into::into);
         client.remote = remote.into();
-        self.hear_bytes(link, &RelayFrame::Introduction(client).encode());
+        self.hear_bytes(link, &RelayFrame::Client(client).encode());
         link
     }
 
@@ -91,7 +91,7 @@ impl SingleServer {
 }
 
 #[test]
-fn s16_a_client_that_reaches_one_server_keeps_its_session_under_each_leader() {
+fn s17_a_client_that_reaches_one_server_keeps_its_session_under_each_leader() {
     let mut world = World::formed(3);
     let gateway = world.follower();
     let client = world.outsider(gateway);
@@ -109,7 +109,7 @@ fn s16_a_client_that_reaches_one_server_keeps_its_session_under_each_leader() {
 }
 
 #[test]
-fn s16_a_client_is_relayed_only_while_it_cannot_reach_the_leader() {
+fn s17_a_client_is_relayed_only_while_it_cannot_reach_the_leader() {
     let mut world = World::formed(3);
     let leader = world.leader().expect("a leader");
     let gateway = world.follower();
@@ -137,7 +137,7 @@ fn s16_a_client_is_relayed_only_while_it_cannot_reach_the_leader() {
 }
 
 #[test]
-fn s16_a_reserve_member_leads_to_the_leader_through_any_voter() {
+fn s17_a_reserve_member_leads_to_the_leader_through_any_voter() {
     let mut world = World::formed(3);
     world.options = |options| options.kind = MemberKind::Reserve;
     let reserve = world.joiner(&[0, 1, 2]);
@@ -241,7 +241,7 @@ fn a8_an_introduction_gives_no_more_than_the_relay_can_know() {
         rig.hear(link, &frame);
         assert!(rig.is_closed(link), "{frame:?}");
     }
-    let introduction = RelayFrame::Introduction(Introduction::default());
+    let introduction = RelayFrame::Client(RelayedClient::default());
     for frame in [RelayFrame::Hello(peer(2)), introduction.clone()] {
         for link in [rig.introduced(None, None, "a:1"), rig.greeted_by(client(None))] {
             rig.hear_bytes(link, &frame.encode());
@@ -284,7 +284,7 @@ fn a8_a_server_relays_only_to_members() {
         rig.step(Input::Identified(call, Origin::new(Some(name), "")));
         rig.hear_bytes(call, &RelayFrame::Hello(hello).encode());
         let introduced = rig.sent_bytes(call).iter().find_map(|bytes| match RelayFrame::decode(bytes) {
-            Some(RelayFrame::Introduction(client)) => Some((client.peer, client.remote)),
+            Some(RelayFrame::Client(client)) => Some((client.peer, client.remote)),
             _ => None,
         });
         assert_eq!(introduced, passes.then(|| (Some(certificate("billing")), "far:7".into())), "{name}");
@@ -336,4 +336,48 @@ fn a8_a_removed_server_speaks_for_no_client_any_more() {
     world.run(Duration::from_secs(3));
     assert!(!world.clients[client].endings.contains_key(&sequence.0), "a removed server still relays");
     assert!(!world.lines(leader).contains('b'));
+}
+
+#[test]
+fn a8_a_server_without_a_cluster_hears_only_servers_and_only_until_it_has_one() {
+    let billing = certificate("billing");
+    for (caller, passes) in [(Some(SECOND_SERVER), true), (Some(&*billing), false), (None, true)] {
+        let mut rig = SingleServer::empty(3);
+        let link = rig.introduced(caller, None, "a:1");
+        assert_eq!(!rig.is_closed(link), passes, "wrong verdict on {caller:?}");
+    }
+    let mut rig = SingleServer::empty(1);
+    let link = rig.introduced(None, None, "a:1");
+    rig.hear(link, &Frame::Hello(client(None)));
+    assert!(matches!(rig.last_frame(link), Frame::Hello(_)));
+    rig.write();
+    assert!(rig.is_closed(link), "a stranger still speaks for a client");
+}
+
+#[test]
+fn a8_a_new_server_gets_no_token_and_must_have_no_cluster() {
+    let empty = Hello { cluster: None, server: None, ..peer(4) };
+    for (hello, passes) in [(empty, true), (Hello { cluster: Some(ClusterId(8)), ..peer(4) }, false)] {
+        let (mut rig, ..) = leader();
+        let link = rig.accept_from(Some(SECOND_SERVER.replace('2', "1").as_str()), "far:7");
+        rig.hear(link, &Frame::Token(AccessToken::new("secret")));
+        rig.hear(link, &Frame::Hello(client(None)));
+        rig.hear_bytes(link, &RelayFrame::Request(Destination::Newcomer(address(4))).encode());
+        let call = rig.dialed(&address(4));
+        rig.hear_bytes(call, &RelayFrame::Hello(hello).encode());
+        let token = rig.sent_bytes(call).iter().find_map(|bytes| match RelayFrame::decode(bytes) {
+            Some(RelayFrame::Client(client)) => Some(client.token),
+            _ => None,
+        });
+        assert_eq!(token, passes.then_some(None));
+    }
+}
+
+#[test]
+fn a8_a_server_with_old_rules_calls_no_new_server() {
+    let mut rig = SingleServer::member(3);
+    let dials = rig.dials();
+    let link = rig.greeted_by(client(None));
+    rig.hear_bytes(link, &RelayFrame::Request(Destination::Newcomer(address(4))).encode());
+    assert!(rig.is_closed(link) && rig.dials() == dials);
 }

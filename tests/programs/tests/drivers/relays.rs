@@ -70,7 +70,7 @@ fn counter(world: &mut World, server: &str, name: &'static str) -> u64 {
 }
 
 #[test]
-fn s16_a_command_and_each_request_of_an_operator_work_from_outside() {
+fn s17_a_command_and_each_request_of_an_operator_work_from_outside() {
     simulate(&[], 4, |world| {
         world.cluster(3);
         let follower = follower(world);
@@ -102,7 +102,7 @@ fn s16_a_command_and_each_request_of_an_operator_work_from_outside() {
 }
 
 #[test]
-fn s16_a_client_that_lists_all_servers_and_reaches_one_is_served() {
+fn s17_a_client_that_lists_all_servers_and_reaches_one_is_served() {
     simulate(&[], 6, |world| {
         world.cluster(5);
         let leader = world.leader();
@@ -122,7 +122,7 @@ fn s16_a_client_that_lists_all_servers_and_reaches_one_is_served() {
 }
 
 #[test]
-fn s16_a_reserve_member_serves_clients_and_operators() {
+fn s17_a_reserve_member_serves_clients_and_operators() {
     script(|world| {
         world.cluster(3);
         world.processes(["spare"], async |process| {
@@ -140,7 +140,7 @@ fn s16_a_reserve_member_serves_clients_and_operators() {
 }
 
 #[test]
-fn s16_a_session_and_its_events_outlast_each_loss_of_a_leader() {
+fn s17_a_session_and_its_events_outlast_each_loss_of_a_leader() {
     simulate(&[], 4, |world| {
         world.cluster(3);
         let follower = follower(world);
@@ -173,7 +173,7 @@ fn s16_a_session_and_its_events_outlast_each_loss_of_a_leader() {
 }
 
 #[test]
-fn s16_commands_from_outside_count_once_under_drawn_faults() {
+fn s17_commands_from_outside_count_once_under_drawn_faults() {
     simulate(&["added from outside"], 8, |world| {
         world.cluster(3);
         door(world, &SERVERS);
@@ -200,7 +200,7 @@ fn s16_commands_from_outside_count_once_under_drawn_faults() {
 }
 
 #[test]
-fn s16_a_relayed_client_moves_to_the_leader_without_a_suspension() {
+fn s17_a_relayed_client_moves_to_the_leader_without_a_suspension() {
     script(|world| {
         world.cluster(3);
         let follower = follower(world);

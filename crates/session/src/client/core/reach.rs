@@ -1,4 +1,4 @@
-//! Which servers this client reaches by itself, and so when it needs a relay (S16).
+//! Which servers this client reaches by itself, and so when it needs a relay (S17).
 
 use std::collections::BTreeMap;
 
@@ -91,7 +91,8 @@ impl Reach {
         self.returns = is_relayed;
         self.leader = None;
         if !is_relayed && reported.contains(server) {
-            // The network works, so the failures were those of servers. These may be back for the next search.
+            // The network works, so the failures were those of servers. These may be back for the next
+            // search.
             self.attempts.retain(|_, attempt| *attempt == Attempt::Answered);
         }
     }
@@ -112,7 +113,8 @@ impl Reach {
             && !reported.iter().any(|server| self.has_answered(server))
     }
 
-    /// Returns whether the client expects to need a relay. It then waits for no address that has not answered.
+    /// Returns whether the client expects to need a relay. It then waits for no address that has not
+    /// answered.
     pub(super) fn is_outside(&self, reported: &[Address]) -> bool {
         self.was_relayed || (self.knows_only_alias(reported) && reported.iter().any(|at| self.was_tried(at)))
     }

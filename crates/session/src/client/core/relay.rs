@@ -1,4 +1,4 @@
-//! Reaching the leader through another server, and finding the direct way again (S16).
+//! Reaching the leader through another server, and finding the direct way again (S17).
 //!
 //! A *scout* is a link beside the main one. It tries the addresses that the main link passes over, so that a
 //! black hole delays nothing. If it finds a better way, it becomes the main link.
@@ -169,8 +169,8 @@ impl Core {
         }
     }
 
-    /// Makes a scout the main link, if it has reached the server behind the relay, or has been faster than the
-    /// main link.
+    /// Makes a scout the main link, if it has reached the server behind the relay, or has been faster than
+    /// the main link.
     fn on_scout_answered(&mut self, now: LocalTime, mut scout: Link, frame: &Frame) {
         let Frame::Hello(hello) = frame else { return };
         let is_shortcut = self.relayed_link().is_some_and(|link| link.server == hello.server);

@@ -145,8 +145,8 @@ impl Router {
         Some(self.servers[place].clone())
     }
 
-    /// Returns the reported address that a scout tries next. Those that were never tried come first. Unless the
-    /// scout looks for the leader, it passes over those that have answered.
+    /// Returns the reported address that a scout tries next. Those that were never tried come first. Unless
+    /// the scout looks for the leader, it passes over those that have answered.
     pub(super) fn pick_for_scout(&mut self, looks_for_leader: bool) -> Option<Address> {
         let count = self.reported;
         let places = (0..count).map(|step| (self.scout_turn + step) % count);
