@@ -51,7 +51,7 @@ fn l19_ordinary_seeds_revoke_grants_and_end_sessions() {
 
 /// Every fourth seed has clients that reach only one server. `ATOMIX_SEEDS=A..B` runs others.
 #[test]
-fn s16_clients_that_reach_one_server() {
+fn s17_clients_that_reach_one_server() {
     let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "4..24".into());
     let (first, end) = seeds.split_once("..").expect("A..B");
     let seeds = first.parse::<u64>().expect("a number")..end.parse().expect("a number");
