@@ -79,6 +79,10 @@ pub(crate) fn check_for(reason: &str) -> &'static str {
     let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
     if has(&["TLS"]) {
         "check --tls-ca, --tls-cert and --tls-key, and the server's certificate"
+    } else if has(&["too old"]) {
+        "upgrade the servers, or run the command where the advertised addresses can be reached"
+    } else if has(&["it is not connected to server"]) {
+        "the other servers don't reach it either: start the server, or check its network"
     } else if has(&["Connection refused", "no server listens"]) {
         "no process listens there: start the server, and read its log if it ends again"
     } else if has(&["lookup address"]) {

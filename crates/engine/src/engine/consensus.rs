@@ -147,7 +147,6 @@ impl Engine {
         elections::on_role_changed(&mut self.node, term, leader);
         self.forming.confirm_cluster(&self.node);
         connections::relay::on_leader_changed(&mut self.node, leader);
-        self.follow_up();
         // This leadership has begun already.
         if role == Role::Leader && self.node.leads_in == Some(term) {
             return;

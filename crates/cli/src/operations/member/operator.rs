@@ -1,5 +1,6 @@
 //! Requests of `atomix member` to the leader.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,8 +8,8 @@ use atomix::admin::{
     Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, NewMember, Plan, TransferRefused,
     manage_over,
 };
-use atomix::{Error, Index, ServerId, Status, Term, Transport};
-use tokio::time::sleep;
+use atomix::{Error, Index, ServerId, Status, Term, Transport, newcomer_status_through};
+use tokio::time::{sleep, timeout};
 
 use super::naming::id_of;
 use super::view::View;
@@ -21,6 +22,8 @@ use crate::operations::status;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Shortest wait for the answer to a request, even if the time of the command is up.
 const LEAST: Duration = Duration::from_millis(200);
+/// Time that a new server has to answer before the leader is asked for a relay.
+const HEAD_START: Duration = Duration::from_millis(250);
 /// Longest wait for the status of a server.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -44,9 +47,29 @@ impl Operator {
         Ok(Operator { transport, cluster: cluster.clone(), addresses, term: Term::ZERO, until })
     }
 
-    /// Returns the status of a server that may not be a member. Such a server knows no tokens, and refuses
-    /// each of them.
+    /// Returns the status of a server that may not be a member. If this machine does not reach it, the leader
+    /// relays the request.
     pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
+        let mut direct = pin!(self.ask_newcomer(address));
+        let failure = match timeout(HEAD_START, &mut direct).await {
+            Ok(Err(failure)) if failure.exit != Exit::Refused => Some(failure),
+            Ok(answer) => return answer,
+            Err(_) => None,
+        };
+        let relayed = newcomer_status_through(self.transport.clone(), &self.cluster.cluster, address);
+        match (timeout(STATUS_TIMEOUT, relayed).await, failure) {
+            (Ok(Ok(status)), _) => Ok(status),
+            (Ok(Err(denied @ Error::Denied(_))), _) => Err(denial::of_manager(denied)),
+            (Ok(Err(Error::Unreachable { reason, .. })), Some(failure)) => {
+                Err(failure!(Unreachable, "{failure}; and through the leader: {reason}"))
+            }
+            (_, Some(failure)) => Err(failure),
+            (_, None) => direct.await,
+        }
+    }
+
+    /// Asks that server directly. If it is no member, it knows no tokens, and refuses each of them.
+    async fn ask_newcomer(&self, address: &str) -> Result<Status> {
         let with_token = status::query_one(&self.transport, address, STATUS_TIMEOUT).await;
         let Err(failure) = with_token else { return with_token };
         let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
