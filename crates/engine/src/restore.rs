@@ -16,7 +16,7 @@ pub struct LoadedState(pub(crate) Result<(Box<SessionTable>, Box<dyn StateMachin
 /// A state that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
 /// client waits.
 #[expect(dead_code, reason = "held only to be dropped")]
-pub struct RetiredState(pub(crate) SessionTable, pub(crate) Box<dyn StateMachine>);
+pub struct RetiredState(pub(crate) Box<SessionTable>, pub(crate) Box<dyn StateMachine>);
 
 impl StateLoader {
     /// Reads the whole of a verified snapshot. Takes long if it is large.

@@ -192,7 +192,7 @@ impl Snapshots {
             let (sessions, machine) = restored.0?;
             let old_sessions = node.table.replace(*sessions);
             let old_machine = core::mem::replace(&mut node.machine, machine);
-            node.push(Output::Retire(RetiredState(old_sessions, old_machine)));
+            node.push(Output::Retire(RetiredState(Box::new(old_sessions), old_machine)));
             Ok(())
         })
     }
