@@ -13,7 +13,9 @@ use crate::exit::{Exit, Failure, Result, complain, failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status};
 use crate::output::stderr;
 use crate::process::{cluster, job, signals};
-use crate::resources::{coordination, group, holders, management, map, queue, set, tasks, topic, variable};
+use crate::resources::{
+    coordination, group, holders, list, management, map, queue, set, tasks, topic, variable,
+};
 use crate::server::{config, dev, serve};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
@@ -139,7 +141,7 @@ async fn execute(
         Command::Revoke(args) => crate::resources::revocation::revoke(&args).await?,
         Command::Resume(at) => management::resume(&at).await?,
         Command::Exists(at) => management::exists(&at).await?,
-        Command::List { under, cluster } => management::list(&under, &cluster).await?,
+        Command::List(args) => list::run(&args).await?,
         Command::Holders(args) => holders::run(&args).await?,
         Command::Session(args) => session::run(args).await?,
         Command::Log(args) => return log::run(&args),

@@ -19,6 +19,10 @@ const READERS_SHARE: u64 = 16;
 /// Bytes that such a client needs beside those that it sends: entry headers, and the end of its session.
 const READER_BYTES: u64 = 256;
 
+/// On a tight volume, commands of this share of the log size that makes a snapshot due may always be in
+/// flight.
+const IN_FLIGHT_SHARE: u64 = 32;
+
 /// Reports damage found at the start. If this server is the only voter, the lost entries are gone for good,
 /// and it stops.
 pub(crate) fn report_damage(node: &mut Node) {
@@ -94,6 +98,7 @@ pub(crate) fn on_room(node: &mut Node, room: bool) {
     let is_full = !room;
     if node.disk.full != is_full {
         node.notice(Notice::Full(is_full));
+        node.disk.needs_snapshot = is_full;
     }
     node.disk.full = is_full;
     if room {
@@ -108,6 +113,7 @@ pub(crate) fn on_room(node: &mut Node, room: bool) {
 /// A write found no room. Consensus repeats its own writes.
 pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
     if node.raft.is_some() {
+        node.disk.needs_snapshot = true;
         node.consensus(atomix_raft::Input::NotWritten { token });
     } else {
         node.disk.unwritten = Some(batch);
@@ -129,7 +135,19 @@ pub(crate) fn has_room_for_reader(node: &mut Node, logged: usize) -> bool {
     }
     let most = FOR_READERS.min(node.options.snapshot_log_bytes / READERS_SHARE);
     node.disk.taken_by_readers += logged as u64 + READER_BYTES;
+    // An operator must still get a session to delete data. A snapshot gives the room of the earlier ones
+    // back.
+    node.disk.needs_snapshot |= node.disk.taken_by_readers > most / 2;
     node.disk.taken_by_readers <= most
+}
+
+/// Returns whether a command of this length must wait for earlier ones. Entries that don't fit into the log
+/// would keep a later deletion out of it.
+pub(crate) fn has_too_much_in_flight(node: &Node, length: usize) -> bool {
+    let Some(space) = node.disk.space.filter(|space| space.is_tight) else { return false };
+    let in_flight = node.raft.as_ref().map_or(0, Raft::unapplied_bytes);
+    let most = (space.headroom / 2).max(node.options.snapshot_log_bytes / IN_FLIGHT_SHARE);
+    in_flight > 0 && in_flight + length as u64 > most
 }
 
 /// Ends consensus after a failure of the disk. `status` is the last one from before the failure.

@@ -1,8 +1,10 @@
 //! Everything that can happen to a server.
 
 use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::sizes::Space;
 use atomix_protocol::{Entry, EntryId, Index, LinkId, ServerId, WriteBatch};
 use atomix_raft::ChunkOutcome;
+use atomix_session::Measured;
 use bytes::Bytes;
 
 use crate::origin::Origin;
@@ -43,6 +45,13 @@ pub enum Input {
     SnapshotTaken(SnapshotMeta),
     /// That snapshot can't be written, because the state can't be encoded.
     SnapshotNotTaken(EntryId),
+    /// There was no room for that snapshot, and its bytes are removed. The engine asks again later.
+    SnapshotWithoutRoom(EntryId),
+    /// Answer to [`Output::EncodeBackup`](crate::Output::EncodeBackup): the complete description and the
+    /// bytes. `None` if the state can't be encoded.
+    BackupEncoded(Option<(SnapshotMeta, Bytes)>),
+    /// Answer to [`Output::Measure`](crate::Output::Measure).
+    Measured(Vec<Measured>),
     /// The snapshot of [`Output::Publish`](crate::Output::Publish) is durably published.
     Published(EntryId),
     /// Answer to [`Output::ReadChunk`](crate::Output::ReadChunk).
@@ -94,4 +103,6 @@ pub enum Input {
     /// Whether the disk has more room than its reserve. Until the first such input, the engine assumes that
     /// it has.
     Room(bool),
+    /// The space of the storage, if it can tell: at the start, and about once a second.
+    Space(Space),
 }

@@ -17,7 +17,8 @@
 //! | `reads` | queries, and links that only read |
 //! | `readiness` | whether this member has caught up, and has its vote |
 //! | `disk_watch`, `elections` | whether the disk is slow or hangs, and why recent terms began |
-//! | `snapshots` | own and received snapshots, and backups for clients |
+//! | `snapshots` | own and received snapshots, the disk space that they give back, and backups for clients |
+//! | `sizes` | the size of the state, and its quota |
 //! | `digests` | hashes of a program's own resources, in which the leader looks for a divergence |
 //!
 //! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the
@@ -60,6 +61,7 @@ mod reads;
 mod restore;
 mod sessions;
 mod setup;
+mod sizes;
 mod snapshots;
 mod stats;
 mod status;
@@ -74,7 +76,7 @@ pub use interventions::InterventionReport;
 pub use node::links::LinkUse;
 pub use options::Options;
 pub use origin::Origin;
-pub use output::{Notice, Output, StopReason};
+pub use output::{Notice, Output, SpaceTask, StopReason};
 pub use reads::waiting::Read;
 pub use restore::{LoadedState, RetiredState, StateLoader};
 pub use stats::Stats;

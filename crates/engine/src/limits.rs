@@ -129,7 +129,8 @@ pub(crate) fn check_command(
     session: SessionId,
     body: Option<&Bytes>,
 ) -> Result<Option<Amounts>, Limit> {
-    let has_configured_limits = node.options.limits.keys().any(|limit| *limit != Limit::AllConnections);
+    let has_configured_limits =
+        node.options.limits.keys().any(|limit| !matches!(limit, Limit::AllConnections | Limit::StateBytes));
     if !has_configured_limits && !has_default_limits(node, id) {
         return Ok(None);
     }

@@ -10,7 +10,7 @@ use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
 };
 use atomix_raft::Role;
-use atomix_session::SnapshotSource;
+use atomix_session::{Measurement, SnapshotSource};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -65,6 +65,13 @@ pub enum Output {
     Publish(SnapshotMeta),
     /// Compact the log, on the storage thread.
     Compact(Index),
+    /// Pass a task to the storage, on the storage thread. No report follows.
+    Space(SpaceTask),
+    /// Run the measurement beside the loop; report `Measured`.
+    Measure(Measurement),
+    /// Write this state into memory, beside the loop, because the disk has no room for it. The description
+    /// lacks size and checksum. Report `BackupEncoded`.
+    EncodeBackup(SnapshotMeta, Box<dyn SnapshotSource>),
     /// Read a chunk of a published snapshot for a follower; report `ChunkRead`.
     ReadChunk {
         /// The follower.
@@ -112,6 +119,17 @@ pub enum Output {
     Stop(StopReason),
 }
 
+/// A task about disk space. Each is a method of the storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceTask {
+    /// Keep this many bytes free for the next snapshot.
+    KeepFree(u64),
+    /// Begin a new segment, because a snapshot will replace the present log.
+    PrepareReclaim,
+    /// Remove older snapshots, spare files and the compacted log.
+    Reclaim,
+}
+
 impl Output {
     /// Returns whether the driver needs the disk for this output.
     pub(crate) fn is_for_disk(&self) -> bool {
@@ -122,6 +140,9 @@ impl Output {
             | Output::TakeSnapshot(..)
             | Output::Publish(_)
             | Output::Compact(_)
+            | Output::Space(_)
+            | Output::Measure(_)
+            | Output::EncodeBackup(..)
             | Output::ReadChunk { .. }
             | Output::ReadBackup { .. }
             | Output::WriteChunk { .. }
@@ -329,6 +350,9 @@ impl fmt::Debug for Output {
             Output::WriteChunk { meta, offset, .. } => write!(f, "WriteChunk({:?}, {offset})", meta.last),
             Output::LoadSnapshot(meta) => write!(f, "LoadSnapshot({:?})", meta.last),
             Output::Restore(meta, _) => write!(f, "Restore({:?})", meta.last),
+            Output::Space(task) => write!(f, "{task:?}"),
+            Output::Measure(_) => write!(f, "Measure"),
+            Output::EncodeBackup(meta, _) => write!(f, "EncodeBackup({:?})", meta.last),
             Output::Retire(_) => write!(f, "Retire"),
             Output::Notice(notice) => write!(f, "{notice:?}"),
             Output::Stop(reason) => write!(f, "Stop({reason})"),

@@ -1,6 +1,7 @@
 //! This server's own disk: what was found there at the start, and what is known of it since.
 
 use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::sizes::Space;
 use atomix_protocol::{Configuration, Entry, HardState, Identity, Index, LocalTime, WriteBatch};
 use bytes::Bytes;
 
@@ -36,7 +37,11 @@ pub(crate) struct Disk {
     pub(crate) restored: Option<RestoredDisk>,
     /// Whether only the reserve is left.
     pub(crate) full: bool,
-    /// Bytes of the reserve used since then by clients that only read.
+    /// The space, as the storage has last reported it.
+    pub(crate) space: Option<Space>,
+    /// Whether the log has run out of room since the last snapshot that gave space back.
+    pub(crate) needs_snapshot: bool,
+    /// Bytes of the reserve used by clients that only read.
     pub(crate) taken_by_readers: u64,
     /// A batch that found no room. Only before there is consensus, which repeats its own writes.
     pub(crate) unwritten: Option<WriteBatch>,

@@ -61,10 +61,9 @@ pub struct Space {
     pub total: u64,
     /// What log and state may still grow, together, before the storage has no room.
     pub headroom: u64,
-    /// Size of the largest snapshot that the storage could take now.
-    pub snapshot_room: u64,
-    /// Size of the log and the snapshots that a new snapshot would replace.
-    pub replaceable: u64,
+    /// Whether the volume is too small for an older snapshot and its log, beside the next snapshot. The
+    /// server then has them removed after each snapshot.
+    pub is_tight: bool,
 }
 
 impl ListSizes {

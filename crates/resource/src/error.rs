@@ -170,13 +170,15 @@ impl ResourceError {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether a rule or a limit of resources has refused the operation. A retry does not help until
-    /// that has changed.
+    /// Returns whether a rule, a limit of resources or the quota has refused the operation. A retry does not
+    /// help until that has changed.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         matches!(
             self,
-            ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles)
+            ResourceError::NotDone(
+                NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles | NotDone::OverQuota
+            )
         )
     }
 

@@ -21,6 +21,12 @@ pub trait Disk: Send {
     /// The error of the operating system.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
 
+    /// Returns the free bytes of the volume, and its size. With `None`, the default, the storage keeps no
+    /// room for snapshots.
+    fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Creates a file of `length` zeros, and replaces an existing one. The zeros are really written, so that
     /// later syncs need no new space. Content and name are durable only after `sync` and `sync_dir`.
     ///

@@ -63,6 +63,7 @@ mod recovery;
 mod snapshot;
 mod spares;
 mod storage;
+mod volume;
 mod window;
 
 pub use disk::Disk;

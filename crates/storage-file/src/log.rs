@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use atomix_protocol::{EntryId, GroupId, Identity, Index, WriteBatch};
-use atomix_storage::StorageError;
+use atomix_storage::{Space, StorageError};
 use parking_lot::Mutex;
 
 use crate::batch::{BatchPosition, EncodedBatch, batch_bytes, entry_bytes};
@@ -21,7 +21,7 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 /// The writer of the log.
 pub(crate) struct Log {
-    spares: Spares,
+    pub(crate) spares: Spares,
     catalog: Arc<Mutex<Catalog>>,
     /// `None` if the next batch starts the log, or restarts it after damage.
     tail: Option<Tail>,
@@ -35,6 +35,8 @@ pub(crate) struct Log {
     /// Whether nothing was written since recovery found a damaged end. Then the next start would find the
     /// damage again.
     ends_damaged: bool,
+    /// Whether the next batch begins a short segment, although it fits into the present one.
+    pub(crate) ends_early: bool,
     /// A truncation that found no room. It is written with the next entries.
     deferred: Option<EntryId>,
     /// Length of the mark file; zero if it does not exist.
@@ -81,6 +83,7 @@ impl Log {
             segments,
             abandoned,
             ends_damaged: damaged,
+            ends_early: false,
             deferred: None,
             mark_bytes: survey.listing.mark.unwrap_or(0),
             scratch: Vec::new(),
@@ -98,7 +101,7 @@ impl Log {
             log.repair(disk, survey)?;
         }
         if log.tail.is_none() {
-            log.spares.prepare(disk, log.next_segment);
+            log.spares.prepare(disk, log.next_segment, 0);
         }
         Ok(log)
     }
@@ -182,7 +185,23 @@ impl Log {
 
     /// See [`Spares::fill_reserve`].
     pub(crate) fn fill_reserve(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        self.spares.fill_reserve(disk)
+        self.spares.fill_reserve(disk, self.unused())
+    }
+
+    /// See [`Spares::space`].
+    pub(crate) fn space(&self, disk: &mut dyn Disk) -> Option<Space> {
+        self.spares.space(disk, self.unused())
+    }
+
+    /// Returns the bytes that still fit into the newest segment.
+    fn unused(&self) -> u64 {
+        self.tail.map_or(0, |tail| tail.length.saturating_sub(tail.offset))
+    }
+
+    /// Returns whether the newest segment should end early. A log that is being repaired stays as it is.
+    pub(crate) fn may_end_early(&self, disk: &mut dyn Disk) -> bool {
+        let is_sound = !self.ends_damaged && self.abandoned.is_empty() && self.deferred.is_none();
+        is_sound && self.tail.is_some_and(|tail| self.spares.may_end_early(disk, tail.length))
     }
 
     /// Whether the next start would find the same damage again.
@@ -222,7 +241,7 @@ impl Log {
         let bytes = batch_bytes(batch);
         self.ensure_mark(disk)?;
         let (tail, front) = match self.tail {
-            Some(tail) if tail.offset + bytes <= tail.length => (tail, None),
+            Some(tail) if tail.offset + bytes <= tail.length && !self.ends_early => (tail, None),
             _ => self.roll(disk, identity, bytes)?,
         };
         let place = BatchPosition { segment: tail.segment, seed: tail.seed, batch: tail.next_batch };
@@ -281,7 +300,11 @@ impl Log {
             base: self.catalog.lock().last(),
             seed: self.tail.map_or_else(|| first_seed(identity, segment), |tail| tail.chain),
         };
-        let length = self.spares.begin(disk, segment, HEADER as u64 + bytes)?;
+        let length = if self.ends_early {
+            self.spares.begin_short(disk, segment)?
+        } else {
+            self.spares.begin(disk, segment, HEADER as u64 + bytes)?
+        };
         // Sync the name before the first write, because the file may be a reused one. If only its new name
         // were lost in a crash, the file would be the spare segment again, but contain this batch. The batch
         // would return when the segment number is used again.
@@ -343,7 +366,7 @@ impl Log {
         // Prepare the next segment only when this one is half full. A server that runs briefly would
         // otherwise write a segment of zeros for nothing.
         if tail.offset > tail.length / 2 {
-            self.spares.prepare(disk, self.next_segment);
+            self.spares.prepare(disk, self.next_segment, self.unused());
         }
         Ok(())
     }

@@ -1,9 +1,13 @@
 //! Segment files outside the log: a spare one, one in preparation, and the reserve for a full disk.
+//!
+//! New segments leave room for the next snapshot. The state grows by about as much as the log does. So a
+//! segment takes at most half of the space that is free beside that snapshot.
 
-use atomix_storage::StorageError;
+use atomix_storage::{Space, StorageError};
 
 use crate::disk::{failed, failed_or_full};
 use crate::names::{self, Listing};
+use crate::volume::Volume;
 use crate::{Disk, FileOptions};
 
 /// Largest reserve. On a full disk a server writes only small things: empty entries of new leaders, and ends
@@ -13,6 +17,9 @@ const RESERVE_BYTES: u64 = 8 << 20;
 /// With the default length, segments begin at this length and double. So a new server has few zeros to write.
 const FIRST_BYTES: u64 = 8 << 20;
 
+/// A short segment has this share of the usual length.
+const SHORT_SHARE: u64 = 64;
+
 /// The segment files outside the log.
 #[derive(Debug)]
 pub(crate) struct Spares {
@@ -20,8 +27,13 @@ pub(crate) struct Spares {
     spare: bool,
     /// Length of the reserve, if there is one.
     reserve: Option<u64>,
-    /// Number of the segment that was announced to the disk.
-    prepared: Option<u64>,
+    /// Number and length of the segment that was announced to the disk. The length is zero if there was no
+    /// room to announce it.
+    prepared: Option<(u64, u64)>,
+    /// Number and length of the segment from which the lengths double.
+    doubles_from: (u64, u64),
+    /// Size of the next snapshot.
+    pub(crate) kept_free: u64,
 }
 
 impl Spares {
@@ -40,7 +52,10 @@ impl Spares {
         }
         // A shorter reserve was being created when the server crashed.
         let reserve = listing.reserve.filter(|length| *length >= reserve_bytes(options.segment_bytes));
-        Ok(Spares { segment_bytes: options.segment_bytes, spare, reserve, prepared: None })
+        let segment_bytes = options.segment_bytes;
+        let first = if *options == FileOptions::default() { FIRST_BYTES } else { segment_bytes };
+        let kept_free = listing.snapshots.last().map_or(0, |(_, length)| *length);
+        Ok(Spares { segment_bytes, spare, reserve, prepared: None, doubles_from: (1, first), kept_free })
     }
 
     /// Creates the file of a segment for at least `length` bytes, and returns its real length. Its name is
@@ -55,40 +70,118 @@ impl Spares {
         length: u64,
     ) -> Result<u64, StorageError> {
         let name = names::segment(segment);
-        let usual = length <= self.segment_bytes;
-        let prepared = self.prepared.take() == Some(segment);
-        if usual && self.spare && !prepared {
-            disk.rename(names::SPARE, &name).map_err(failed("rename to", &name))?;
-            self.spare = false;
-            return Ok(self.segment_bytes);
-        }
-        let full = length.max(self.length_of(segment));
-        match disk.allocate(&name, full).map_err(failed_or_full("create", &name)) {
-            Ok(()) => Ok(full),
-            Err(StorageError::Full(why)) => {
-                let Some(reserve) = self.reserve.take_if(|bytes| *bytes >= length) else {
-                    return Err(StorageError::Full(why));
-                };
-                disk.rename(names::RESERVE, &name).map_err(failed("rename to", &name))?;
-                Ok(reserve)
+        let prepared = self.take_prepared(segment);
+        if self.spare && prepared.is_none() {
+            if self.allowance(disk) < self.segment_bytes {
+                self.remove_spare(disk)?;
+            } else if length <= self.segment_bytes {
+                disk.rename(names::SPARE, &name).map_err(failed("rename to", &name))?;
+                self.spare = false;
+                return Ok(self.segment_bytes);
             }
-            Err(error) => Err(error),
+        }
+        // A prepared file is always requested, because another thread may still write to it.
+        let allocated = match prepared.or_else(|| self.allowed_length(disk, segment, length, 0)) {
+            Some(allowed) => allocate(disk, &name, allowed.max(length)),
+            None => Err(StorageError::Full("the free space is needed for the next snapshot".into())),
+        };
+        if !matches!(allocated, Err(StorageError::Full(_))) {
+            return allocated;
+        }
+        if let Some(reserve) = self.reserve.take_if(|bytes| *bytes >= length) {
+            disk.rename(names::RESERVE, &name).map_err(failed("rename to", &name))?;
+            return Ok(reserve);
+        }
+        // A deletion waits behind these entries. Half of the snapshot's room is enough after a large one.
+        let short = length.max(self.short_length());
+        match Volume::of(disk) {
+            Some(volume) if volume.beside(self.kept_free / 2) >= short => allocate(disk, &name, short),
+            _ => allocated,
         }
     }
 
-    fn length_of(&self, segment: u64) -> u64 {
-        if self.segment_bytes != FileOptions::default().segment_bytes {
-            return self.segment_bytes;
-        }
-        self.segment_bytes.min(FIRST_BYTES << segment.saturating_sub(1).min(32))
+    /// Returns whether a segment of this length should end early, so that the next snapshot can replace it.
+    /// Without room for that snapshot, its unused rest is worth more.
+    pub(crate) fn may_end_early(&self, disk: &mut dyn Disk, length: u64) -> bool {
+        let short = self.short_length();
+        let has_room = |volume: Volume| volume.beside(self.kept_free) >= short;
+        length > short && Volume::of(disk).map_or(self.reserve.is_some(), has_room)
     }
 
-    /// Announces the next segment to the disk, unless there is a spare one.
-    pub(crate) fn prepare(&mut self, disk: &mut dyn Disk, segment: u64) {
+    /// Does the same as [`Spares::begin`] for a short segment, from which the lengths double again. It never
+    /// takes the reserve.
+    ///
+    /// # Errors
+    /// [`StorageError::Full`] if there is no room.
+    pub(crate) fn begin_short(&mut self, disk: &mut dyn Disk, segment: u64) -> Result<u64, StorageError> {
+        self.prepared = None;
+        self.doubles_from = (segment, self.short_length());
+        allocate(disk, &names::segment(segment), self.short_length())
+    }
+
+    fn take_prepared(&mut self, segment: u64) -> Option<u64> {
+        let (number, length) = self.prepared.take()?;
+        (number == segment && length > 0).then_some(length)
+    }
+
+    fn short_length(&self) -> u64 {
+        (self.segment_bytes / SHORT_SHARE).max(FileOptions::SEGMENT_BYTES_MIN)
+    }
+
+    /// Returns the bytes that the log may take.
+    fn allowance(&self, disk: &mut dyn Disk) -> u64 {
+        let slack = reserve_bytes(self.segment_bytes);
+        Volume::of(disk).map_or(u64::MAX, |volume| volume.allowance(self.kept_free, slack))
+    }
+
+    /// Returns the length of a new segment, if the volume allows one for `needed` bytes. The state may first
+    /// grow by the `unused` rest of the present segment.
+    fn allowed_length(&self, disk: &mut dyn Disk, segment: u64, needed: u64, unused: u64) -> Option<u64> {
+        let (first, length) = self.doubles_from;
+        let doubled = length.saturating_mul(1 << segment.saturating_sub(first).min(32));
+        let most = self.allowance(disk).saturating_sub(unused) / 2;
+        (most >= needed.max(self.short_length())).then(|| doubled.min(self.segment_bytes).min(most))
+    }
+
+    /// Announces the next segment to the disk, unless there is a spare one. The present segment has `unused`
+    /// bytes left.
+    pub(crate) fn prepare(&mut self, disk: &mut dyn Disk, segment: u64, unused: u64) {
         if self.prepared.is_none() && !self.spare {
-            self.prepared = Some(segment);
-            disk.prepare(&names::segment(segment), self.length_of(segment));
+            let length = self.allowed_length(disk, segment, 0, unused);
+            self.prepared = Some((segment, length.unwrap_or(0)));
+            if let Some(length) = length {
+                disk.prepare(&names::segment(segment), length);
+            }
         }
+    }
+
+    /// Returns the space of the storage, if its present segment has `unused` bytes left.
+    pub(crate) fn space(&self, disk: &mut dyn Disk, unused: u64) -> Option<Space> {
+        let volume = Volume::of(disk)?;
+        let allowance = volume.allowance(self.kept_free, reserve_bytes(self.segment_bytes));
+        let prepared = self.prepared.map_or(0, |(_, length)| length);
+        let spare = if self.spare { self.segment_bytes } else { 0 };
+        let mut space = Space::default();
+        space.used = volume.used?;
+        space.free = volume.free;
+        space.total = volume.total;
+        if self.reserve.is_some() {
+            space.headroom = allowance.saturating_add(unused + prepared + spare);
+        }
+        // A snapshot that frees nothing must leave room for the next one, after two segments of growth.
+        space.is_tight = allowance < self.kept_free.saturating_add(self.segment_bytes.saturating_mul(2));
+        Some(space)
+    }
+
+    /// Deletes the spare segment, if there is one.
+    ///
+    /// # Errors
+    /// If the device refused.
+    pub(crate) fn remove_spare(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        if std::mem::take(&mut self.spare) {
+            disk.remove(names::SPARE).map_err(failed("remove", names::SPARE))?;
+        }
+        Ok(())
     }
 
     /// Removes a segment from the log. Its file becomes the spare segment, or is deleted. The change is not
@@ -136,16 +229,22 @@ impl Spares {
         Ok(true)
     }
 
-    /// Returns whether there is a reserve, and creates one if possible.
+    /// Returns whether there is a reserve, and creates one if possible. The state may then grow by the
+    /// `unused` rest of the present segment.
     ///
     /// # Errors
     /// If the device refused for another reason than lack of room.
-    pub(crate) fn fill_reserve(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+    pub(crate) fn fill_reserve(&mut self, disk: &mut dyn Disk, unused: u64) -> Result<bool, StorageError> {
         if self.reserve.is_some() {
             return Ok(true);
         }
         let bytes = reserve_bytes(self.segment_bytes);
-        match disk.set_aside(names::RESERVE, bytes).map_err(failed_or_full("create", names::RESERVE)) {
+        let created = if self.allowance(disk) >= bytes + unused.min(bytes) {
+            disk.set_aside(names::RESERVE, bytes).map_err(failed_or_full("create", names::RESERVE))
+        } else {
+            Err(StorageError::Full(String::new()))
+        };
+        match created {
             Ok(()) => {}
             Err(StorageError::Full(_)) if self.spare => {
                 disk.rename(names::SPARE, names::RESERVE).map_err(failed("rename", names::SPARE))?;
@@ -158,6 +257,11 @@ impl Spares {
         self.reserve = Some(bytes);
         Ok(true)
     }
+}
+
+fn allocate(disk: &mut dyn Disk, name: &str, length: u64) -> Result<u64, StorageError> {
+    disk.allocate(name, length).map_err(failed_or_full("create", name))?;
+    Ok(length)
 }
 
 const fn reserve_bytes(segment_bytes: u64) -> u64 {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, Index, WriteBatch};
-use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
+use atomix_storage::{Recovered, SnapshotWriter, Space, Storage, StorageError, StorageReader};
 
 use crate::disk::failed;
 use crate::log::Log;
@@ -195,6 +195,23 @@ impl OpenFiles {
         self.snapshots.clear(disk)
     }
 
+    /// Begins a new segment, so that all present entries can be removed. Its first batch is a truncation that
+    /// removes nothing.
+    fn end_segment(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        if self.manifests.current().repair_until.is_some() || !self.log.may_end_early(disk) {
+            return Ok(());
+        }
+        let last = self.log.catalog().lock().last();
+        self.log.ends_early = true;
+        let written = self.write(disk, &WriteBatch { truncate_after: Some(last), ..WriteBatch::default() });
+        self.log.ends_early = false;
+        match written {
+            Ok(_) => self.log.mark(disk),
+            Err(StorageError::Full(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Removes log entries that neither the server nor the oldest snapshot needs.
     fn compact(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         match self.snapshots.oldest() {
@@ -288,6 +305,28 @@ impl Storage for FileStorage {
             open.snapshots.drop_older(disk)?;
             open.compact(disk)?;
             open.log.fill_reserve(disk)
+        })
+    }
+
+    fn space(&mut self) -> Option<Space> {
+        self.open.as_ref()?.log.space(&mut *self.disk)
+    }
+
+    fn keep_free(&mut self, bytes: u64) {
+        if let Some(open) = &mut self.open {
+            open.log.spares.kept_free = bytes;
+        }
+    }
+
+    fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
+        self.run(|disk, open| open.end_segment(disk))
+    }
+
+    fn reclaim(&mut self) -> Result<(), StorageError> {
+        self.run(|disk, open| {
+            open.snapshots.drop_older(disk)?;
+            open.compact(disk)?;
+            open.log.spares.remove_spare(disk)
         })
     }
 

@@ -27,6 +27,7 @@ mod receive;
 mod storage;
 mod taken;
 
+pub use atomix_protocol::sizes::Space;
 #[cfg(unix)]
 pub use copy::may_be_a_copy;
 pub use error::StorageError;

@@ -4,7 +4,7 @@ use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, WriteBatch};
 use bytes::Bytes;
 
-use crate::StorageError;
+use crate::{Space, StorageError};
 
 /// Result of [`Storage::recover`], apart from the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -157,6 +157,37 @@ pub trait Storage: Send {
     /// If the device refused for another reason than lack of room.
     fn has_room(&mut self) -> Result<bool, StorageError> {
         Ok(true)
+    }
+
+    /// Returns the size of the stored data and the space of its volume. `None`, the default, if the storage
+    /// can't tell. The server calls this method about once a second.
+    fn space(&mut self) -> Option<Space> {
+        None
+    }
+
+    /// Announces the size of the next snapshot. The log should leave that much space free, and
+    /// [`has_room`](Storage::has_room) should return false when it can't grow otherwise. Without room for a
+    /// snapshot, no deletion could ever shorten the log. The default does nothing.
+    fn keep_free(&mut self, _bytes: u64) {}
+
+    /// Announces a snapshot that covers the whole present log, and after which
+    /// [`reclaim`](Storage::reclaim) follows. A storage that removes whole files begins a new one. The stored
+    /// state does not change. The default does nothing.
+    ///
+    /// # Errors
+    /// If the device refused for another reason than lack of room.
+    fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Removes what is kept only as a precaution: older snapshots, spare files, and the log as far as
+    /// [`compact`](Storage::compact) has permitted. The server calls this method after the state has shrunk,
+    /// and when space is tight. The default does nothing.
+    ///
+    /// # Errors
+    /// If the device refused for another reason than lack of room.
+    fn reclaim(&mut self) -> Result<(), StorageError> {
+        Ok(())
     }
 
     /// Makes the device complete a write, without a change of the stored state. Returns whether it did.

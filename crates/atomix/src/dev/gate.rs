@@ -123,6 +123,10 @@ impl Host for ServerSide {
         self.host.program()
     }
 
+    fn memory_bytes(&self) -> Option<u64> {
+        self.host.memory_bytes()
+    }
+
     fn introduction(&self) -> atomix_host::Introduction {
         self.host.introduction()
     }

@@ -5,6 +5,7 @@ mod coordination;
 mod data;
 mod doctor;
 mod help;
+mod list;
 mod log;
 mod member;
 mod revocation;
@@ -21,8 +22,8 @@ use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
 pub(crate) use self::{
-    access::*, coordination::*, data::*, doctor::*, log::*, member::*, revocation::*, serve::*, session::*,
-    tasks::*,
+    access::*, coordination::*, data::*, doctor::*, list::*, log::*, member::*, revocation::*, serve::*,
+    session::*, tasks::*,
 };
 
 const EXAMPLES: &str = "\
@@ -149,20 +150,16 @@ server still has the earlier code, or if the resource had not stopped.")]
 Example:
   atomix exists /users --cluster 127.0.0.1:8701")]
     Exists(At),
-    /// Prints the paths of all resources, and their kinds
+    /// Prints the paths of all resources and their kinds, or also their sizes
     #[command(after_help = "\
 Examples:
   atomix list --cluster 127.0.0.1:8701
-  atomix list /jobs --cluster 127.0.0.1:8701
+  atomix list /jobs --long --cluster 127.0.0.1:8701
+  atomix list --sort bytes --limit 10 --cluster 127.0.0.1:8701
 
-A line is the path, a tab, and the kind.")]
-    List {
-        /// Only the resources at this path and below it
-        #[arg(default_value = "/")]
-        under: String,
-        #[command(flatten)]
-        cluster: Cluster,
-    },
+Without --long, a line is the path, a tab, and the kind. With it, `entries` counts keys, items, tasks, members, or holders and waiters. `bytes` is
+about the size in a snapshot; in memory a resource needs more.")]
+    List(ListResources),
     /// Prints the holders and waiters of all resources, with their clients and durations
     Holders(Holders),
     /// Lists the sessions of clients, prints what one holds, or ends one

@@ -153,6 +153,9 @@ fn limit_flag(each: &Limit) -> Arg {
             "Most bytes of one client's requests that wait for their answers at this server"
         }
         Limit::LogRate => "Most bytes per second that one client adds to the log",
+        Limit::StateBytes => {
+            "Quota for all resources together: once they have this size, commands that may add data are refused"
+        }
         _ => "A limit of clients",
     };
     let is_size = each.name().contains("bytes");
@@ -160,11 +163,12 @@ fn limit_flag(each: &Limit) -> Arg {
     let (default, unit) =
         if is_size && most.is_multiple_of(1 << 20) { (most >> 20, "MiB") } else { (most, "") };
     let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
+    let default = if most == u64::MAX { "none".into() } else { format!("{default}{unit}{condition}") };
     Arg::new(each.name())
         .long(each.name())
         .value_name(if is_size { "BYTES" } else { "NUMBER" })
         .value_parser(move |text: &str| limit(text, is_size))
-        .help(format!("{meaning} [default: {default}{unit}{condition}]"))
+        .help(format!("{meaning} [default: {default}]"))
         .help_heading("Limits")
 }
 

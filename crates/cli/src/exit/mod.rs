@@ -274,7 +274,10 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
             "a command may have 1 MiB, including its key, value or message: send less at once"
         }
         ResourceError::NotDone(NotDone::Full) => {
-            "nothing was changed; make room on the disks of the servers, and they accept commands again"
+            "nothing was changed; delete data (`atomix list --sort bytes` finds the largest) or make room on the disks of the servers, and they accept commands again"
+        }
+        ResourceError::NotDone(NotDone::OverQuota) => {
+            "nothing was changed; `atomix list --sort bytes` finds the largest resources"
         }
         ResourceError::NotUnderstood { .. } => {
             "all servers need this version of Atomix for that: upgrade them"

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use atomix::{Deleted, Resumed};
 
-use crate::args::{At, Cluster};
+use crate::args::At;
 use crate::client::session;
-use crate::exit::{Result, bail, ensure, failure, print, say};
+use crate::exit::{Result, bail, ensure, failure, print};
 use crate::output::text::name;
 use crate::process::cluster::POLL;
 use crate::resources::holders::Awaited;
@@ -53,15 +53,6 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
 pub(crate) async fn exists(At { path, cluster }: &At) -> Result {
     let kind = session::with(cluster, async |atomix| Ok(atomix.exists(path).await?)).await?;
     ensure(kind.map(|kind| print(name(&kind))).is_some(), nothing_at(path))
-}
-
-/// Runs `atomix list`.
-pub(crate) async fn list(under: &str, cluster: &Cluster) -> Result {
-    let found = session::with(cluster, async |atomix| Ok(atomix.keys(under).await?)).await?;
-    for found in &found {
-        say!("{}\t{}", name(&found.path), name(&found.kind));
-    }
-    Ok(())
 }
 
 fn nothing_at(path: &str) -> String {

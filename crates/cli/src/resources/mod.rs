@@ -3,6 +3,7 @@
 pub(crate) mod coordination;
 pub(crate) mod group;
 pub(crate) mod holders;
+pub(crate) mod list;
 pub(crate) mod management;
 pub(crate) mod map;
 pub(crate) mod queue;

@@ -23,7 +23,8 @@ impl Engine {
     /// Returns the counters and gauges that the status lacks. The name of a counter ends with `_total`.
     #[must_use]
     pub fn named_counters(&self) -> Vec<(String, u64)> {
-        [status::named_counters(&self.node), self.driver_counters.clone()].concat()
+        [status::named_counters(&self.node), crate::sizes::gauges(&self.node), self.driver_counters.clone()]
+            .concat()
     }
 
     /// Sets the driver's part of [`Engine::named_counters`].

@@ -20,6 +20,7 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
+use crate::sizes::Measuring;
 use crate::snapshots::{self, Snapshots, backups};
 use crate::storage::Recovered;
 use crate::{disk, disk_watch, elections, limits};
@@ -34,6 +35,7 @@ pub struct Engine {
     leader: Option<Leader>,
     reads: Reads,
     snapshots: Snapshots,
+    measuring: Measuring,
     digests: OwnDigests,
     /// Named counters of the driver, which clients can request with those of the engine.
     driver_counters: Vec<(String, u64)>,
@@ -55,7 +57,7 @@ impl Engine {
             node.table.restore(bytes, node.machine.as_mut())?;
             node.stats.restored_index = meta.last.index;
         }
-        let snapshots = Snapshots::new(recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
+        let snapshots = Snapshots::new(&mut node, recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
         let digests = OwnDigests::new(node.stats.restored_index, None);
         let mut forming = Forming::default();
         forming.start(&mut node, recovered);
@@ -67,6 +69,7 @@ impl Engine {
             leader: None,
             reads: Reads::default(),
             snapshots,
+            measuring: Measuring::default(),
             digests,
             driver_counters: Vec::new(),
         })
@@ -102,6 +105,10 @@ impl Engine {
             Input::Fetched { to, from, entries } => node.consensus(Consensus::Fetched { to, from, entries }),
             Input::SnapshotTaken(meta) => self.snapshots.on_taken(node, meta),
             Input::SnapshotNotTaken(last) => self.snapshots.on_not_taken(node, last),
+            Input::SnapshotWithoutRoom(last) => self.snapshots.on_without_room(node, last),
+            Input::BackupEncoded(encoded) => self.snapshots.on_backup_encoded(node, encoded),
+            Input::Measured(measured) => self.measuring.on_measured(node, &measured),
+            Input::Space(space) => node.disk.space = Some(space),
             Input::Published(last) => self.snapshots.on_published(node, last),
             Input::ChunkRead { to, last, offset, data } => {
                 node.consensus(Consensus::ChunkRead { to, last, offset, data })
@@ -163,6 +170,8 @@ impl Engine {
             self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
             self.reads.next_deadline(),
             self.digests.next,
+            self.snapshots.next_deadline(node),
+            self.measuring.next_deadline(node),
             disk_watch::next_deadline(node),
         ];
         deadlines.into_iter().flatten().min()
@@ -182,6 +191,8 @@ impl Engine {
         self.members.report_address(node);
         probing::dial_due(node);
         disk_watch::on_time(node);
+        self.measuring.on_time(node);
+        self.snapshots.on_time(node, self.leader.as_mut());
         if self.digests.take_due(node) {
             match &mut self.leader {
                 Some(leader) => {

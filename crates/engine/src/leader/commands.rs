@@ -5,14 +5,14 @@ use atomix_protocol::envelope::Envelope;
 use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{Index, LinkId, Sequence, SessionId};
 use atomix_raft::{Refused, Role};
-use atomix_session::Action;
 use atomix_session::table::{Effect, Lookup};
+use atomix_session::{Action, Growth};
 use bytes::Bytes;
 
 use super::Leader;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::{access, disk, limits};
+use crate::{access, disk, limits, sizes};
 
 impl Leader {
     /// Logs a command, or answers a retry with the kept reply.
@@ -207,10 +207,7 @@ fn admit_command(
         if let Some(reason) = lacks_level(node, body) {
             return Err(reason);
         }
-        if !has_room_for(node, body) {
-            node.stats.full_refused += 1;
-            return Err(NotLogged::Full);
-        }
+        check_space(node, id, header.session, body)?;
     }
     // The table keeps one window of replies, and would not apply a command beyond it.
     if header.sequence.since(header.lowest_unanswered) >= node.options.window {
@@ -224,12 +221,29 @@ fn admit_command(
     }
 }
 
-/// Returns whether the disk has room to log a command.
-fn has_room_for(node: &mut Node, command: &Bytes) -> bool {
-    if !disk::refuses_for_room(node) {
-        return true;
+/// Refuses a command for which the disk or the quota has no room. One that frees something always passes.
+fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes) -> Result<(), NotLogged> {
+    let is_full = disk::refuses_for_room(node);
+    let is_crowded = disk::has_too_much_in_flight(node, command.len());
+    if !is_full && !is_crowded && !sizes::may_reach_quota(node) {
+        return Ok(());
     }
-    node.machine.serves_readers(command) && disk::has_room_for_reader(node, command.len())
+    let growth = node.machine.sizes().map_or(Growth::Stores, |sizes| sizes.growth(session, command));
+    if growth == Growth::Frees {
+        return Ok(());
+    }
+    if is_full {
+        let is_for_reader = growth == Growth::Reads || node.machine.serves_readers(command);
+        if !is_for_reader || !disk::has_room_for_reader(node, command.len()) {
+            node.stats.full_refused += 1;
+            return Err(NotLogged::Full);
+        }
+    }
+    if growth != Growth::Stores {
+        return Ok(());
+    }
+    sizes::check_quota(node, id)?;
+    if is_crowded { Err(NotLogged::Busy) } else { Ok(()) }
 }
 
 /// Returns why a command must not be logged, if it creates a resource of a kind without a level.

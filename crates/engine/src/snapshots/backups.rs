@@ -1,9 +1,11 @@
-//! Backups: a client reads a published snapshot in parts.
+//! Backups: a client reads a published snapshot in parts. If the disk has no room for one, the client reads
+//! it from memory.
 
 use core::time::Duration;
 
-use atomix_protocol::LinkId;
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientResponse};
+use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::{EntryId, Index, LinkId, LocalTime};
 use bytes::Bytes;
 
 use super::Snapshots;
@@ -13,8 +15,61 @@ use crate::output::Output;
 
 /// How long a request for a snapshot counts. A client that still waits repeats it well within this time.
 const WAITS: Duration = Duration::from_secs(2);
+/// How long a snapshot stays in memory after its last use.
+const KEPT: Duration = Duration::from_secs(30);
+
+/// The backups that clients read.
+#[derive(Debug, Default)]
+pub(super) struct Backups {
+    /// When a client has last begun one, or asked for a part.
+    last_read: Option<LocalTime>,
+    is_encoding: bool,
+    /// A snapshot for which the disk had no room, and the time at which it is dropped.
+    in_memory: Option<(SnapshotMeta, Bytes, LocalTime)>,
+}
+
+impl Backups {
+    pub(super) fn is_read(&self, now: LocalTime) -> bool {
+        self.last_read.is_some_and(|at| now < at + WAITS)
+    }
+
+    pub(super) fn expire(&mut self, now: LocalTime) {
+        self.in_memory.take_if(|(_, _, until)| *until <= now);
+    }
+
+    pub(super) fn deadlines(&self) -> [Option<LocalTime>; 2] {
+        [self.last_read.map(|at| at + WAITS), self.in_memory.as_ref().map(|(_, _, until)| *until)]
+    }
+
+    /// Has the state written into memory, if it has reached `index`. Memory holds one snapshot at a time.
+    fn encode(&mut self, node: &mut Node, index: Index) {
+        let Some(raft) = &node.raft else { return };
+        let is_taken = self.is_encoding || (self.in_memory.is_some() && self.is_read(node.now));
+        if is_taken || raft.is_installing() || raft.applied_index() < index {
+            return;
+        }
+        self.is_encoding = true;
+        self.in_memory = None;
+        let output = Output::EncodeBackup(raft.snapshot_point(), node.table.snapshot(node.machine.as_ref()));
+        node.push(output);
+    }
+
+    /// Returns a part of the snapshot that ends at `last`, if that one is in memory.
+    fn read(&mut self, now: LocalTime, last: EntryId, offset: u64, most: usize) -> Option<Bytes> {
+        let (_, bytes, until) = self.in_memory.as_mut().filter(|(meta, ..)| meta.last == last)?;
+        *until = now + KEPT;
+        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
+        Some(bytes.slice(start..start + most.min(bytes.len() - start)))
+    }
+}
 
 impl Snapshots {
+    /// The state is written into memory, unless it can't be encoded.
+    pub(crate) fn on_backup_encoded(&mut self, node: &Node, encoded: Option<(SnapshotMeta, Bytes)>) {
+        self.backups.is_encoding = false;
+        self.backups.in_memory = encoded.map(|(meta, bytes)| (meta, bytes, node.now + KEPT));
+    }
+
     /// Handles a request for the description of a snapshot, or for a part of it.
     pub(crate) fn on_backup(
         &mut self,
@@ -35,9 +90,15 @@ impl Snapshots {
         }
         match asked {
             BackupRequest::Begin(index) => {
-                let newest = self.newest.clone().filter(|meta| meta.last.index >= index);
+                let in_memory = self.backups.in_memory.as_ref().map(|(meta, ..)| meta);
+                let newest =
+                    self.newest.iter().chain(in_memory).find(|meta| meta.last.index >= index).cloned();
                 let answer = newest.map_or(BackupAnswer::NotYet, BackupAnswer::Begins);
-                if answer == BackupAnswer::NotYet {
+                if answer != BackupAnswer::NotYet {
+                    self.backups.last_read = Some(node.now);
+                } else if self.retry_at.is_some_and(|at| node.now < at) {
+                    self.backups.encode(node, index);
+                } else {
                     self.wanted = Some((index, node.now + WAITS));
                     self.begin(node, leader);
                 }
@@ -45,7 +106,11 @@ impl Snapshots {
             }
             BackupRequest::Read(last, offset) => {
                 let bytes = node.options.raft.snapshot_chunk_bytes;
-                node.push(Output::ReadBackup { link, last, offset, bytes });
+                self.backups.last_read = Some(node.now);
+                match self.backups.read(node.now, last, offset, bytes) {
+                    Some(part) => on_backup_read(node, link, offset, Some(part)),
+                    None => node.push(Output::ReadBackup { link, last, offset, bytes }),
+                }
             }
         }
     }

@@ -1,12 +1,17 @@
 //! Snapshots: those of this server's own state, and those received from a leader.
 
 pub(crate) mod backups;
+mod reclaiming;
+
+use core::time::Duration;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{EntryId, Index, LocalTime};
 use atomix_session::RestoreError;
 use bytes::Bytes;
 
+use self::backups::Backups;
+use self::reclaiming::Reclaiming;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::{Notice, Output, StopReason};
@@ -14,6 +19,8 @@ use crate::restore::{LoadedState, RetiredState, StateLoader};
 
 /// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
 const FULL_SHARE: u64 = 8;
+/// Pause after a snapshot that found no room. It had taken all free space, which the log may need.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The snapshot that is being taken or installed. One at a time.
 #[derive(Debug, Default)]
@@ -44,16 +51,34 @@ pub(crate) struct Snapshots {
     failed: u64,
     /// Whether acknowledgements were logged for the snapshot that is due.
     folded: bool,
+    /// If the last snapshot found no room, the time of the next attempt.
+    retry_at: Option<LocalTime>,
+    reclaiming: Reclaiming,
+    backups: Backups,
 }
 
 impl Snapshots {
-    pub(crate) fn new(newest: Option<SnapshotMeta>) -> Self {
-        Snapshots { newest, ..Snapshots::default() }
+    pub(crate) fn new(node: &mut Node, newest: Option<SnapshotMeta>) -> Self {
+        let mut reclaiming = Reclaiming::default();
+        reclaiming.on_restored(node, newest.as_ref().map_or(0, |meta| meta.size));
+        Snapshots { newest, reclaiming, ..Snapshots::default() }
+    }
+
+    pub(crate) fn on_time(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+        self.backups.expire(node.now);
+        self.begin(node, leader);
+    }
+
+    pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
+        let all =
+            self.reclaiming.deadlines().into_iter().chain(self.backups.deadlines()).chain([self.retry_at]);
+        all.flatten().filter(|at| *at > node.now).min()
     }
 
     /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due
     /// sooner, and the size of the state does not count, since only a shorter log makes room.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+        self.reclaiming.observe(node);
         let has_panic = has_panic_in_log(node);
         let Some(raft) = &node.raft else { return };
         let limit = node.options.snapshot_log_bytes;
@@ -67,10 +92,16 @@ impl Snapshots {
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
         let is_wanted = self.wanted.is_some_and(wanted);
         let log_bytes = raft.bytes_since_snapshot();
-        let is_due = log_bytes > limit || has_panic || replaces || is_wanted;
-        let waits_after_failure = log_bytes < self.failed;
-        if !is_due || waits_after_failure || !raft.may_take_snapshot() || !matches!(self.work, Work::Nothing)
-        {
+        // Giving space back removes the snapshot that a backup reads.
+        let is_for_space = !self.backups.is_read(node.now) && self.reclaiming.is_due(node, log_bytes);
+        let is_due = log_bytes > limit || has_panic || replaces || is_wanted || is_for_space;
+        let waits_after_failure = log_bytes < self.failed || self.retry_at.is_some_and(|at| node.now < at);
+        if !is_due || waits_after_failure || !matches!(self.work, Work::Nothing) {
+            return;
+        }
+        let may_take = raft.may_take_snapshot()
+            || (self.reclaiming.may_end_transfer(node, size) && !raft.is_installing());
+        if !may_take || !self.reclaiming.prepare(node) {
             return;
         }
         let first = !core::mem::replace(&mut self.folded, true);
@@ -94,6 +125,7 @@ impl Snapshots {
             meta.last.index,
         );
         self.work = Work::Taking(meta.last);
+        self.reclaiming.on_begun(node);
         let source = node.table.snapshot(node.machine.as_ref());
         node.push(Output::TakeSnapshot(meta, source));
     }
@@ -112,12 +144,22 @@ impl Snapshots {
     }
 
     /// The own state can't be written. The log keeps all entries meanwhile, so nothing is lost.
-    pub(crate) fn on_not_taken(&mut self, node: &Node, last: EntryId) {
+    pub(crate) fn on_not_taken(&mut self, node: &mut Node, last: EntryId) {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
+            self.reclaiming.on_given_up(node);
             let grown = node.raft.as_ref().map_or(0, atomix_raft::Raft::bytes_since_snapshot);
             // The next attempt will probably fail too, so it waits until the log has doubled.
             self.failed = (2 * grown).max(node.options.snapshot_log_bytes);
+        }
+    }
+
+    /// The own snapshot found no room. The next attempt takes the state as it is then, which may be smaller.
+    pub(crate) fn on_without_room(&mut self, node: &mut Node, last: EntryId) {
+        if matches!(self.work, Work::Taking(taking) if taking == last) {
+            self.work = Work::Nothing;
+            self.reclaiming.on_given_up(node);
+            self.retry_at = Some(node.now + RETRY_PAUSE);
         }
     }
 
@@ -135,6 +177,7 @@ impl Snapshots {
             }
             Work::Taking(_) => {
                 node.stats.snapshots_abandoned += 1;
+                self.reclaiming.on_given_up(node);
                 self.work = Work::Nothing;
             }
             Work::Nothing | Work::Installing(_) | Work::Loading(_) => {}
@@ -154,6 +197,8 @@ impl Snapshots {
             Work::Publishing(meta) if meta.last == last => {
                 self.newest = Some(meta.clone());
                 self.failed = 0;
+                self.retry_at = None;
+                let size = meta.size;
                 node.stats.snapshots_taken += 1;
                 node.notice(Notice::SnapshotTaken(last.index));
                 node.consensus(atomix_raft::Input::SnapshotPublished { meta });
@@ -163,6 +208,7 @@ impl Snapshots {
                     raft.release_compactable();
                 }
                 compact(node);
+                self.reclaiming.on_published(node, size);
                 // Chunks of a received snapshot have waited for this publication.
                 for chunk in core::mem::take(&mut self.held) {
                     node.push(chunk);
@@ -212,12 +258,15 @@ impl Snapshots {
             return false;
         }
         self.work = Work::Nothing;
+        let size = meta.size;
         self.newest = Some(meta);
+        self.retry_at = None;
         node.stats.snapshots_installed += 1;
         node.stats.restored_index = last.index;
         node.notice(Notice::SnapshotInstalled(last.index));
         node.consensus(atomix_raft::Input::Installed { last });
         compact(node);
+        self.reclaiming.on_restored(node, size);
         true
     }
 }

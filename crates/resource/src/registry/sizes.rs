@@ -157,24 +157,18 @@ impl Write for ByteCounter {
 }
 
 impl Registry {
-    fn growth_by_opening(&self, command: &Bytes, open: &OpenResource) -> Growth {
-        // An unknown kind creates nothing.
-        let Some(kind) = self.kinds.get(open.kind.as_str()) else { return Growth::Reads };
+    /// Returns `None` if the opening names no kind, as a revocation does. It then creates nothing.
+    fn growth_by_opening(&self, command: &Bytes, open: &OpenResource) -> Option<Growth> {
+        let kind = self.kinds.get(open.kind.as_str())?;
         let goes_unused =
             kind.is_removed_unused || (kind.is_removed_unwritten && unwritten::is_marked(command, open));
-        if goes_unused || self.state.paths.contains_key(open.path.as_str()) {
-            Growth::Reads
-        } else {
-            Growth::Stores
-        }
+        let exists = self.state.paths.contains_key(open.path.as_str());
+        Some(if goes_unused || exists { Growth::Reads } else { Growth::Stores })
     }
 
     /// Returns `None` if the operation finds no resource.
     fn growth_by_operation(&self, session: SessionId, operation: Operation, body: Bytes) -> Option<Growth> {
-        // The opening of the instance may not be applied yet.
-        let Some(resource) = self.state.instance_of(session, operation.instance) else {
-            return Some(Growth::Stores);
-        };
+        let resource = self.state.instance_of(session, operation.instance)?;
         let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
         let (number, body) = wire::innermost(operation.number, body);
         Some((kind.growth)(number, &body))
@@ -194,7 +188,7 @@ impl Sizes for Registry {
 
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth {
         let known = match Envelope::decode(command) {
-            Ok(Envelope::Open(open)) => Some(self.growth_by_opening(command, &open)),
+            Ok(Envelope::Open(open)) => self.growth_by_opening(command, &open),
             Ok(Envelope::Operation(operation, body)) => self.growth_by_operation(session, operation, body),
             Ok(Envelope::Delete(_) | Envelope::Exists(_)) | Err(_) => None,
         };

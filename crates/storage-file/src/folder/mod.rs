@@ -344,6 +344,13 @@ impl Disk for FolderDisk {
         Ok(names)
     }
 
+    fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
+        // Some file systems in user space report only zeros.
+        let volume = rustix::fs::fstatvfs(&self.folder.handle).ok().filter(|volume| volume.f_blocks > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        Some((bytes(volume.f_bavail), bytes(volume.f_blocks)))
+    }
+
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()> {
         if self.take_prepared(name, length)? {
             Ok(())

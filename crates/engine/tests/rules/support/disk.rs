@@ -112,7 +112,15 @@ impl Disk {
                 vec![Input::Restored(meta.last, restoring.read(bytes))]
             }
             Output::Probe => vec![Input::Probed(true)],
-            Output::Retire(_) => Vec::new(),
+            Output::Measure(measurement) => vec![Input::Measured(measurement.run())],
+            Output::EncodeBackup(mut meta, mut source) => {
+                let mut bytes = Vec::new();
+                source.write_to(&mut bytes).expect("memory");
+                meta.size = bytes.len() as u64;
+                meta.checksum = checksum(&bytes);
+                vec![Input::BackupEncoded(Some((meta, bytes.into())))]
+            }
+            Output::Retire(_) | Output::Space(_) => Vec::new(),
             other => panic!("not for the disk: {other:?}"),
         }
     }

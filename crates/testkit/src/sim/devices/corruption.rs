@@ -88,6 +88,8 @@ pub(crate) struct Corruption {
     log: bool,
     /// Limit for the size of all files.
     quota: Option<u64>,
+    /// Whether the disk tells its free space. Half of the limits make it do so from then on.
+    tells_space: bool,
     /// Whether the disk has refused a write.
     refused: bool,
 }
@@ -173,6 +175,13 @@ impl Image {
     /// Limits the room to this number of further bytes, or removes the limit.
     pub(crate) fn limit(&mut self, more: Option<u64>) {
         self.corruption.quota = more.map(|more| self.used() + more);
+        self.corruption.tells_space |= more.is_some_and(|more| more % 2 == 1);
+    }
+
+    /// Returns the free bytes and the size of the volume, if the disk tells them.
+    pub(crate) fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
+        let total = self.corruption.quota.unwrap_or(1 << 40);
+        self.corruption.tells_space.then(|| (total.saturating_sub(self.used()), total))
     }
 
     /// Whether there is a limit.

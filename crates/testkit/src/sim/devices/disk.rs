@@ -306,6 +306,10 @@ impl Disk for SimDisk {
         Ok(image.names.iter().map(|(name, inode)| (name.clone(), length(inode))).collect())
     }
 
+    fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
+        self.lock().free_and_total_bytes()
+    }
+
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()> {
         let mut image = self.lock();
         image.take_prepared();

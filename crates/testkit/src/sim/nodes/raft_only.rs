@@ -43,6 +43,8 @@ pub(crate) struct RaftOnly {
 struct Snapshots {
     last_size: u64,
     taking: Option<EntryId>,
+    /// A snapshot that found no room. The next attempt follows a further entry, or news of the room.
+    without_room: Option<EntryId>,
     /// Own snapshot that is being published.
     own: Option<SnapshotMeta>,
     /// Chunks that wait for that publication.
@@ -80,7 +82,15 @@ impl RaftOnly {
             Common::Tick => RaftInput::Tick,
             Common::Written(token) => RaftInput::Written { token },
             Common::NotWritten(token, _) => RaftInput::NotWritten { token },
-            Common::Room(room) => RaftInput::Room(room),
+            Common::Room(room) => {
+                self.snapshots.without_room = None;
+                RaftInput::Room(room)
+            }
+            Common::Space(_) => return,
+            Common::SnapshotWithoutRoom(last) => {
+                self.snapshots.without_room = self.snapshots.taking.take_if(|taking| *taking == last);
+                return;
+            }
             Common::Fetched { to, from, entries } => RaftInput::Fetched { to, from, entries },
             Common::ChunkRead { to, last, offset, data } => RaftInput::ChunkRead { to, last, offset, data },
             Common::ChunkWritten { last, outcome } => RaftInput::ChunkWritten { last, outcome },
@@ -209,6 +219,9 @@ impl RaftOnly {
         let due = self.raft.bytes_since_snapshot() > self.snapshot_log_bytes.max(*last_size);
         if due && taking.is_none() && installing.is_none() && self.raft.may_take_snapshot() {
             let meta = self.raft.snapshot_point();
+            if self.snapshots.without_room == Some(meta.last) {
+                return;
+            }
             self.snapshots.taking = Some(meta.last);
             self.emit(Output::TakeSnapshot(meta, Box::new(padded(self.state, self.padding))));
         }

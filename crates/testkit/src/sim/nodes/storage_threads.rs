@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 
-use atomix_engine::{Input, Output};
+use atomix_engine::{Input, Output, SpaceTask};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, Index};
 use atomix_raft::ChunkOutcome;
@@ -34,6 +34,8 @@ pub(crate) enum Task {
 pub(crate) fn lane_of(output: &Output) -> Option<usize> {
     match output {
         Output::Write(..) | Output::Probe | Output::Publish(_) | Output::Compact(_) => Some(LOG),
+        Output::Space(_) => Some(LOG),
+        Output::Measure(_) | Output::EncodeBackup(..) => Some(READS),
         Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
         Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
         Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
@@ -46,6 +48,7 @@ impl Task {
     pub(crate) fn syncs(&self) -> u64 {
         match self {
             Task::Do(Output::Write(_, batch)) if batch.hard_state.is_some() => 2,
+            Task::Do(Output::Space(SpaceTask::KeepFree(_))) => 0,
             Task::Do(output) => u64::from(lane_of(output) == Some(LOG)),
             Task::Look => 0,
         }
@@ -56,18 +59,11 @@ impl Task {
         match self {
             Task::Do(Output::Write(..)) => Some(WriteKind::Write),
             Task::Do(Output::Publish(_)) => Some(WriteKind::Publish),
-            Task::Do(Output::Compact(_)) => Some(WriteKind::Compact),
+            Task::Do(Output::Compact(_) | Output::Space(SpaceTask::Reclaim)) => Some(WriteKind::Compact),
             Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(WriteKind::Snapshot),
             _ => None,
         }
     }
-}
-
-/// A task of the snapshot thread that found no room.
-enum DelayedTask {
-    Own(Box<Output>),
-    /// Chunks whose answers are delayed. Otherwise the sender would begin again at once.
-    Chunks(Vec<EntryId>),
 }
 
 /// Complete content of a snapshot that was written or read.
@@ -123,7 +119,8 @@ pub(crate) struct Shortage {
     refused: bool,
     /// Snapshots that wait for room to be published.
     waiting: VecDeque<SnapshotMeta>,
-    held: Option<DelayedTask>,
+    /// Chunks that found no room. Their answers are delayed, or the sender would begin again at once.
+    held: Vec<EntryId>,
     /// Whether the snapshot thread has delayed a task since the last call.
     pub(crate) holds: bool,
 }
@@ -170,9 +167,8 @@ impl Threads {
             if let Some(running) = running {
                 running.reports.retain(|report| !matches!(report, Input::SnapshotTaken(_)));
             }
-            match &mut self.shortage.held {
-                Some(DelayedTask::Chunks(answers)) => return answers.push(meta.last),
-                held => *held = None,
+            if !self.shortage.held.is_empty() {
+                return self.shortage.held.push(meta.last);
             }
         }
         queue.push_back(Task::Do(output));
@@ -253,7 +249,11 @@ impl Threads {
                 self.publish_again();
             }
             Task::Do(Output::Probe) => run.reports.push(Input::Probed(self.storage.probe()?)),
+            Task::Do(Output::Space(SpaceTask::KeepFree(bytes))) => self.storage.keep_free(bytes),
+            Task::Do(Output::Space(SpaceTask::PrepareReclaim)) => self.storage.prepare_reclaim()?,
+            Task::Do(Output::Space(SpaceTask::Reclaim)) => self.storage.reclaim()?,
             Task::Look => {
+                run.reports.extend(self.storage.space().map(Input::Space));
                 // The server repeats a refused write when it gets any such input.
                 let Shortage { is_full, refused, .. } = &mut self.shortage;
                 let room = self.storage.has_room()? && !*refused;
@@ -289,8 +289,8 @@ impl Threads {
             }
             Output::TakeSnapshot(mut meta, mut source) => {
                 let Some(bytes) = unless_full(self.take(&mut meta, &mut *source))? else {
-                    return self
-                        .hold(meta.last, DelayedTask::Own(Box::new(Output::TakeSnapshot(meta, source))));
+                    unless_full(self.writer.begin(meta.last))?;
+                    return Ok(Some(Input::SnapshotWithoutRoom(meta.last)));
                 };
                 *content = Some(Content::Written(meta.last, bytes));
                 Input::SnapshotTaken(meta)
@@ -301,9 +301,17 @@ impl Threads {
                     Some(Received::Next(next)) => ChunkOutcome::Next(next),
                     Some(Received::Whole) => ChunkOutcome::Whole,
                     Some(Received::Bad) => ChunkOutcome::Bad,
-                    None => return self.hold(meta.last, DelayedTask::Chunks(vec![meta.last])),
+                    None => return self.hold(meta.last),
                 };
                 Input::ChunkWritten { last: meta.last, outcome }
+            }
+            Output::Measure(measurement) => Input::Measured(measurement.run()),
+            Output::EncodeBackup(mut meta, mut source) => {
+                let mut bytes = Vec::new();
+                source.write_to(&mut bytes).map_err(|error| StorageError::Failed(error.to_string()))?;
+                meta.size = bytes.len() as u64;
+                meta.checksum = crc32c::crc32c(&bytes);
+                Input::BackupEncoded(Some((meta, bytes.into())))
             }
             // A retired state is only dropped.
             _ => return Ok(None),
@@ -321,16 +329,14 @@ impl Threads {
         Ok(sink.copy.into())
     }
 
-    /// Delays a snapshot that found no room, and removes its incomplete file. The server gets no input yet.
-    fn hold(&mut self, last: EntryId, mut held: DelayedTask) -> Result<Option<Input>, StorageError> {
+    /// Delays the answers to the chunks of a snapshot that found no room, and removes its incomplete file.
+    fn hold(&mut self, last: EntryId) -> Result<Option<Input>, StorageError> {
         unless_full(self.writer.begin(last))?;
-        if let DelayedTask::Chunks(answers) = &mut held {
-            for task in self.lanes[SNAPSHOTS].queue.drain(..) {
-                let Task::Do(Output::WriteChunk { meta, .. }) = task else { continue };
-                answers.push(meta.last);
-            }
+        self.shortage.held.push(last);
+        for task in self.lanes[SNAPSHOTS].queue.drain(..) {
+            let Task::Do(Output::WriteChunk { meta, .. }) = task else { continue };
+            self.shortage.held.push(meta.last);
         }
-        self.shortage.held = Some(held);
         self.shortage.holds = true;
         Ok(None)
     }
@@ -350,14 +356,10 @@ impl Threads {
                 queue.push_back(Task::Look);
             }
             self.publish_again();
-        } else if let Some(held) = self.shortage.held.take() {
-            let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
-            match held {
-                DelayedTask::Own(output) => queue.push_front(Task::Do(*output)),
-                DelayedTask::Chunks(answers) => return answers.into_iter().map(bad).collect(),
-            }
+            return Vec::new();
         }
-        Vec::new()
+        let bad = |last| Input::ChunkWritten { last, outcome: ChunkOutcome::Bad };
+        self.shortage.held.drain(..).map(bad).collect()
     }
 }
 
