@@ -147,8 +147,8 @@ impl fmt::Debug for Handover {
 #[derive(Clone)]
 pub struct EndingSession {
     caller: Arc<dyn Session>,
-    operator: ClientInfo,
-    client: ClientInfo,
+    operator: Box<ClientInfo>,
+    client: Box<ClientInfo>,
     timeout: Duration,
 }
 
@@ -208,7 +208,7 @@ pub fn revoke(
         match reply.ok_or_else(|| ResourceError::BadPath(path.clone()))?.await? {
             OrderReply::Revoked { operator, holdings } => {
                 let holders = holdings.into_iter().map(holder_of).collect();
-                Ok(Revoked::Begun(Handover { caller, operator: Box::new(operator), path, holders }))
+                Ok(Revoked::Begun(Handover { caller, operator, path, holders }))
             }
             OrderReply::NotHeld => Ok(Revoked::NotHeld),
             OrderReply::OtherHolder => Ok(Revoked::OtherHolder),

@@ -119,7 +119,8 @@ impl State {
         let Some(timeout) = cx.timeout_of(session) else { return OrderReply::NotOpen };
         self.revocations.expelled.entry(session).or_insert(Expulsion::Ordered);
         cx.intervene(Intervention::Ended { operator, session });
-        let [operator, client] = [operator, session].map(|session| cx.client_of(session).unwrap_or_default());
+        let [operator, client] =
+            [operator, session].map(|session| Box::new(cx.client_of(session).unwrap_or_default()));
         OrderReply::Ending { operator, client, timeout_ms: millis(timeout) }
     }
 
@@ -176,7 +177,7 @@ impl State {
                 timeout_ms: millis(timeout),
             });
         }
-        OrderReply::Revoked { operator: cx.client_of(operator).unwrap_or_default(), holdings }
+        OrderReply::Revoked { operator: Box::new(cx.client_of(operator).unwrap_or_default()), holdings }
     }
 
     /// Expels a holder that still has its revoked grants, if this timer ends its grace period.

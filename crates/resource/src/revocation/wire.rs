@@ -39,7 +39,7 @@ pub(super) struct Selection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum OrderReply {
     Revoked {
-        operator: ClientInfo,
+        operator: Box<ClientInfo>,
         holdings: Vec<Holding>,
     },
     NotHeld,
@@ -50,8 +50,8 @@ pub(super) enum OrderReply {
     /// The resource has stopped, for this reason.
     Stopped(String),
     Ending {
-        operator: ClientInfo,
-        client: ClientInfo,
+        operator: Box<ClientInfo>,
+        client: Box<ClientInfo>,
         timeout_ms: u64,
     },
     NotOpen,
@@ -146,10 +146,11 @@ mod tests {
         assert_eq!(Order::Revoke(selection).encode("/a")[..], *revoke);
         assert_eq!(Order::End(session).encode("/a")[..], *b"\x01\x02/a\x0d(revocations)\x02\x01\x07\x00");
 
-        let (mut operator, mut client) = (ClientInfo::default(), ClientInfo::default());
+        let (mut operator, mut client) = (Box::<ClientInfo>::default(), Box::<ClientInfo>::default());
         (operator.session, operator.name) = (SessionId(8), Some("o".into()));
         client.session = session;
-        let holding = Holding { session, client: Some(client.clone()), through, grace_ms: 5, timeout_ms: 10 };
+        let holding =
+            Holding { session, client: Some(*client.clone()), through, grace_ms: 5, timeout_ms: 10 };
         let replies: [(_, &[u8]); 10] = [
             (
                 OrderReply::Revoked { operator: operator.clone(), holdings: vec![holding] },

@@ -18,8 +18,8 @@ fn l19_a_task_passes_over_an_expelled_worker_and_keeps_its_attempts() {
     assert!(poll(&mut waiting).is_pending());
 
     ready(end_session(&other, ended.id())).unwrap().unwrap();
-    ready(queue.push(&7)).unwrap();
+    ready(queue.submit(&7)).unwrap();
     let _late = idle.take();
     let taken = ready(queue.take()).unwrap();
-    assert_eq!((*taken, taken.attempts()), (7, 1));
+    assert_eq!((*taken, taken.attempt().number()), (7, 1));
 }
