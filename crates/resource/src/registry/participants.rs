@@ -9,6 +9,7 @@ use atomix_session::{Participants, ResourceParticipants};
 
 use super::state::State;
 use super::stopped::guarded;
+use crate::revocation::Revocations;
 use crate::state::resource::kind_name;
 
 impl State {
@@ -18,7 +19,9 @@ impl State {
         ListParticipants { selection, from, .. }: &ListParticipants,
     ) -> Box<dyn Iterator<Item = ResourceParticipants<'a>> + 'a> {
         let revoked = self.revocations.revoked_tokens();
-        Box::new(self.select(selection, from).map(move |found| mark_revoked(found, &revoked)))
+        Box::new(
+            self.select(selection, from).map(move |found| mark_revoked(found, &revoked, &self.revocations)),
+        )
     }
 
     fn select<'a>(
@@ -69,14 +72,17 @@ impl State {
     }
 }
 
-/// Marks the grants that an operator has revoked. Only the registry keeps a record of that.
+/// Marks the grants that an operator has revoked, and those of expelled sessions. Only the registry keeps a
+/// record of that.
 fn mark_revoked<'a>(
     mut found: ResourceParticipants<'a>,
     revoked: &BTreeMap<(ResourceId, SessionId), Index>,
+    revocations: &Revocations,
 ) -> ResourceParticipants<'a> {
     for entry in &mut found.entries {
         let through = revoked.get(&(found.resource, entry.session));
         entry.is_revoked |= entry.token.zip(through).is_some_and(|(token, through)| token <= *through);
+        entry.is_revoked |= entry.token.is_some() && revocations.is_expelled(entry.session);
     }
     found
 }
