@@ -10,7 +10,7 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, probing, relayed};
+use super::{Connections, probing, relayed, token_check};
 use crate::forming::{Forming, bootstrap};
 use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
@@ -60,6 +60,12 @@ impl Connections {
         let Some(link) = node.links.link_mut(id) else { return };
         link.feature_level = hello.feature_level;
         let dialed = link.dialed.clone();
+        if hello.role == Role::Client
+            && token_check::is_needed(node, id)
+            && self.relays.check_token(node, id, &hello)
+        {
+            return;
+        }
         if hello.role == Role::Client
             && let Err(denial) = access::authorize(node, id, Action::Connect)
         {
@@ -238,7 +244,7 @@ impl Connections {
     }
 }
 
-fn admit_client(node: &mut Node, id: LinkId) {
+pub(super) fn admit_client(node: &mut Node, id: LinkId) {
     if limits::is_crowded(node) {
         return node.refuse(id, RefusalReason::Busy, "too many clients");
     }

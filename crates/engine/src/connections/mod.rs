@@ -6,6 +6,7 @@ pub(crate) mod identity;
 pub(crate) mod probing;
 pub(crate) mod relay;
 mod relayed;
+mod token_check;
 
 use std::collections::BTreeMap;
 

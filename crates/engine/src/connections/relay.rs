@@ -5,17 +5,17 @@
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{OPERATORS, Refusal, RefusalReason, Role};
+use atomix_protocol::handshake::{Hello, OPERATORS, Refusal, RefusalReason, Role};
 use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame, RelayedClient};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LinkId, Member, MemberKind, ServerId};
 use atomix_session::Action;
 use bytes::Bytes;
 
-use super::{identity, relayed};
+use super::{identity, relayed, token_check};
 use crate::node::Node;
 use crate::node::links::{Callee, LinkStage, RelayStage};
 use crate::output::Output;
@@ -38,6 +38,8 @@ pub(crate) struct Relays {
     waiting: BTreeSet<(Callee, LinkId)>,
     /// Links to members whose handshake has not arrived yet.
     calls: BTreeSet<(Callee, LinkId)>,
+    /// Handshakes of the clients whose call only checks their token.
+    unchecked: BTreeMap<LinkId, Hello>,
     /// Number of requests so far, by which voters take turns.
     requests: u64,
 }
@@ -85,6 +87,18 @@ impl Relays {
         }
     }
 
+    /// Lets a voter decide about a client's handshake. Returns `false` if this server can ask none.
+    pub(super) fn check_token(&mut self, node: &mut Node, id: LinkId, hello: &Hello) -> bool {
+        self.requests += 1;
+        let Ok(server) = choose(node, &Destination::Leader, self.requests) else { return false };
+        node.links
+            .set_stage(id, LinkStage::Relay(RelayStage::Waiting { server, as_leader: false, call: None }));
+        self.unchecked.insert(id, hello.clone());
+        self.waiting.insert((server, id));
+        self.call_waiting(node, server);
+        true
+    }
+
     fn may_call(&self, server: Callee) -> bool {
         self.calls.range(links_of(server)).count() < CALLS
     }
@@ -125,6 +139,7 @@ impl Relays {
         match stage {
             RelayStage::Forwarding { other, .. } => node.push(Output::Send(other, bytes.clone())),
             RelayStage::Calling { server, client } => self.on_answer(node, id, server, client, bytes),
+            RelayStage::Checking { client, .. } => token_check::on_verdict(node, id, client, bytes),
             RelayStage::Called { by } => relayed::on_introduction(node, id, by, bytes),
             RelayStage::Waiting { .. } => node.reject(id, "a frame before the relay was granted".into()),
         }
@@ -140,6 +155,11 @@ impl Relays {
         };
         let reason = match answered {
             Ok(found) if found == server => {
+                introduce(node, id, server, client);
+                if let Some(hello) = self.unchecked.remove(&client) {
+                    node.links.set_stage(id, LinkStage::Relay(RelayStage::Checking { server, client }));
+                    return node.send(id, &Frame::Hello(hello));
+                }
                 self.calls.remove(&(server, id));
                 join(node, id, server, client);
                 return self.call_waiting(node, server);
@@ -153,6 +173,7 @@ impl Relays {
 
     /// Forgets a closed link, and closes the other link of its relay.
     pub(super) fn forget(&mut self, node: &mut Node, id: LinkId, stage: RelayStage) {
+        self.unchecked.remove(&id);
         match stage {
             RelayStage::Waiting { server, call: None, .. } => _ = self.waiting.remove(&(server, id)),
             RelayStage::Waiting { call: Some(other), .. } | RelayStage::Forwarding { other, .. } => {
@@ -160,9 +181,12 @@ impl Relays {
                     node.close(other);
                 }
             }
-            RelayStage::Calling { server, client } => {
+            RelayStage::Calling { server, client } | RelayStage::Checking { server, client } => {
                 self.calls.remove(&(server, id));
-                decline(node, client, &format!("{server} does not answer"));
+                if matches!(node.links.relay(client), Some(RelayStage::Waiting { call, .. }) if call == Some(id))
+                {
+                    decline(node, client, &format!("{server} does not answer"));
+                }
                 self.call_waiting(node, server);
             }
             RelayStage::Called { .. } => {}
@@ -212,9 +236,9 @@ pub(crate) fn close_soon(node: &mut Node, id: LinkId) -> bool {
     forwards
 }
 
-/// Introduces a client to the called member, and passes their frames on from now on.
-fn join(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
-    let Some(origin) = node.links.link(client).map(|link| &link.origin) else { return node.close(call) };
+/// Tells the called server what this one knows about the client.
+fn introduce(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
+    let Some(origin) = node.links.link(client).map(|link| &link.origin) else { return };
     let mut introduction = RelayedClient::default();
     introduction.peer = origin.peer.as_deref().map(Into::into);
     introduction.remote = origin.remote.to_string();
@@ -224,6 +248,13 @@ fn join(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
     }
     introduction.earlier_relays = earlier_relays(node, client);
     send(node, call, &RelayFrame::Client(introduction));
+}
+
+/// Passes the frames of a client and the called server on from now on.
+fn join(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
+    if node.links.link(client).is_none() {
+        return node.close(call);
+    }
     send(node, client, &RelayFrame::Granted);
     for (id, other) in [(call, client), (client, call)] {
         node.links.set_stage(id, LinkStage::Relay(RelayStage::Forwarding { server, other }));
@@ -252,7 +283,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<Callee, String> {
             _ if address.as_str().len() > ADDRESS_BYTES => return Err("the address is too long".into()),
             _ => return Ok(Callee::Newcomer),
         },
-        Destination::Leader if own.is_some_and(|own| own.kind == MemberKind::Reserve) => {
+        Destination::Leader if is_reserve(node) => {
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
             let voters: Vec<ServerId> = voters.collect();
             // The voters take turns, because one may be cut off from the leader.
@@ -263,6 +294,11 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<Callee, String> {
         _ => return Err("it does not know that kind of destination".into()),
     };
     Ok(Callee::Member(member))
+}
+
+pub(super) fn is_reserve(node: &Node) -> bool {
+    let own = node.raft.as_ref().and_then(|raft| raft.configuration().member(raft.server()));
+    own.is_some_and(|own| own.kind == MemberKind::Reserve)
 }
 
 fn leader(node: &Node) -> Option<ServerId> {

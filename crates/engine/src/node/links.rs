@@ -82,6 +82,8 @@ pub(crate) enum RelayStage {
     Calling { server: Callee, client: LinkId },
     /// Either link of a complete relay. Its frames leave on the other one.
     Forwarding { server: Callee, other: LinkId },
+    /// To a voter, which has got the handshake of a client with a token. That client is still `Waiting`.
+    Checking { server: Callee, client: LinkId },
     /// At the destination, from a relay that has not introduced its client yet. `by` is as in [`Relayed`].
     Called { by: Option<ServerId> },
 }

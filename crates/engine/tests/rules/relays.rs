@@ -141,6 +141,7 @@ fn s17_a_reserve_member_leads_to_the_leader_through_any_voter() {
     let mut world = World::formed(3);
     world.options = |options| options.kind = MemberKind::Reserve;
     let reserve = world.joiner(&[0, 1, 2]);
+    world.start(reserve);
     world.run(Duration::from_secs(3));
     for number in 1..=6 {
         let client = world.outsider(reserve);
@@ -380,4 +381,27 @@ fn a8_a_server_with_old_rules_calls_no_new_server() {
     let link = rig.greeted_by(client(None));
     rig.hear_bytes(link, &RelayFrame::Request(Destination::Newcomer(address(4))).encode());
     assert!(rig.is_closed(link) && rig.dials() == dials);
+}
+
+#[test]
+fn a8_a_reserve_member_lets_a_voter_check_tokens() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    world.permit(permissions, "billing", Right::Write, "/billing");
+    world.add_token(permissions, "operator");
+    let token = world.tokens.remove(&(CLIENTS + world.clients.len())).expect("just added");
+    world.tokens.insert(world.servers.len(), token);
+    world.options = |options| options.kind = MemberKind::Reserve;
+    let reserve = world.joiner(&[0, 1, 2]);
+    world.start(reserve);
+    world.run(Duration::from_secs(3));
+
+    world.tokens.insert(CLIENTS + world.clients.len(), AccessToken::new("guessed"));
+    let stranger = world.outsider(reserve);
+    assert_eq!(world.denial(stranger), Some(Denial::UnknownToken));
+    assert_eq!(world.engine(reserve).stats().relays, 0);
+
+    world.add_token(permissions, "billing");
+    let client = world.outsider(reserve);
+    world.open(client, Long::KIND, "/billing/sum");
+    assert_eq!(world.command(client, opening(Long::KIND, "/other")), FORBIDDEN, "rights of the relay");
 }

@@ -23,7 +23,7 @@ fn door(world: &mut World, machines: &[&str]) {
     let servers: Vec<String> = machines.iter().map(|machine| format!("{machine}:8701")).collect();
     world.processes(["door"], async move |process| {
         let mut listener = process.transport().listen(DOOR).await?;
-        for server in servers.iter().cycle().cloned() {
+        for server in servers.clone().into_iter().cycle() {
             let near = listener.accept().await?;
             tokio::spawn(async move {
                 let Ok(far) = process.transport().connect(&server).await else { return };
