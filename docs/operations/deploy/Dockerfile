@@ -2,11 +2,11 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p atomix-cli
+RUN cargo build --profile dist --locked -p atomix-cli
 
 FROM debian:bookworm-slim
 RUN install -d -o 10001 -g 10001 -m 0700 /var/lib/atomix
-COPY --from=build /src/target/release/atomix /usr/local/bin/atomix
+COPY --from=build /src/target/dist/atomix /usr/local/bin/atomix
 USER 10001:10001
 EXPOSE 8701 9701
 ENTRYPOINT ["atomix"]

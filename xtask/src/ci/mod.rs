@@ -1,52 +1,53 @@
 //! `cargo xtask ci`: runs all checks that a change must pass. It never writes outside the target folder.
 //!
-//! Two compile profiles at most: `dev` for checks and the tasks, `test` for tests.
+//! The tests wait much for real servers. So a second lane compiles and simulates meanwhile, at the lowest
+//! priority. Cargo's lock on the target folder keeps the two lanes from building at the same time.
 
 mod counts;
+mod step;
 
-use std::io::{BufRead, BufReader};
-use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Instant;
 
-use crate::command::{cargo, output, words};
 use crate::task::{End, Result};
-use Reads::{Doctests, Nothing, Skips, Tests};
 use counts::Counts;
+use step::Reads::{Doctests, Nothing, Skips, Tests};
+use step::{Lane, Outcome, Step};
 
-/// What `ci` reads from the output of a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reads {
-    Nothing,
-    Tests,
-    Doctests,
-    /// Whether this machine can run the step.
-    Skips,
-}
+/// The steps that fail fastest. Each has its name, and its arguments for cargo.
+const FIRST: &[Step] = &[
+    Step("format", "fmt --all --check", Nothing),
+    Step("layers", "xtask layers", Nothing),
+    Step("planted", "xtask layers --plant", Nothing),
+    Step("spec", "xtask spec", Nothing),
+    Step("licences", "xtask licences", Nothing),
+    Step("build", "test --no-run --workspace --locked --lib --bins --tests", Nothing),
+];
 
-/// The steps with their arguments for cargo, in the order in which they fail fastest.
-const STEPS: &[(&str, &str, Reads)] = &[
-    ("format", "fmt --all --check", Nothing),
-    ("layers", "xtask layers", Nothing),
-    ("planted", "xtask layers --plant", Nothing),
-    ("spec", "xtask spec", Nothing),
-    ("licences", "xtask licences", Nothing),
-    ("clippy", CLIPPY, Nothing),
-    ("tests", "nextest run --workspace --locked", Tests),
-    ("doctests", "test --doc --workspace --locked", Doctests),
-    ("docs", DOCS, Nothing),
-    ("packages", "xtask packages", Skips),
-    ("examples", "xtask examples", Nothing),
-    ("manual", "xtask manual", Nothing),
-    ("old data", "xtask released data", Nothing),
-    ("old users", "xtask released programs", Nothing),
-    ("upgrade", "xtask released upgrade", Skips),
-    ("sim", "xtask sim --seeds 0..600", Nothing),
-    ("mutants", "xtask mutants --rotating", Nothing),
-    ("kills", "xtask killpoints --points 30", Skips),
-    ("eio", "xtask killpoints --eio", Skips),
-    ("powercuts", "xtask powercut --cuts 40", Skips),
-    ("full disks", "xtask full-disk --rounds 1", Skips),
-    ("flips", "xtask flips --offsets 400", Nothing),
+/// The steps with real servers, which must get a core when they need one.
+const FOREGROUND: &[Step] = &[
+    Step("tests", "nextest run --workspace --locked", Tests),
+    Step("doctests", "test --doc --workspace --locked", Doctests),
+    Step("examples", "xtask examples", Nothing),
+    Step("manual", "xtask manual", Nothing),
+    Step("old data", "xtask released data", Nothing),
+    Step("old users", "xtask released programs", Nothing),
+    Step("upgrade", "xtask released upgrade", Skips),
+    Step("kills", "xtask killpoints --points 30", Skips),
+    Step("eio", "xtask killpoints --eio", Skips),
+    Step("powercuts", "xtask powercut --cuts 40", Skips),
+    Step("full disks", "xtask full-disk --rounds 1", Skips),
+    Step("flips", "xtask flips --offsets 400", Nothing),
+];
+
+/// The steps whose results do not depend on time.
+const BACKGROUND: &[Step] = &[
+    Step("clippy", CLIPPY, Nothing),
+    Step("docs", DOCS, Nothing),
+    Step("packages", "xtask packages", Skips),
+    Step("mutants", "xtask mutants --rotating", Nothing),
+    Step("sim", "xtask sim --seeds 0..600", Nothing),
 ];
 
 /// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
@@ -54,83 +55,49 @@ const CLIPPY: &str = "clippy --workspace --all-targets --locked \
     --features bench/others,bench/openraft -- -D warnings";
 /// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
 const DOCS: &str = "doc --no-deps --workspace --locked --features bench/others,bench/openraft";
-/// What `xtask` stands for. Cargo runs the tasks of this tool, because building the workspace may replace the
-/// running binary.
-const XTASK: &str = "run --quiet --locked --package xtask --";
-/// The tests where cargo-nextest is not installed. Doctests are a step of their own.
-const WITHOUT_NEXTEST: &str = "test --workspace --locked --lib --bins --tests --examples";
 
 pub(crate) fn run() -> Result<End> {
-    let mut counts = Counts::default();
-    let mut times = String::new();
-    let mut skipped = Vec::new();
     let start = Instant::now();
-    let total = || format!("{:<10} {:.1} s", "total", start.elapsed().as_secs_f64());
-    for &(name, line, reads) in STEPS {
-        let no_nextest = reads == Tests && output(&mut cargo(&["nextest", "--version"])).is_err();
-        let line = if no_nextest { WITHOUT_NEXTEST } else { line };
-        let mut command = cargo(&words(&line.replace("xtask", XTASK)));
-        let mut what = format!("cargo {line}");
-        if name == "docs" {
-            command.env("RUSTDOCFLAGS", "-D warnings");
-            what.insert_str(0, "RUSTDOCFLAGS=\"-D warnings\" ");
-        }
-        println!("== {name}: {what}");
-        let begin = Instant::now();
-        let end = step(command, reads, &mut counts)?;
-        let result = in_words(&end, begin.elapsed().as_secs_f64());
-        println!("== {name}: {result}");
-        times += &format!("{name:<10} {result}\n");
-        if end == End::Failed {
-            println!("\n{times}{}\nci failed in `{name}`; again with: {what}", total());
-            return Ok(end);
-        }
-        skipped.extend(matches!(end, End::Skipped(_)).then_some(name));
+    let has_failed = AtomicBool::new(false);
+    let mut outcomes = run_lane(FIRST, Lane::Foreground, &has_failed);
+    thread::scope(|scope| {
+        let background = scope.spawn(|| run_lane(BACKGROUND, Lane::Background, &has_failed));
+        outcomes.extend(run_lane(FOREGROUND, Lane::Foreground, &has_failed));
+        outcomes.extend(background.join().expect("the background lane does not panic"));
+    });
+
+    println!();
+    for outcome in &outcomes {
+        println!("{:<10} {outcome}", outcome.name);
     }
-    println!("\n{times}{}\n{}\n{counts}", total(), passed(&skipped));
+    println!("{:<10} {:.1} s", "total", start.elapsed().as_secs_f64());
+    if has_failed.into_inner() {
+        for Outcome { name, command, .. } in outcomes.iter().filter(|outcome| outcome.has_failed()) {
+            println!("ci failed in `{name}`; again with: {command}");
+        }
+        return Ok(End::Failed);
+    }
+    let skipped = outcomes.iter().filter(|outcome| matches!(outcome.end, End::Skipped(_)));
+    let skipped: Vec<&str> = skipped.map(|outcome| outcome.name).collect();
+    let count = |reads| outcomes.iter().find(|outcome| outcome.reads == reads).map(|outcome| outcome.count);
+    let counts =
+        Counts { tests: count(Tests).unwrap_or_default(), doctests: count(Doctests).unwrap_or_default() };
+    println!("{}\n{counts}", passed(&skipped));
     Ok(End::Passed)
 }
 
-/// Runs a step, and prints its output.
-fn step(mut command: Command, reads: Reads, counts: &mut Counts) -> Result<End> {
-    if reads == Nothing {
-        return Ok(command.status()?.success().into());
-    }
-    let (reader, writer) = std::io::pipe()?;
-    let mut child = command.stdout(writer.try_clone()?).stderr(writer).spawn()?;
-    // The command would keep the pipe open.
-    drop(command);
-    let mut end = End::Passed;
-    for line in BufReader::new(reader).split(b'\n') {
-        let line = String::from_utf8_lossy(&line?).into_owned();
-        println!("{line}");
-        match (reads, skipped(&line)) {
-            (Tests, _) => counts.tests.add(&line),
-            (Doctests, _) => counts.doctests.add(&line),
-            (_, Some(why)) => end = End::Skipped(why.into()),
-            (_, None) => {}
+/// Runs steps in order, until a step of any lane has failed.
+fn run_lane(steps: &[Step], lane: Lane, has_failed: &AtomicBool) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    for step in steps {
+        if has_failed.load(Ordering::Relaxed) {
+            break;
         }
+        let outcome = step.run(lane);
+        has_failed.fetch_or(outcome.has_failed(), Ordering::Relaxed);
+        outcomes.push(outcome);
     }
-    let is_vacuous =
-        (reads == Tests && counts.tests.is_zero()) || (reads == Doctests && counts.doctests.is_zero());
-    if is_vacuous {
-        println!("no test has passed, or the runner's summary can't be read");
-    }
-    Ok(if child.wait()?.success() && !is_vacuous { end } else { End::Failed })
-}
-
-/// Returns why a task was skipped, from a line such as `powercut: skipped: needs root`.
-fn skipped(line: &str) -> Option<&str> {
-    let (task, why) = line.split_once(": skipped: ")?;
-    task.chars().all(|c| c.is_ascii_lowercase() || matches!(c, '-' | ' ')).then_some(why)
-}
-
-fn in_words(end: &End, seconds: f64) -> String {
-    match end {
-        End::Passed => format!("ok, {seconds:.1} s"),
-        End::Skipped(why) => format!("skipped: {why}"),
-        End::Failed | End::Code(_) => format!("FAILED after {seconds:.1} s"),
-    }
+    outcomes
 }
 
 /// Returns the last line of a run without failures. It names the skipped steps.
@@ -144,11 +111,10 @@ fn passed(skipped: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::{cargo, output, words};
 
     #[test]
     fn the_last_word_names_what_was_skipped() {
-        let ends = [End::Passed, End::Skipped("needs root".into())];
-        assert_eq!(ends.map(|end| in_words(&end, 2.0)), ["ok, 2.0 s", "skipped: needs root"]);
         assert_eq!(passed(&[]), "ci passed");
         assert_eq!(passed(&["b"]), "ci passed; skipped, since this machine can't do it: b");
     }
@@ -168,40 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_skips_has_not_passed() {
-        for (script, expected) in [
-            ("echo killpoints: 30 points", End::Passed),
-            ("echo powercut: skipped: needs root", End::Skipped("needs root".into())),
-            ("echo killpoints --eio: skipped: no strace", End::Skipped("no strace".into())),
-            ("echo powercut: skipped: x; exit 1", End::Failed),
-            ("false", End::Failed),
-        ] {
-            let mut command = Command::new("sh");
-            command.args(["-c", script]);
-            assert_eq!(
-                step(command, Skips, &mut Counts::default()).expect("it starts"),
-                expected,
-                "{script}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_step_without_tests_has_not_passed() {
-        for reads in [Tests, Doctests] {
-            for (passed, expected) in [(0, End::Failed), (1, End::Passed)] {
-                let mut command = Command::new("echo");
-                command.arg(format!("test result: ok. {passed} passed; 0 failed; 2 ignored;"));
-                assert_eq!(step(command, reads, &mut Counts::default()).expect("it starts"), expected);
-            }
-        }
-    }
-
-    #[test]
-    fn only_a_task_says_that_it_is_skipped() {
-        assert_eq!(skipped("powercut: skipped: needs root"), Some("needs root"));
-        for line in ["12 tests run: 9 passed, 4 skipped", "it said: x: skipped: y", "test a::b: skipped: c"] {
-            assert_eq!(skipped(line), None, "{line}");
-        }
+    fn a_failed_step_ends_both_lanes() {
+        let steps = [Step("good", "--version", Nothing), Step("bad", "--no-such-flag", Nothing)];
+        let steps = [steps, steps].concat();
+        let has_failed = AtomicBool::new(false);
+        let outcomes = run_lane(&steps, Lane::Background, &has_failed);
+        assert_eq!(outcomes.iter().map(Outcome::has_failed).collect::<Vec<_>>(), [false, true]);
+        assert!(run_lane(&steps, Lane::Foreground, &has_failed).is_empty());
     }
 }

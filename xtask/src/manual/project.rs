@@ -35,7 +35,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     match line[..] {
         ["new", _] => pass(&mut cargo(&line))?,
         // The program is on the `PATH` already.
-        ["install", "--locked", "--path", path] => {
+        ["install", "--locked", "--profile", "dist", "--path", path] => {
             let manifest = fs::read_to_string(Path::new(path).join("Cargo.toml")).context(path)?;
             ensure!(manifest.contains("[[bin]]\nname = \"atomix\""), "{path} has no binary `atomix`");
         }

@@ -88,6 +88,11 @@ impl Asked {
         self.profile.map_or(vec![Profile::Full, Profile::Core], |profile| vec![profile])
     }
 
+    /// Whether to print the tables of coverage. They would bury the violation of a single seed.
+    fn wants_coverage(&self) -> bool {
+        self.seed.is_none()
+    }
+
     /// The seeds of a batch.
     fn seeds(&self) -> Range<u64> {
         let one = self.seed.map(|seed| seed..seed + 1);
@@ -116,13 +121,21 @@ pub(crate) fn run(asked: &Asked) -> Result<End> {
     for profile in asked.profiles() {
         batch(asked, profile, &mut sums)?;
     }
-    println!("runs in which resources did:");
-    sums.coverage.uses().iter().for_each(|(what, runs)| println!("  {what:<50} {runs:>10}"));
-    println!("met:");
-    for situation in situations(asked) {
-        println!("  {:<50} {:>10}", situation.as_str(), sums.coverage.occurrences(situation));
+    if asked.wants_coverage() {
+        print_coverage(asked, &sums.coverage);
     }
     Ok(print_failures(asked, &sums).into())
+}
+
+fn print_coverage(asked: &Asked, coverage: &Coverage) {
+    println!("runs in which resources did:");
+    for (what, runs) in coverage.uses() {
+        println!("  {what:<50} {runs:>10}");
+    }
+    println!("met:");
+    for situation in situations(asked) {
+        println!("  {:<50} {:>10}", situation.as_str(), coverage.occurrences(situation));
+    }
 }
 
 /// Runs one seed or plan.
@@ -202,6 +215,9 @@ fn batch(asked: &Asked, profile: Profile, all: &mut Sums) -> Result<()> {
         "  {} entries committed, {} commands and {} reads answered and checked, {} states compared, {} sessions",
         coverage.committed, coverage.operations, coverage.reads, coverage.digests, coverage.sessions
     );
+    if !asked.wants_coverage() {
+        return Ok(());
+    }
     println!("  seeds with no fault or one kind: {few_kinds} of {schedules}");
     print!("  runs without a majority on its own: {}; ", coverage.without_majority);
     println!("without service at the end: {}\n  faults:", coverage.without_service);
