@@ -5,12 +5,12 @@ use std::cmp::Reverse;
 use super::evidence::Evidence;
 use super::resources::add_first;
 use super::words::{argument, count, time};
-use super::{Finding, Severity, Subject, Thresholds};
+use super::{Finding, ServerReport, Severity, Subject, Thresholds};
 use crate::Limit;
 use crate::overview::{Participant, Role, SessionSummary};
 
-/// The kinds at which waiting is the normal state: for a leadership, a task or an item.
-const IDLE_WAITS: [&str; 3] = ["election", "queue", "group"];
+/// The kinds whose grants `atomix revoke` takes away.
+const REVOCABLE: [&str; 2] = ["lock", "semaphore"];
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(Limit::ALL.iter().filter_map(|limit| refusals(evidence, *limit)));
@@ -36,34 +36,41 @@ fn rate(session: &SessionSummary) -> String {
     )
 }
 
-/// Returns a finding if the leader refuses requests for a limit right now.
+/// Returns a finding if a server refuses requests for a limit right now.
 fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     // The quota is no limit of one client, and has its own finding.
     if limit == Limit::StateBytes {
         return None;
     }
-    let leader = evidence.leader()?;
     let counter = format!("{}_refusals_total", limit.name().replace('-', "_"));
-    if *evidence.later_gauges.get(&counter)? <= leader.gauge(&counter)? {
-        return None;
-    }
-    let mut problem = format!("the leader refuses requests at the limit `{limit}`");
-    if let Some(busiest) = evidence.sessions.first() {
+    let refuses = |server: &&ServerReport| {
+        let later = evidence.later_gauges.get(&server.address).and_then(|gauges| gauges.get(&counter));
+        later.zip(server.gauge(&counter)).is_some_and(|(later, earlier)| *later > earlier)
+    };
+    let address = &evidence.members().map(|(server, _)| server).find(refuses)?.address;
+    let mut problem = format!("{address} refuses requests at the limit `{limit}`");
+    let is_about_load = matches!(limit, Limit::LogRate | Limit::BytesInFlight);
+    if let Some(busiest) = evidence.sessions.first().filter(|_| is_about_load) {
         problem += &format!("; the busiest {}", rate(busiest));
     }
-    let remedy =
-        format!("the log of {} names the refused clients: correct them, or raise the limit", leader.address);
+    let remedy = format!(
+        "find the clients in that server's log and with `atomix session list --sort rate`; correct them, or raise `{limit}`"
+    );
     Some(Finding::new(Severity::Warning, Subject::BusyClient, &problem, &remedy))
+}
+
+/// Returns whether a participant waits for something that should come. A standby and an idle worker do not.
+fn is_waiting(participant: &&Participant) -> bool {
+    let is_standby = participant.kind == "election";
+    let is_idle_worker = participant.kind == "queue" && !participant.detail.starts_with("the outcome");
+    participant.role == Role::Waiter && !is_standby && !is_idle_worker
 }
 
 /// Returns the longest waiter of each resource, the longest first.
 pub(super) fn longest_waits(evidence: &Evidence) -> Vec<&Participant> {
-    let is_waiting = |participant: &&Participant| {
-        participant.role == Role::Waiter && !IDLE_WAITS.contains(&&*participant.kind)
-    };
     let resources = evidence.participants.chunk_by(|one, next| one.path == next.path);
-    let longest =
-        resources.filter_map(|all| all.iter().filter(is_waiting).max_by_key(|one| one.duration.time));
+    let longest = resources
+        .filter_map(|all| all.iter().filter(is_waiting).min_by_key(|one| Reverse(one.duration.time)));
     let mut longest: Vec<&Participant> = longest.collect();
     longest.sort_by_key(|waiter| Reverse(waiter.duration.time));
     longest
@@ -71,22 +78,24 @@ pub(super) fn longest_waits(evidence: &Evidence) -> Vec<&Participant> {
 
 fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
     let at_resource = evidence.participants.iter().filter(|participant| participant.path == waiter.path);
-    let waiters = at_resource.clone().filter(|participant| participant.role == Role::Waiter).count();
+    let waiters = count(at_resource.clone().filter(is_waiting).count() as u64, "waiter");
     let holders = at_resource.filter(|participant| participant.role == Role::Holder);
     let path = argument(&waiter.path);
-    let mut problem = format!(
-        "{} has {}, for up to {}",
-        waiter.path,
-        count(waiters as u64, "waiter"),
-        time(waiter.duration.time)
-    );
-    let mut remedy =
-        format!("`atomix holders {path}` shows who has arrived; find the programs that are missing");
-    if let Some(holder) = holders.max_by_key(|holder| holder.duration.time) {
+    let mut problem = format!("{} has {waiters}, for up to {}", waiter.path, time(waiter.duration.time));
+    let remedy = if waiter.kind == "queue" {
+        format!("`atomix tasks list {path}` shows the tasks; start workers, or find the one that hangs")
+    } else if let Some(holder) = holders.max_by_key(|holder| holder.duration.time) {
         let id = holder.client.session;
         problem +=
             &format!("; session {id} of {} has held it for {}", holder.client, time(holder.duration.time));
-        remedy = format!("if the holder hangs, run `atomix revoke {path} --session {id}`");
-    }
+        // With the token, a command that comes late can't hit a later grant.
+        match (REVOCABLE.contains(&&*holder.kind), holder.token) {
+            (true, Some(token)) => format!("if the holder hangs, run `atomix revoke {path} --token {token}`"),
+            (true, None) => format!("if the holder hangs, run `atomix revoke {path} --session {id}`"),
+            (false, _) => format!("if the holder hangs, run `atomix session end {id}`"),
+        }
+    } else {
+        format!("`atomix holders {path}` shows the clients that wait; find the programs that are missing")
+    };
     Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy)
 }

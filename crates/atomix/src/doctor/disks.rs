@@ -9,8 +9,6 @@ use crate::Status;
 
 /// Typical time of a sync from which on a disk is slow. The example's alert has the same.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
-/// Age of an outstanding write from which on a disk hangs.
-const HANG: Duration = Duration::from_secs(3);
 /// A disk fills if the server may use less than this share of the volume before it refuses writes…
 const LOW_SHARE: u64 = 10;
 /// …and less than this. A tenth of a large volume lasts for long.
@@ -23,7 +21,7 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
 }
 
 pub(super) fn findings_of(server: &ServerReport, status: &Status) -> Vec<Finding> {
-    [damage(server, status), speed(server), space(server, status)].into_iter().flatten().collect()
+    [damage(server, status), speed(server, status), space(server, status)].into_iter().flatten().collect()
 }
 
 fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
@@ -37,11 +35,13 @@ fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy))
 }
 
-fn speed(server: &ServerReport) -> Option<Finding> {
+fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
     let address = &server.address;
-    let waiting = Duration::from_millis(server.gauge("disk_waiting_ms")?);
-    if waiting >= HANG {
-        let problem = format!("the disk of {address} hangs: a write has waited for {}", time(waiting));
+    if status.disk_hangs() {
+        let mut problem = format!("the disk of {address} hangs");
+        if let Some(millis) = server.gauge("disk_waiting_ms").filter(|millis| *millis > 0) {
+            problem += &format!(": a write has waited for {}", time(Duration::from_millis(millis)));
+        }
         let remedy = "check the volume and the kernel's log; if the disk does not return, replace the server";
         return Some(Finding::new(Severity::Critical, Subject::SlowDisk, &problem, remedy));
     }

@@ -5,14 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::evidence::Evidence;
 use super::words::time;
-use super::{Finding, ServerReport, Setup, Severity, Subject};
+use super::{Finding, ServerReport, Setup, Severity, Subject, Thresholds};
 
-/// Time before the end of a certificate from which on it is a warning. The example's alert has the same.
-const ENDS_SOON: Duration = Duration::from_secs(14 * 86_400);
-/// The same for a critical finding.
-const ENDS_AT_ONCE: Duration = Duration::from_secs(2 * 86_400);
+/// The end of a certificate is critical in this last part of the time in which it is a finding.
+const CRITICAL_PART: u32 = 7;
 
-pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
+pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(versions(evidence));
     for name in keys(evidence, |setup| &setup.settings) {
         // A server of another version may lack the setting.
@@ -24,9 +22,15 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
             findings.push(Finding::new(Severity::Warning, Subject::MixedSettings, &problem, remedy));
         }
     }
+    // The servers often share the certificate that ends: that of their CA.
+    let mut ends: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     for (server, _) in evidence.members() {
-        findings.extend(certificate(server));
+        if let Some(end) = server.gauge("certificate_expiry_seconds") {
+            ends.entry(end).or_default().push(server.address.as_str());
+        }
     }
+    findings
+        .extend(ends.iter().filter_map(|(end, servers)| certificate(*end, servers, thresholds.certificate)));
 }
 
 fn versions(evidence: &Evidence) -> Option<Finding> {
@@ -71,16 +75,15 @@ fn differences(evidence: &Evidence, value: impl Fn(&ServerReport) -> Option<Stri
     (servers.len() > 1).then(|| groups.collect::<Vec<_>>().join("; "))
 }
 
-fn certificate(server: &ServerReport) -> Option<Finding> {
-    let end = Duration::from_secs(server.gauge("certificate_expiry_seconds")?);
+fn certificate(end: u64, servers: &[&str], soon: Duration) -> Option<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-    let (severity, when) = match end.checked_sub(now) {
+    let (severity, when) = match Duration::from_secs(end).checked_sub(now) {
         None => (Severity::Critical, "has ended".into()),
-        Some(left) if left < ENDS_AT_ONCE => (Severity::Critical, format!("ends in {}", time(left))),
-        Some(left) if left < ENDS_SOON => (Severity::Warning, format!("ends in {}", time(left))),
+        Some(left) if left < soon / CRITICAL_PART => (Severity::Critical, format!("ends in {}", time(left))),
+        Some(left) if left < soon => (Severity::Warning, format!("ends in {}", time(left))),
         Some(_) => return None,
     };
-    let problem = format!("a certificate in the chain of {} {when}", server.address);
-    let remedy = "replace the server's own certificate, or that of its CA, whichever ends; the server needs no restart";
+    let problem = format!("a certificate in the chain of {} {when}", servers.join(", "));
+    let remedy = "renew the one that ends: the server's own (`atomix cert server`), an intermediate, or the CA; a server reads changed files without a restart";
     Some(Finding::new(severity, Subject::Certificate, &problem, remedy))
 }

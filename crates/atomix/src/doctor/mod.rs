@@ -15,11 +15,14 @@
 
 mod clients;
 mod disks;
+mod elections;
 mod evidence;
+mod gaps;
 mod members;
 mod mixture;
 mod report;
 mod resources;
+mod servers;
 mod words;
 
 use std::cmp::Reverse;
@@ -32,7 +35,7 @@ use atomix_transport::Transport;
 
 use self::evidence::Evidence;
 pub use self::report::{Finding, Report, ServerReport, Severity, Subject};
-use crate::{Atomix, Error, IntoAddresses};
+use crate::{Atomix, Error, IntoAddresses, with_relays};
 
 /// Length of the report's lists of resources, sessions and waits.
 const TOP: usize = 3;
@@ -58,6 +61,7 @@ impl std::fmt::Debug for Doctor {
 struct Thresholds {
     resource_bytes: u64,
     wait: Duration,
+    certificate: Duration,
     requests_per_second: Option<u64>,
 }
 
@@ -67,20 +71,24 @@ impl Atomix {
         let (options, transport) = self.reach();
         let mut doctor = Doctor::new(transport, options.servers.clone());
         doctor.options.host = options.host.clone();
+        doctor.options.cluster = options.cluster;
         doctor
     }
 }
 
 impl Doctor {
-    /// Returns a doctor for the cluster of these servers. [`Credentials`](crate::Credentials) makes a transport.
+    /// Returns a doctor for the cluster of these servers. [`Credentials`](crate::Credentials) makes a
+    /// transport. One server is enough: it names the other members, and relays to them if necessary.
     pub fn new<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses<A>) -> Self {
+        let servers = servers.into_addresses();
         Doctor {
-            options: ClientOptions::new(servers.into_addresses()),
-            transport,
+            transport: with_relays(transport, servers.clone()),
+            options: ClientOptions::new(servers),
             timeout: Duration::from_secs(3),
             thresholds: Thresholds {
                 resource_bytes: 256 << 20,
                 wait: Duration::from_secs(5 * 60),
+                certificate: Duration::from_secs(14 * 86_400),
                 requests_per_second: None,
             },
         }
@@ -98,10 +106,17 @@ impl Doctor {
         self
     }
 
-    /// Sets the wait for a lock, a permit, a barrier or a latch from which on it is a finding. The default is
-    /// five minutes.
+    /// Sets the wait for a lock, a permit, a barrier, a latch or the outcome of a task from which on it is a
+    /// finding. The default is five minutes.
     pub fn long_wait(mut self, wait: Duration) -> Self {
         self.thresholds.wait = wait;
+        self
+    }
+
+    /// Sets the time before the end of a server's certificate from which on it is a finding. In the last
+    /// seventh of that time, the finding is critical. The default is 14 days.
+    pub fn ending_certificate(mut self, left: Duration) -> Self {
+        self.thresholds.certificate = left;
         self
     }
 
@@ -118,12 +133,14 @@ impl Doctor {
     /// [`Error::Unreachable`] if no server answers, and [`Error::Denied`] if they refuse this client.
     pub async fn examine(&self) -> Result<Report, Error> {
         let evidence = Evidence::gather(self).await?;
-        let mut findings = evidence.gaps.clone();
+        let mut findings = Vec::new();
         members::examine(&evidence, &mut findings);
         disks::examine(&evidence, &mut findings);
-        mixture::examine(&evidence, &mut findings);
+        findings.extend(elections::examine(&evidence));
+        mixture::examine(&evidence, &self.thresholds, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);
         clients::examine(&evidence, &self.thresholds, &mut findings);
+        findings.extend(evidence.gaps.findings());
         // The sort is stable, so causes stay beside their effects.
         findings.sort_by_key(|finding| Reverse(finding.severity));
         Ok(Report {

@@ -17,7 +17,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// Number of voters that may fail now, whichever they are. `None` if too few are left already.
     pub survives: Option<usize>,
-    /// The members, and the listed servers that are none.
+    /// The members, and the listed servers that are none. Each is here once, by whatever name it was reached.
     pub servers: Vec<ServerReport>,
     /// The three largest resources, whether or not they are findings.
     pub largest_resources: Vec<ResourceSize>,
@@ -114,7 +114,7 @@ pub enum Subject {
     Unreachable,
     /// A member is behind the leader, or knows none.
     Lag,
-    /// A server has a notice that no other finding covers.
+    /// A server has a notice that no other finding covers, or a listed server is no member.
     Notice,
     /// A disk is slow or hangs.
     SlowDisk,

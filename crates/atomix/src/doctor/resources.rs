@@ -26,14 +26,14 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{} has {}", trouble.path, count(trouble.dead_tasks, "dead task"));
         let path = argument(&trouble.path);
         let remedy = format!(
-            "`atomix tasks list {path} --state dead` shows why; then use `tasks revive` or `tasks discard`"
+            "`atomix tasks list {path} --state dead` shows why; then run `atomix tasks revive {path} ID` or `atomix tasks discard {path} ID`"
         );
         Finding::new(Severity::Warning, Subject::DeadTasks, &problem, &remedy)
     });
     add_first(dead, findings);
 
     let large = evidence.sizes.iter().filter(|resource| resource.bytes >= thresholds.resource_bytes).map(|large| {
-        let problem = format!("{} has {} in {} entries", large.path, size(large.bytes), large.entries);
+        let problem = format!("{} is large: {}, entries: {}", large.path, size(large.bytes), large.entries);
         let remedy = "every server keeps it in memory and in each snapshot: remove old entries, or give them a time to live";
         Finding::new(Severity::Warning, Subject::LargeResource, &problem, remedy)
     });

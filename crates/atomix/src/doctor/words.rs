@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use atomix_protocol::text::shell_word;
+
 /// Returns a size such as `1.5 GiB`.
 pub(super) fn size(bytes: u64) -> String {
     let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
@@ -29,10 +31,11 @@ pub(super) fn count(number: u64, noun: &str) -> String {
 
 /// Returns a path as one word of a command. Operators paste remedies into a shell.
 pub(super) fn argument(path: &str) -> String {
-    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/_-.:@=+".contains(c)) {
-        return path.into();
+    if path.contains(char::is_control) {
+        // A finding has no control characters, so the shell must read them from escapes.
+        return format!("$'{}'", path.as_bytes().escape_ascii());
     }
-    format!("'{}'", path.replace('\'', r"'\''"))
+    shell_word(path)
 }
 
 #[cfg(test)]
@@ -50,5 +53,6 @@ mod tests {
     fn a_path_stays_one_word_of_a_shell() {
         assert_eq!(argument("/jobs/night-1"), "/jobs/night-1");
         assert_eq!(argument("/a b;$(c)'d"), r"'/a b;$(c)'\''d'");
+        assert_eq!(argument("/a\n'\x1b"), r"$'/a\n\'\x1b'");
     }
 }

@@ -22,9 +22,12 @@ pub(crate) struct Doctor {
     /// Report resources from this size on [default: 256MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) large_resource: Option<u64>,
-    /// Report waits for locks, permits, barriers and latches from this length on [default: 5m]
+    /// Report waits for locks, permits, barriers, latches and outcomes of tasks from this length on [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) long_wait: Option<Duration>,
+    /// Report certificates of servers that end within this time; critical in its last seventh [default: 14d]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) ending_certificate: Option<Duration>,
     /// Report sessions from this many requests per second on [default: only while a limit refuses requests]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) busy_client: Option<u64>,

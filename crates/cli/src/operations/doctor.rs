@@ -26,6 +26,9 @@ pub(crate) async fn run(args: &args::Doctor) -> Result<u8> {
     if let Some(wait) = args.long_wait {
         doctor = doctor.long_wait(wait);
     }
+    if let Some(left) = args.ending_certificate {
+        doctor = doctor.ending_certificate(left);
+    }
     if let Some(rate) = args.busy_client {
         doctor = doctor.busy_client(rate);
     }

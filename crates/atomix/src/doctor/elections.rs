@@ -1,0 +1,69 @@
+//! The finding about frequent elections.
+
+use super::evidence::Evidence;
+use super::{Finding, Severity, Subject};
+
+/// Elections within ten minutes from which on they are a finding. The loss of each of three servers has
+/// fewer.
+const FREQUENT: u64 = 4;
+
+/// A cause of elections.
+struct Cause {
+    /// End of the name of its gauge.
+    name: &'static str,
+    words: &'static str,
+    remedy: &'static str,
+}
+
+/// What followers assume if the leader has told them nothing.
+const SILENCE: Cause = Cause {
+    name: "leader_silent",
+    words: "the leader stopped, or was not heard",
+    remedy: "look for crashes in the servers' logs, and check the network; if servers pause or lack CPU, raise `election-timeout`",
+};
+
+/// The causes that a server has noticed by itself.
+const NOTICED: [Cause; 5] = [
+    Cause {
+        name: "no_winner",
+        words: "the election before had no winner",
+        remedy: "check the network between the servers, or widen the range of `election-timeout`",
+    },
+    Cause {
+        name: "quorum_lost",
+        words: "no majority answered the leader",
+        remedy: "check the network between the servers; on a slow one, raise `election-timeout`",
+    },
+    Cause {
+        name: "slow_disk",
+        words: "a disk was slow or hung",
+        remedy: "the log of each server says when its disk was slow; give those servers a faster disk, or one of their own",
+    },
+    Cause {
+        name: "full_disk",
+        words: "the leader's disk was full",
+        remedy: "delete data (`atomix list --long --sort bytes` shows the largest), or enlarge the volumes",
+    },
+    Cause {
+        name: "failed_disk",
+        words: "the leader's disk failed",
+        remedy: "the servers' logs name the errors; repair or replace those disks",
+    },
+];
+
+pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
+    // A restarted server has forgotten the elections before, so the highest count is the best.
+    let most = |gauge: &str| evidence.members().filter_map(|(server, _)| server.gauge(gauge)).max();
+    let recent = most("recent_elections").filter(|recent| *recent >= FREQUENT)?;
+    let times = |cause: &Cause| most(&format!("recent_elections_{}", cause.name)).unwrap_or(0);
+    // Of equally frequent causes, the later one in the list is nearer to the root.
+    let noticed = NOTICED.iter().max_by_key(|cause| times(cause));
+    let cause =
+        noticed.filter(|cause| times(cause) > 0 && times(cause) >= times(&SILENCE)).unwrap_or(&SILENCE);
+    let problem = format!(
+        "{recent} elections in the last 10 minutes; {} of them because {}",
+        times(cause),
+        cause.words
+    );
+    Some(Finding::new(Severity::Warning, Subject::Elections, &problem, cause.remedy))
+}

@@ -1,0 +1,58 @@
+//! Findings about what could not be examined.
+
+use super::{Finding, Severity, Subject};
+use crate::{Error, NotDone, ResourceError};
+
+/// The parts of an examination that have failed, by cause.
+#[derive(Default)]
+pub(super) struct Gaps(Vec<(Cause, Vec<&'static str>)>);
+
+#[derive(PartialEq)]
+pub(super) enum Cause {
+    EarlierRelease,
+    Denied,
+    Other(String),
+}
+
+impl From<Error> for Cause {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Resource(ResourceError::NotUnderstood { .. }) => Cause::EarlierRelease,
+            Error::Denied(crate::Denial::Limit(_)) => Cause::Other(error.to_string()),
+            Error::Denied(_) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden)) => Cause::Denied,
+            error => Cause::Other(error.to_string()),
+        }
+    }
+}
+
+impl Gaps {
+    pub(super) fn note(&mut self, part: &'static str, cause: Cause) {
+        match self.0.iter_mut().find(|(known, _)| *known == cause) {
+            Some((_, parts)) if parts.contains(&part) => {}
+            Some((_, parts)) => parts.push(part),
+            None => self.0.push((cause, vec![part])),
+        }
+    }
+
+    /// Returns the list in an answer, or notes why there is none.
+    pub(super) fn or_note<T>(&mut self, part: &'static str, answer: Result<Vec<T>, Error>) -> Vec<T> {
+        answer.map_err(|error| self.note(part, error.into())).unwrap_or_default()
+    }
+
+    pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
+        self.0.iter().map(|(cause, parts)| {
+            let (cause, remedy) = match cause {
+                Cause::EarlierRelease => ("a server is too old to tell", "upgrade all servers"),
+                Cause::Denied => (
+                    "this client lacks the right `manage` at /",
+                    "use the certificate or the token of a manager; `atomix permit add NAME manage /` makes one",
+                ),
+                Cause::Other(error) => {
+                    (error.as_str(), "mend the other findings first; if there are none, raise the timeout")
+                }
+            };
+            let problem = format!("not examined: {}; {cause}", parts.join(", "));
+            Finding::new(Severity::Warning, Subject::NotExamined, &problem, remedy)
+        })
+    }
+}

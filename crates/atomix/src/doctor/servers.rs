@@ -1,0 +1,128 @@
+//! Finds the servers of a cluster, and asks each for its status.
+
+use std::collections::BTreeMap;
+
+use atomix_client::ClientError;
+use tokio::task::JoinSet;
+
+use super::{Doctor, ServerReport};
+use crate::{Address, Error, Member, Status};
+
+/// The status of a server, under the address at which it was asked.
+type Answer = (Address, Result<Status, ClientError>);
+
+/// Returns each member once, and then the listed servers that are no members.
+pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
+    let listed = atomix_client::read_addresses(&*doctor.transport, &doctor.options.servers)?;
+    let mut answers = ask(doctor, listed).await;
+    let is_expected = |status: &&Status| status.cluster.is_some() && status.cluster == doctor.options.cluster;
+    let known = newest(answered(&answers).filter(is_expected)).or_else(|| newest(answered(&answers)));
+    let Some(known) = known else { return Err(why_none(answers)) };
+    let cluster = known.cluster;
+    let is_ours = |status: &&Status| status.cluster == cluster;
+    let mut members = known.members.clone();
+    // A listed server may be behind. Then a further round finds the members that have joined since.
+    for _ in 0..3 {
+        let unasked = members.iter().filter(|member| answer_of(member, &answers).is_none());
+        let unasked = unasked.map(|member| member.client_address.clone()).collect();
+        answers.extend(ask(doctor, unasked).await);
+        members = newest(answered(&answers).filter(is_ours)).map_or(members, |status| status.members.clone());
+    }
+    Ok(once_each(members, &answers))
+}
+
+/// Returns the status with the newest configuration.
+pub(super) fn newest<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a Status> {
+    // A removed server keeps its last configuration, and a deposed leader may have one that was undone.
+    statuses.max_by_key(|status| (status.leader.is_some(), status.term, status.configuration_index))
+}
+
+/// Merges the answers that one server has given under several names.
+fn once_each(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
+    let mut servers = Vec::new();
+    for member in members {
+        let Some(answer) = answer_of(&member, answers) else { continue };
+        let mut server = report(answer);
+        if server.status.as_ref().is_ok_and(|status| status.incarnation != member.incarnation) {
+            server.status = Err("a server with another data directory answers there".into());
+        }
+        servers.push(ServerReport { member: Some(member), ..server });
+    }
+    let has_silent_member = servers.iter().any(|server| server.status.is_err());
+    for answer in answers {
+        let is_reported = match &answer.1 {
+            Ok(status) => {
+                servers.iter().flat_map(|server| &server.status).any(|other| is_same(status, other))
+            }
+            // Without an answer, another name of a silent member looks like the address of no member.
+            Err(_) if has_silent_member => true,
+            Err(_) => servers.iter().any(|server| {
+                let advertised = server.member.as_ref().map(|member| &member.client_address);
+                server.address == answer.0 || advertised == Some(&answer.0)
+            }),
+        };
+        if !is_reported {
+            servers.push(report(answer));
+        }
+    }
+    servers
+}
+
+/// A copy of a data directory has the same incarnation, but is another server.
+fn is_same(one: &Status, other: &Status) -> bool {
+    one.incarnation == other.incarnation && one.address == other.address
+}
+
+fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
+    answers.iter().filter_map(|(_, status)| status.as_ref().ok())
+}
+
+/// Returns a member's answer. `None` if its own address was not asked yet.
+fn answer_of<'a>(member: &Member, answers: &'a [Answer]) -> Option<&'a Answer> {
+    let is_own = |answer: &&Answer| answer.1.as_ref().is_ok_and(|own| own.incarnation == member.incarnation);
+    let is_at_address = |answer: &&Answer| answer.0 == member.client_address;
+    let direct = answers.iter().find(is_at_address)?;
+    // Another address may be that of a load balancer, so it serves only if the member's own one does not.
+    if is_own(&direct) { Some(direct) } else { answers.iter().find(is_own).or(Some(direct)) }
+}
+
+fn report((address, status): &Answer) -> ServerReport {
+    let status = match status {
+        Ok(status) => Ok(status.clone()),
+        // The report has the address already.
+        Err(ClientError::Unreachable { reason, .. }) => Err(reason.clone()),
+        Err(error) => Err(error.to_string()),
+    };
+    ServerReport {
+        address: address.clone(),
+        member: None,
+        status,
+        setup: None,
+        gauges: BTreeMap::new(),
+        is_earlier_release: false,
+    }
+}
+
+/// Asks all servers at once. Returns the answers in the order of the addresses.
+async fn ask(doctor: &Doctor, addresses: Vec<Address>) -> Vec<Answer> {
+    let mut requests = JoinSet::new();
+    for (place, address) in addresses.into_iter().enumerate() {
+        let Doctor { transport, timeout, .. } = doctor.clone();
+        requests.spawn(async move {
+            let status = atomix_client::status(transport, &address, timeout).await;
+            (place, (address, status))
+        });
+    }
+    BTreeMap::from_iter(requests.join_all().await).into_values().collect()
+}
+
+/// Returns the error for answers without any status. A denial says more than a lost connection.
+fn why_none(answers: Vec<Answer>) -> Error {
+    let tried = answers.iter().map(|(address, _)| address.clone()).collect();
+    let errors = answers.into_iter().filter_map(|(_, status)| status.err());
+    match errors.min_by_key(|error| !matches!(error, ClientError::Denied(_))) {
+        Some(ClientError::Unreachable { reason, .. }) => ClientError::Unreachable { tried, reason }.into(),
+        Some(error) => error.into(),
+        None => ClientError::Settings("no server address was given".into()).into(),
+    }
+}
