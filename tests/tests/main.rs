@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+mod doctor;
 mod extensions;
 mod resources;
 mod security;

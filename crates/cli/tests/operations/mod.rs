@@ -2,6 +2,7 @@
 
 mod backup;
 mod cluster;
+mod doctor;
 mod log;
 mod mapped_port;
 mod member_names;

@@ -1,0 +1,41 @@
+//! The output and the exit codes of `atomix doctor`. The end-to-end tests cause each of its findings.
+
+use atomix_cli::cluster::until;
+use serde_json::{Value, json};
+
+use crate::support::run::WAIT;
+use crate::support::servers::cluster;
+use crate::support::shell::Shell;
+
+/// Repeats a command until it exits with a code. Returns its output.
+async fn exits(shell: &Shell, line: &str, code: i32) -> String {
+    let run = async || Some(shell.run(line).await).filter(|ended| ended.code == Some(code));
+    until(line, WAIT, run).await.expect("the exit code").out
+}
+
+#[tokio::test]
+async fn the_exit_code_follows_the_worst_finding() {
+    let (mut cluster, all) = cluster(3).await;
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", &format!("{all},{}", all.replace("127.0.0.1", "localhost")));
+    shell.out("map put /users ada Lovelace").await;
+    let text = exits(&shell, "doctor", 0).await;
+    assert!(text.starts_with("no findings\n\nvoters that may fail now: 1\n"), "{text}");
+    assert!(text.contains("\n/users "), "{text}");
+
+    let report: Value =
+        serde_json::from_str(&exits(&shell, "doctor --json --large-resource 1", 8).await).expect("JSON");
+    let findings = report["findings"].as_array().expect("a list");
+    assert!(findings.iter().any(|finding| finding["subject"] == "large-resource"), "{report}");
+    assert_eq!(report["servers"].as_array().map(Vec::len), Some(3), "{report}");
+    assert_eq!(report["largest_resources"][0]["path"], json!("/users"));
+    assert!(report["servers"][0]["named_counters"]["disk_headroom_bytes"].is_u64(), "{report}");
+
+    cluster.kill(2).await.expect("killed");
+    let text = exits(&shell, "doctor", 9).await;
+    assert!(text.starts_with("critical: ") && text.contains("\n  remedy: "), "{text}");
+    assert_eq!(text.matches("does not answer").count(), 1, "{text}");
+
+    cluster.kill_all().await.expect("killed");
+    shell.run("doctor").await.check(3, &["no server reached"]);
+}

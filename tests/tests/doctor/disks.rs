@@ -1,0 +1,81 @@
+//! Disks that are slow, hang, fill or fail.
+
+use atomix::doctor::Severity::{Critical, Warning};
+use atomix::doctor::Subject;
+
+use super::faults::Condition;
+use super::servers::{Servers, finding, name, report_of, says};
+
+/// Of three servers, one that is not ready leaves no tolerance.
+const NO_TOLERANCE: (atomix::doctor::Severity, Subject) = (Critical, Subject::Tolerance);
+
+#[tokio::test]
+async fn a_disk_is_slow_fills_is_full_fails_and_has_lost_entries() {
+    let mut servers = Servers::start(3).await;
+    let doctor = servers.doctor();
+    let follower = servers.follower().await;
+    let disk = servers.disks[follower].clone();
+    let of = format!("the disk of {}", name(follower));
+
+    // The doctor's own sessions are writes.
+    disk.set(Condition::Slow);
+    let report = report_of(&doctor, &[(Warning, Subject::SlowDisk)]).await;
+    says(&report.findings[0], &format!("{of} is slow: a sync takes"), "a faster disk");
+
+    disk.set(Condition::Filling);
+    let report = report_of(&doctor, &[(Warning, Subject::FillingDisk)]).await;
+    says(&report.findings[0], &format!("{of} fills: 256.0 MiB of 10.0 GiB are left"), "delete data");
+
+    disk.set(Condition::Full);
+    let report = report_of(&doctor, &[NO_TOLERANCE, (Critical, Subject::FillingDisk)]).await;
+    says(&report.findings[1], &format!("{of} is full"), "enlarge the volume");
+    disk.set(Condition::Sound);
+    report_of(&doctor, &[]).await;
+
+    disk.set(Condition::Failed);
+    let report = report_of(&doctor, &[NO_TOLERANCE, (Critical, Subject::DamagedDisk)]).await;
+    says(&report.findings[1], "input/output error", "repair the disk");
+
+    servers.stop(follower).await;
+    disk.set(Condition::Damaged);
+    servers.start_one(follower).await;
+    let report = report_of(&doctor, &[NO_TOLERANCE, (Warning, Subject::DamagedDisk)]).await;
+    says(&report.findings[1], "part of the log was damaged", "keep the other servers running");
+}
+
+#[tokio::test]
+async fn a_member_whose_disk_hangs_lags_and_counts_as_failed() {
+    let servers = Servers::start(3).await;
+    let doctor = servers.doctor();
+    let follower = servers.follower().await;
+    servers.disks[follower].set(Condition::Hangs);
+    let report =
+        report_of(&doctor, &[NO_TOLERANCE, (Critical, Subject::SlowDisk), (Warning, Subject::Lag)]).await;
+    assert_eq!(report.survives, Some(0));
+    says(&report.findings[1], &format!("the disk of {} hangs: a write has waited", name(follower)), "volume");
+    says(&report.findings[2], &format!("{} lags, by", name(follower)), "check its disk");
+    servers.disks[follower].set(Condition::Sound);
+    report_of(&doctor, &[]).await;
+}
+
+#[tokio::test]
+async fn frequent_elections_are_traced_to_disks_that_have_room_again() {
+    let servers = Servers::start(3).await;
+    for _ in 0..4 {
+        let leader = servers.ready().await;
+        servers.disks[leader].set(Condition::Full);
+        servers.deposed(leader).await;
+        servers.disks[leader].set(Condition::Sound);
+    }
+    let elections = finding(&servers.doctor(), Warning, Subject::Elections).await;
+    says(&elections, "because the leader's disk was full", "delete data");
+}
+
+#[tokio::test]
+async fn a_cluster_that_only_reads_is_not_healthy_and_names_its_largest_resource() {
+    let servers = Servers::start(1).await;
+    servers.client("shop").await.long("/number").await.expect("it opens").set(1).await.expect("done");
+    servers.disks[0].set(Condition::Full);
+    let report = report_of(&servers.doctor(), &[NO_TOLERANCE, (Critical, Subject::FillingDisk)]).await;
+    assert_eq!((report.survives, &*report.largest_resources[0].path), (None, "/number"));
+}

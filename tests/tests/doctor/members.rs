@@ -1,0 +1,119 @@
+//! Members that are lost, behind or deposed, and the names under which an operator reaches them.
+
+use std::sync::Arc;
+
+use atomix::doctor::Severity::{Critical, Warning};
+use atomix::doctor::{Doctor, Report, Subject};
+use atomix::{Error, Replica};
+
+use super::Test;
+use super::faults::{Disk, Route};
+use super::servers::{Servers, finding, name, report_of, says};
+
+fn addresses(report: &Report) -> Vec<&str> {
+    report.servers.iter().map(|server| server.address.as_str()).collect()
+}
+
+#[tokio::test]
+async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
+    let mut servers = Servers::start(5).await;
+    let doctor = servers.doctor();
+    let silent = (Warning, Subject::Unreachable);
+    assert_eq!(report_of(&doctor, &[]).await.survives, Some(2));
+
+    servers.stop(0).await;
+    let report = report_of(&doctor, &[(Warning, Subject::Tolerance), silent]).await;
+    assert_eq!(report.survives, Some(1));
+    says(&report.findings[0], "survives 1 more failure; not ready, of 5 voters: server-0", "stop no other");
+    says(&report.findings[1], "server-0 (server 1) does not answer", "`atomix member remove 1`");
+
+    servers.stop(1).await;
+    let report = report_of(&doctor, &[(Critical, Subject::Tolerance), silent, silent]).await;
+    assert_eq!((report.survives, report.worst()), (Some(0), Some(Critical)));
+
+    servers.stop(2).await;
+    let notice = (Warning, Subject::Notice);
+    let report =
+        report_of(&doctor, &[(Critical, Subject::NoLeader), silent, silent, silent, notice, notice]).await;
+    assert_eq!(report.survives, None);
+    says(&report.findings[0], "2 of 5 voters answer, and it takes 3", "start the missing voters");
+    assert!(!report.findings[1].remedy.contains("member remove"), "that needs a leader");
+
+    servers.stop(3).await;
+    servers.stop(4).await;
+    assert!(matches!(doctor.examine().await, Err(Error::Unreachable { .. })));
+}
+
+#[tokio::test]
+async fn a_learner_adds_no_tolerance_and_two_voters_have_none() -> Test {
+    let servers = Servers::start(2).await;
+    let builder = Replica::builder("learner").transport(Arc::new(servers.network.clone()));
+    let builder = builder.storage(Box::new(Disk::default())).member_kind(atomix::MemberKind::Learner);
+    let learner = builder.join(servers.addresses()).await?;
+    learner.ready().await?;
+    let report = report_of(&servers.doctor(), &[(Warning, Subject::Tolerance)]).await;
+    assert_eq!((report.survives, report.servers.len()), (Some(0), 3));
+    says(&report.findings[0], "2 voters", "--join");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_server_counts_once_by_whatever_name_and_way_it_is_reached() {
+    let mut servers = Servers::start(3).await;
+    let follower = servers.follower().await;
+    let route = |is_tunnel| Arc::new(Route { network: servers.network.clone(), is_tunnel, earlier: None });
+    let names = Doctor::new(route(false), ["other-server-0", "server-0", "other-server-1", "other-server-2"]);
+    let tunnel = Doctor::new(route(true), format!("other-{}", name(follower)));
+    let stale = Doctor::new(route(false), ["server-0", "gone"]);
+    for doctor in [&names, &tunnel] {
+        let report = report_of(doctor, &[]).await;
+        assert_eq!(addresses(&report), ["server-0", "server-1", "server-2"]);
+        assert!(report.servers.iter().all(|server| server.setup.is_some()));
+    }
+    let report = report_of(&stale, &[(Warning, Subject::Unreachable)]).await;
+    says(&report.findings[0], "gone does not answer, and is no member's address", "remove it from the list");
+
+    servers.stop((follower + 1) % 3).await;
+    for doctor in [&names, &tunnel] {
+        let report =
+            report_of(doctor, &[(Critical, Subject::Tolerance), (Warning, Subject::Unreachable)]).await;
+        assert_eq!(addresses(&report), ["server-0", "server-1", "server-2"]);
+    }
+}
+
+#[tokio::test]
+async fn a_server_with_an_empty_disk_does_not_pass_for_the_member_at_its_address() {
+    let mut servers = Servers::start(3).await;
+    servers.stop(2).await;
+    servers.disks[2] = Disk::default();
+    servers.start_one(2).await;
+    let expected =
+        [(Critical, Subject::Tolerance), (Warning, Subject::Unreachable), (Warning, Subject::Notice)];
+    let report = report_of(&servers.doctor(), &expected).await;
+    says(&report.findings[1], "another data directory answers there", "`--join`");
+    says(&report.findings[2], "server-2 is no member", "follow the notice");
+}
+
+#[tokio::test]
+async fn leaders_that_lose_their_network_make_elections_frequent() {
+    let servers = Servers::start(3).await;
+    for _ in 0..4 {
+        let leader = servers.ready().await;
+        servers.cables[leader].cut();
+        servers.deposed(leader).await;
+        servers.cables[leader].mend();
+    }
+    let elections = finding(&servers.doctor(), Warning, Subject::Elections).await;
+    says(&elections, "elections in the last 10 minutes", "check the network");
+}
+
+#[tokio::test]
+async fn a_rolling_restart_leaves_no_finding() {
+    let mut servers = Servers::start(5).await;
+    for _ in 0..4 {
+        let leader = servers.ready().await;
+        servers.stop(leader).await;
+        servers.start_one(leader).await;
+    }
+    report_of(&servers.doctor(), &[]).await;
+}

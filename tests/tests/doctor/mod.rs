@@ -1,0 +1,11 @@
+//! Each finding of the doctor, on servers that are in that situation.
+
+mod clients;
+mod disks;
+mod faults;
+mod members;
+mod servers;
+mod setups;
+mod state;
+
+type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;

@@ -1,0 +1,77 @@
+//! Resources that have stopped, have dead tasks, or are large.
+
+use atomix::doctor::Severity::{Critical, Warning};
+use atomix::doctor::Subject;
+use atomix::resource::prelude::*;
+use atomix::{Limit, QueueSettings};
+use serde::{Deserialize, Serialize};
+
+use super::Test;
+use super::servers::{Servers, finding, report_of, says};
+
+/// A resource whose code panics.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Fragile(u64);
+
+#[resource(kind = "test/fragile", handle = pub(super) DistributedFragile)]
+impl Fragile {
+    #[command(1)]
+    fn split(&mut self, among: u64) {
+        self.0 /= among;
+    }
+}
+
+#[tokio::test]
+async fn stopped_resources_come_before_dead_tasks_and_do_not_bury_them() -> Test {
+    let servers =
+        Servers::with(1, |_, builder| builder.registry(|registry| registry.with::<Fragile>())).await;
+    let atomix = servers.client("shop").await;
+    let tasks = atomix.task_queue::<u32>("/my mails", QueueSettings::default().attempts(1)).await?;
+    tasks.submit(&1).await?;
+    tasks.take().await?.fail("no such address").await?;
+    let report = report_of(&atomix.doctor(), &[(Warning, Subject::DeadTasks)]).await;
+    says(&report.findings[0], "/my mails has 1 dead task", "`atomix tasks list '/my mails' --state dead`");
+
+    for number in 0..7 {
+        let fragile: DistributedFragile = atomix.get(&format!("/shares/{number}")).await?;
+        fragile.split(0).await.expect_err("it panics");
+    }
+    let mut expected = vec![(Critical, Subject::StoppedResource); 5];
+    expected.push((Warning, Subject::DeadTasks));
+    let report = report_of(&atomix.doctor(), &expected).await;
+    says(&report.findings[0], "divide by zero", "`atomix resume /shares/0`");
+    says(&report.findings[4], "(and 2 more of this kind)", "");
+
+    assert!(tasks.discard(tasks.dead().await?[0].id).await?);
+    report_of(&atomix.doctor(), &expected[..5]).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_largest_resource_is_named_as_the_state_nears_and_reaches_its_quota() -> Test {
+    let servers = Servers::with(1, |_, builder| builder.limit(Limit::StateBytes, 1_000_000)).await;
+    let atomix = servers.client("shop").await;
+    let doctor = atomix.doctor();
+    let (small, large) = (atomix.map::<u32, String>("/a").await?, atomix.map::<u32, String>("/b").await?);
+    small.put(&0, "x").await?;
+    large.put(&0, &"x".repeat(500_000)).await?;
+    let report = report_of(&doctor, &[]).await;
+    assert_eq!(Vec::from_iter(report.largest_resources.iter().map(|size| &size.path)), ["/b", "/a"]);
+    let report =
+        report_of(&doctor.clone().large_resource(100_000), &[(Warning, Subject::LargeResource)]).await;
+    says(&report.findings[0], "/b is large: 48", "remove old entries");
+
+    large.put(&1, &"x".repeat(350_000)).await?;
+    let report = report_of(&doctor, &[(Warning, Subject::Quota)]).await;
+    says(&report.findings[0], "85 % of its quota; the largest resource is /b", "`max-state-bytes`");
+
+    for key in 2..100 {
+        if large.put(&key, &"x".repeat(40_000)).await.is_err() {
+            break;
+        }
+    }
+    finding(&doctor, Critical, Subject::Quota).await;
+    large.clear().await?;
+    report_of(&doctor, &[]).await;
+    Ok(())
+}
