@@ -25,11 +25,38 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a failed disk. Repair the disk, then restart the server."
+      - alert: AtomixDiskHangs
+        expr: atomix_disk_hangs == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a disk that completes no write. Check the device, and keep the other servers running."
       - alert: AtomixDiskFull
         expr: atomix_disk_full == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a full disk. Free some space."
+      - alert: AtomixDiskFills
+        expr: atomix_disk_headroom_bytes < clamp_max(atomix_disk_total_bytes / 10, 2 * 1024 ^ 3)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse writes. Delete data (`atomix list --long --sort bytes`), or enlarge the volume."
+      - alert: AtomixQuotaNear
+        expr: atomix_state_bytes / (atomix_state_quota_bytes > 0) >= 0.8 and atomix_is_leader == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value | humanizePercentage }} of its quota. Delete data, or raise max-state-bytes."
+      - alert: AtomixQuotaReached
+        expr: rate(atomix_limit_refusals_total{limit="max-state-bytes"}[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} refuses writes at its quota. Delete data, or raise max-state-bytes."
+      - alert: AtomixFrequentElections
+        expr: max by (job) (atomix_recent_elections) >= 4
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} had {{ $value }} unplanned elections in 10 minutes. `atomix doctor` names the cause."
       - alert: AtomixFrequentLeaderChanges
         expr: increase(atomix_leader_changes_total[15m]) > 4
         for: 5m
@@ -42,8 +69,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} needs more than 100 ms for some syncs. Give the log a faster disk."
+      - alert: AtomixVerySlowDisk
+        expr: atomix_disk_slow == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs 200 ms or more for most writes. Look for throttling, and for other writers."
       - alert: AtomixLimitReached
-        expr: rate(atomix_limit_refusals_total[5m]) > 0
+        expr: rate(atomix_limit_refusals_total{limit!="max-state-bytes"}[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
