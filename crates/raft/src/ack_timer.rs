@@ -13,7 +13,9 @@ pub(crate) struct AckTimer {
     /// The entry whose acknowledgement is being timed, and since when.
     running: Option<(Index, LocalTime)>,
     /// Duration of the last completed measurement.
-    last: Duration,
+    last: Option<Duration>,
+    /// The shorter one of the last two measurements.
+    usual: Duration,
 }
 
 impl AckTimer {
@@ -25,7 +27,9 @@ impl AckTimer {
     /// Records that the entries through `durable` are acknowledged, of those through `sent`.
     pub(crate) fn on_durable(&mut self, now: LocalTime, durable: Index, sent: Index) {
         let Some((_, since)) = self.running.filter(|(index, _)| *index <= durable) else { return };
-        self.last = now.since(since);
+        let took = now.since(since);
+        self.usual = self.last.map_or(took, |before| before.min(took));
+        self.last = Some(took);
         self.running = (sent > durable).then_some((sent, now));
     }
 
@@ -38,12 +42,17 @@ impl AckTimer {
 
     /// Returns how long the last acknowledgement took.
     pub(crate) fn last(&self) -> Duration {
-        self.last
+        self.last.unwrap_or_default()
     }
 
     /// Returns how long the last acknowledgement took, or the next one has taken so far if that is longer.
     pub(crate) fn lag(&self, now: LocalTime) -> Duration {
-        self.last.max(self.running_for(now))
+        self.last().max(self.running_for(now))
+    }
+
+    /// The same, without a single slow acknowledgement after a fast one. That disk has stalled and recovered.
+    pub(crate) fn usual_lag(&self, now: LocalTime) -> Duration {
+        self.usual.max(self.running_for(now))
     }
 
     /// Returns how long the next acknowledgement has taken so far.

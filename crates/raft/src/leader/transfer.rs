@@ -103,7 +103,8 @@ impl LeaderContext<'_> {
             let lag = progress.acks.lag(self.now);
             // A measurement counts until the next one. Otherwise an idle cluster would return the leadership
             // to a slow disk again and again.
-            let is_slower = lag > self.server.config.election_timeout.0.max(self.server.last_write * 2);
+            let limit = self.server.config.election_timeout.0.max(self.server.last_write * 2);
+            let is_slower = progress.acks.usual_lag(self.now) > limit;
             eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room, lag, is_slower })
         })
     }
