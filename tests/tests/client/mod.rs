@@ -11,3 +11,4 @@ mod freeze;
 mod outages;
 mod outcomes;
 mod recovery;
+mod tunnel;
