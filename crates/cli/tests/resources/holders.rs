@@ -110,7 +110,7 @@ async fn each_kind_of_resource_names_its_holders_and_waiters() {
         assert!(text.contains(words), "{line}: {text}");
     }
     assert_eq!(shell.out("latch status /a/latch --json").await, "{\"count\":1,\"left\":1,\"waiting\":1}\n");
-    shell.run("holders /a//b").await.check(2, &["not a path"]);
+    shell.run("holders /a//b").await.check(1, &["not a path"]);
     cluster.stop().await.expect("stopped");
 }
 

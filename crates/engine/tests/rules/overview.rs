@@ -25,6 +25,8 @@ use serde::{Deserialize, Serialize};
 use crate::support::access_rules::{FORBIDDEN, Open, certificate};
 use crate::support::world::{CLIENTS, World};
 
+/// An empty map in MessagePack.
+const NO_ARGUMENTS: [u8; 1] = [0x80];
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A program's own resource, whose list panics after the guests.
@@ -358,7 +360,7 @@ fn a_programs_own_resource_takes_part_and_its_panic_does_no_harm() {
     let instance = world.open(guest, Hall::KIND, "/hall").instance;
     let enter = atomix_protocol::envelope::Operation { instance, number: 1 };
     for seats in 1..=2 {
-        let command = Envelope::encode_operation(&enter, &[0u8; 0]).expect("it encodes");
+        let command = Envelope::encode_operation(&enter, &NO_ARGUMENTS).expect("it encodes");
         world.command(guest, command).expect("applied");
         let found = world.below(guest, "/");
         assert_eq!((found.len(), found[0].kind.as_str(), found[0].detail.len()), (seats, "test/hall", 200));

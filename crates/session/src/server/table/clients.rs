@@ -62,7 +62,7 @@ impl Table {
     /// Returns whether replicas keep descriptions of clients, and the times of entries.
     #[must_use]
     pub fn keeps_clients(&self) -> bool {
-        !self.state.timeline.is_empty()
+        self.state.keeps_clients()
     }
 
     /// Returns whether a session is open, and no entry has described its client.
@@ -85,10 +85,14 @@ impl Table {
 }
 
 impl State {
+    fn keeps_clients(&self) -> bool {
+        // The timeline begins one entry after the level. It costs less than the search for the level.
+        !self.timeline.is_empty() || self.levels.of(CLIENTS) > 0
+    }
+
     /// Notes the time of an entry, and applies it if it is a description.
     pub(super) fn note_for_operators(&mut self, entry: &Entry) {
-        // A timeline shows that the level is there, and costs less than the search for the level.
-        if self.timeline.is_empty() && self.levels.of(CLIENTS) == 0 {
+        if !self.keeps_clients() {
             return;
         }
         self.timeline.note(self.index, self.time);
