@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use atomix_storage::StorageError;
+use atomix_storage::{Space, StorageError};
 use parking_lot::RwLock;
 use redb::{
     Builder, CommitError, Database, DatabaseError, ReadTransaction, ReadableDatabase, StorageBackend,
@@ -146,6 +146,10 @@ impl Shared {
             self.full.store(false, Ordering::Relaxed);
         }
         Ok(room)
+    }
+
+    pub(crate) fn space(&self) -> Option<Space> {
+        self.home.space()
     }
 
     fn with<T>(&self, run: impl FnOnce(&Database) -> Result<T, Problem>) -> Result<T, StorageError> {

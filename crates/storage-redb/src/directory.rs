@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use atomix_storage::StorageError;
+use atomix_storage::{Space, StorageError};
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -38,6 +38,11 @@ pub(crate) trait Home: fmt::Debug + Send + Sync {
 
     /// Deletes the reserve. Returns whether there was one.
     fn release_reserve(&self) -> bool;
+
+    /// Returns the size of the files and the space of their volume, if these are known.
+    fn space(&self) -> Option<Space> {
+        None
+    }
 }
 
 /// A real directory.
@@ -158,6 +163,17 @@ impl Home for Directory {
         // The file may have been renamed right before a crash.
         self.handle.sync_all().map_err(failed("sync", "the data directory"))?;
         backend(file)
+    }
+
+    fn space(&self) -> Option<Space> {
+        let volume = rustix::fs::fstatvfs(&self.handle).ok().filter(|volume| volume.f_blocks > 0)?;
+        let length = |name| std::fs::metadata(self.path.join(name)).map_or(0, |file| file.len());
+        let mut space = Space::default();
+        space.used = length(DATABASE) + length(RESERVE);
+        space.free = volume.f_bavail.saturating_mul(volume.f_frsize);
+        space.total = volume.f_blocks.saturating_mul(volume.f_frsize);
+        space.headroom = space.free;
+        Some(space)
     }
 
     fn has_space(&self, bytes: u64) -> bool {

@@ -68,6 +68,16 @@ pub(crate) fn publish(
     Ok(())
 }
 
+/// Removes the older of two published snapshots.
+pub(crate) fn drop_older(shared: &Shared, list: &Mutex<SnapshotList>) -> Result<(), StorageError> {
+    let mut list = list.lock();
+    let [older, _] = &list.published[..] else { return Ok(()) };
+    let older = older.last;
+    shared.write(0, |transaction| remove(transaction, older, None))?;
+    list.published.remove(0);
+    Ok(())
+}
+
 /// Removes a published snapshot. Its pieces are removed too, unless they have the generation `stays`.
 pub(crate) fn remove(
     transaction: &WriteTransaction,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, GroupId, Index, WriteBatch};
-use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
+use atomix_storage::{Recovered, SnapshotWriter, Space, Storage, StorageError, StorageReader};
 use parking_lot::Mutex;
 use redb::{ReadableTable, Table, WriteTransaction};
 
@@ -34,6 +34,8 @@ pub struct RedbStorage {
     failed: Option<StorageError>,
     /// Whether a batch that found no room may be in the database all the same, behind the end of the log.
     has_uncertain_batch: bool,
+    /// Index up to which the server allows compaction.
+    compactable: Index,
     may_be_a_copy: bool,
 }
 
@@ -68,6 +70,7 @@ impl RedbStorage {
             last: None,
             failed: None,
             has_uncertain_batch: false,
+            compactable: Index::ZERO,
             may_be_a_copy: false,
         }
     }
@@ -229,6 +232,7 @@ impl Storage for RedbStorage {
     }
 
     fn compact(&mut self, through: Index) -> Result<(), StorageError> {
+        self.compactable = self.compactable.max(through);
         self.run(|this| {
             // The older snapshot is useful only together with the log behind it.
             let Some(oldest) = this.list.lock().published.first().map(|meta| meta.last.index) else {
@@ -255,6 +259,18 @@ impl Storage for RedbStorage {
             Ok(()) => Ok(true),
             Err(StorageError::Full(_)) => Ok(false),
             Err(error) => Err(error),
+        }
+    }
+
+    fn space(&mut self) -> Option<Space> {
+        self.shared.space()
+    }
+
+    fn reclaim(&mut self) -> Result<(), StorageError> {
+        let dropped = self.run(|this| snapshot::drop_older(&this.shared, &this.list));
+        match dropped.and_then(|()| self.compact(self.compactable)) {
+            Err(StorageError::Full(_)) => Ok(()),
+            result => result,
         }
     }
 

@@ -9,4 +9,5 @@ mod member_names;
 mod member_safeguards;
 mod members;
 mod permit;
+mod sizes;
 mod tls;

@@ -35,6 +35,7 @@ mod restored_cluster;
 mod retired_certificates;
 mod revocation;
 mod sessions;
+mod sizes;
 mod slow_disk;
 mod snapshots;
 mod support;

@@ -86,7 +86,7 @@ impl Player {
                 let covered = self.truth.log.iter().filter(|entry| entry.id.index <= last.index);
                 self.covered.extend(covered.map(|entry| (entry.id.index, entry.clone())));
             }
-            Step::Compact(_) => {}
+            Step::Compact(_) | Step::PrepareReclaim | Step::Reclaim => {}
         }
         let storage = self.storage.as_mut().unwrap();
         match run(storage, step) {

@@ -189,6 +189,8 @@ struct State {
     attempts: usize,
     /// Whether there is no room for new files and for longer ones.
     full: bool,
+    /// The size of the volume that the disk reports. It refuses nothing for that.
+    total: Option<u64>,
     /// Whether files are created in the background on request, and the one in progress.
     prepares: bool,
     prepared: Option<(String, u64)>,
@@ -207,6 +209,7 @@ impl CrashDisk {
             fail: None,
             attempts: 0,
             full: false,
+            total: None,
             prepares: false,
             prepared: None,
             given_up: Vec::new(),
@@ -227,6 +230,11 @@ impl CrashDisk {
     /// Lets all operations succeed again.
     pub fn heal(&self) {
         self.state.lock().unwrap().fail = None;
+    }
+
+    /// Makes the disk report a volume of this size, and the free space in it.
+    pub fn tell_total(&self, total: u64) {
+        self.state.lock().unwrap().total = Some(total);
     }
 
     /// Sets whether the disk is full. A full disk has no room for new files and for longer ones.
@@ -382,6 +390,12 @@ impl Disk for CrashDisk {
             .iter()
             .map(|(name, file)| (name.clone(), state.now.files[*file].len() as u64))
             .collect())
+    }
+
+    fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
+        let total = self.state.lock().unwrap().total?;
+        let used: u64 = self.list().unwrap().iter().map(|(_, length)| length).sum();
+        Some((total.saturating_sub(used), total))
     }
 
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()> {

@@ -22,6 +22,8 @@ pub enum Step {
     /// Writes and publishes a snapshot.
     Publish(EntryId),
     Compact(Index),
+    PrepareReclaim,
+    Reclaim,
 }
 
 pub fn term(term: u64) -> Term {
@@ -143,7 +145,7 @@ impl Model {
         match step {
             Step::Write(batch) => self.write(batch),
             Step::Publish(last) => self.recovered.snapshot = Some(describe(*last)),
-            Step::Compact(_) => {}
+            Step::Compact(_) | Step::PrepareReclaim | Step::Reclaim => {}
         }
     }
 
@@ -215,6 +217,8 @@ pub fn run(storage: &mut dyn Storage, step: &Step) -> Result<(), StorageError> {
             storage.publish(&describe(*last))
         }
         Step::Compact(through) => storage.compact(*through),
+        Step::PrepareReclaim => storage.prepare_reclaim(),
+        Step::Reclaim => storage.reclaim(),
     }
 }
 

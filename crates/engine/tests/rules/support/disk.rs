@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix_engine::{Input, Output, Recovered};
+use atomix_engine::{Input, Output, Recovered, SpaceTask};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, WriteBatch};
 use atomix_raft::ChunkOutcome;
@@ -21,6 +21,9 @@ pub(crate) struct Disk {
     pub(crate) repair_until: Option<Index>,
     /// Damage that the next start finds.
     pub(crate) damage: Vec<String>,
+    /// Largest own snapshot that has room.
+    pub(crate) snapshot_room: Option<usize>,
+    pub(crate) space_tasks: Vec<SpaceTask>,
     receiving: Vec<u8>,
     finished: BTreeMap<EntryId, (SnapshotMeta, Bytes)>,
 }
@@ -78,6 +81,9 @@ impl Disk {
             Output::TakeSnapshot(mut meta, mut source) => {
                 let mut bytes = Vec::new();
                 source.write_to(&mut bytes).expect("memory");
+                if self.snapshot_room.is_some_and(|room| bytes.len() > room) {
+                    return vec![Input::SnapshotWithoutRoom(meta.last)];
+                }
                 meta.size = bytes.len() as u64;
                 meta.checksum = checksum(&bytes);
                 self.finished.insert(meta.last, (meta.clone(), bytes.into()));
@@ -120,7 +126,11 @@ impl Disk {
                 meta.checksum = checksum(&bytes);
                 vec![Input::BackupEncoded(Some((meta, bytes.into())))]
             }
-            Output::Retire(_) | Output::Space(_) => Vec::new(),
+            Output::Space(task) => {
+                self.space_tasks.push(task);
+                Vec::new()
+            }
+            Output::Retire(_) => Vec::new(),
             other => panic!("not for the disk: {other:?}"),
         }
     }
@@ -143,6 +153,6 @@ impl Disk {
     }
 }
 
-fn checksum(bytes: &[u8]) -> u32 {
+pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     bytes.iter().fold(1, |sum: u32, byte| sum.wrapping_mul(31).wrapping_add(u32::from(*byte)))
 }

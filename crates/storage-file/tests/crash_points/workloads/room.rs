@@ -18,6 +18,8 @@ pub(crate) fn all() -> Vec<Workload> {
         workload("the reserve, twice", twice()),
         workload("a full disk with snapshots", older_snapshot()),
         workload("no room for a snapshot", no_snapshot()),
+        workload("space is given back", reclaimed()),
+        Workload { prepares: true, ..workload("space is given back, with prepared segments", reclaimed()) },
         lost_copy,
         damaged,
         Workload { begin: hole(), ..workload("a full disk in a repair", repair()) },
@@ -75,6 +77,21 @@ fn older_snapshot() -> Vec<Act> {
         Act::HasRoom(true),
         Act::Do(append(entries(1, 7..=7, 700))),
         Act::HasRoom(false),
+    ]
+}
+
+/// A segment ends early. The next snapshot replaces it, and the older snapshot.
+fn reclaimed() -> Vec<Act> {
+    vec![
+        Act::Do(both(1, 1..=2, 100)),
+        Act::Do(Step::Publish(id(term(1), index(1)))),
+        Act::Do(append(entries(1, 3..=3, 200))),
+        Act::Do(Step::PrepareReclaim),
+        Act::Do(append(entries(1, 4..=4, 50))),
+        Act::Do(Step::Publish(id(term(1), index(3)))),
+        Act::Do(Step::Compact(index(3))),
+        Act::Do(Step::Reclaim),
+        Act::Do(append(entries(1, 5..=5, 300))),
     ]
 }
 

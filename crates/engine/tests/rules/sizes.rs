@@ -1,0 +1,200 @@
+//! The quota of the state, and how a full volume gets room again.
+
+use std::time::Duration;
+
+use atomix_collections::legacy::map::MapState;
+use atomix_collections::legacy::map::op::{Put, Remove};
+use atomix_coordination::lock::Lock;
+use atomix_engine::{Input, Options, SpaceTask};
+use atomix_protocol::LinkId;
+use atomix_protocol::access::Limit;
+use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency};
+use atomix_protocol::codec::Frame;
+use atomix_protocol::envelope::{DeleteResource, Envelope};
+use atomix_protocol::sizes::{ListSizes, SizesPage, Space};
+use atomix_resource::{Registry, Resource};
+use atomix_session::{NotDone, SessionError};
+use bytes::Bytes;
+
+use crate::support::access_rules::{Open, opening};
+use crate::support::single_server::client;
+use crate::support::world::{Ending, World};
+
+const VALUE: usize = 10_000;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Starts servers, and opens a map. Its kind does not count its bytes, so the servers measure it.
+fn with_map(servers: usize, options: fn(&mut Options)) -> (World, Open) {
+    let mut world = World::new(servers);
+    world.options = options;
+    world.machine = Some(|| Registry::new().with::<MapState>().with::<Lock>().into());
+    world.start_all();
+    let client = world.client(None);
+    world.until("levels", |world| world.engine(0).table().levels().of(Lock::KIND) > 0);
+    let map = world.open(client, MapState::KIND, "/map");
+    (world, map)
+}
+
+fn put(map: Open, key: u8) -> Bytes {
+    map.body(&Put { key: vec![key].into(), value: vec![key; VALUE].into() })
+}
+
+fn fill(world: &mut World, map: Open, keys: u8) {
+    for key in 0..keys {
+        world.command(map.client, put(map, key)).expect("room");
+    }
+    world.run(2 * SECOND);
+}
+
+fn remove(world: &mut World, map: Open, key: u8) {
+    world.call(map, &Remove { key: vec![key].into() }).expect("an entry");
+}
+
+fn delete(world: &mut World, client: usize) {
+    let delete = Envelope::Delete(DeleteResource { path: "/map".into(), force: false });
+    world.command(client, delete.encode()).expect("deleted");
+}
+
+fn refusal(reason: NotDone) -> Ending {
+    Err(SessionError::NotDone(reason))
+}
+
+fn reclaims(world: &World, server: usize) -> usize {
+    world.servers[server].disk.space_tasks.iter().filter(|task| **task == SpaceTask::Reclaim).count()
+}
+
+fn tight(headroom: u64) -> Input {
+    let mut space = Space::default();
+    space.free = 1 << 20;
+    space.headroom = headroom;
+    space.is_tight = true;
+    Input::Space(space)
+}
+
+#[test]
+fn d10_a_burst_exceeds_the_quota_by_one_command_at_most() {
+    let (mut world, map) = with_map(3, |options| options.limits = [(Limit::StateBytes, 55_000)].into());
+    let sequences: Vec<u64> = (0..20).map(|key| world.begin(map.client, put(map, key))).collect();
+    let endings: Vec<Ending> = sequences.iter().map(|sequence| world.ending(map.client, *sequence)).collect();
+    assert!(endings[..6].iter().all(Result::is_ok), "{endings:?}");
+    assert!(endings[6..].iter().all(|ending| *ending == refusal(NotDone::OverQuota)), "{endings:?}");
+    assert_eq!(world.counter("state_quota_bytes"), 55_000);
+    assert!((60_000..61_000).contains(&world.counter("state_bytes")));
+    assert!(world.counter("max_state_bytes_refusals_total") >= 14);
+}
+
+/// In etcd, an alarm stays until an operator has compacted, defragmented and disarmed (etcd 9992, 14267).
+#[test]
+fn d10_at_the_quota_clients_read_lock_and_remove_and_writes_then_go_on() {
+    let (mut world, map) = with_map(3, |options| options.limits = [(Limit::StateBytes, 25_000)].into());
+    fill(&mut world, map, 3);
+    assert_eq!(world.command(map.client, put(map, 9)), refusal(NotDone::OverQuota));
+    let other = world.client(None);
+    assert_eq!(world.command(other, opening(MapState::KIND, "/new")), refusal(NotDone::OverQuota));
+    world.open(other, Lock::KIND, "/lock");
+    let same = world.open(other, MapState::KIND, "/map");
+    let answer = world.query(other, ListSizes::new("/map", "").encode(), Consistency::Linearizable);
+    let page = SizesPage::decode(&answer.expect("an answer").body).expect("a page");
+    assert_eq!((page.resources.len(), page.resources[0].entries), (1, 3));
+    remove(&mut world, same, 0);
+    world.run(SECOND);
+    world.command(map.client, put(map, 9)).expect("room");
+}
+
+#[test]
+fn d9_a_deletion_passes_on_full_disks_and_each_server_gives_the_space_back() {
+    let (mut world, map) = with_map(3, |_| {});
+    fill(&mut world, map, 10);
+    let leader = world.leader().expect("a leader");
+    for server in [1, 2, 0].map(|offset| (leader + offset) % 3) {
+        world.step(server, Input::Room(false));
+        world.run(SECOND / 5);
+    }
+    assert_eq!(world.command(map.client, put(map, 11)), refusal(NotDone::Full));
+    let operator = world.client(None);
+    delete(&mut world, operator);
+    world.until("space", |world| (0..3).all(|server| reclaims(world, server) == 1));
+    for server in &world.servers {
+        assert_eq!(server.disk.space_tasks, [SpaceTask::PrepareReclaim, SpaceTask::Reclaim]);
+        assert!(server.disk.snapshot.as_ref().is_some_and(|(meta, _)| meta.size < 1_000));
+        assert!(server.disk.entries.iter().all(|entry| entry.payload.len() < VALUE), "the log keeps a tail");
+    }
+}
+
+#[test]
+fn d9_space_returns_after_a_large_deletion_and_not_after_a_small_one() {
+    let (mut world, map) = with_map(1, |options| options.snapshot_log_bytes = 200_000);
+    fill(&mut world, map, 10);
+    remove(&mut world, map, 0);
+    world.run(10 * SECOND);
+    assert_eq!(world.status(0).counters.snapshots_taken, 0);
+    delete(&mut world, map.client);
+    world.run(10 * SECOND);
+    assert_eq!((world.status(0).counters.snapshots_taken, reclaims(&world, 0)), (1, 1));
+}
+
+#[test]
+fn d9_a_snapshot_without_room_is_followed_by_one_of_the_smaller_state() {
+    let (mut world, map) = with_map(1, |options| options.snapshot_log_bytes = 50_000);
+    world.servers[0].disk.snapshot_room = Some(20_000);
+    fill(&mut world, map, 10);
+    world.step(0, Input::Room(false));
+    assert!(world.servers[0].disk.snapshot.is_none());
+    delete(&mut world, map.client);
+    world.until("space", |world| reclaims(world, 0) == 1);
+}
+
+#[test]
+fn d9_storage_keeps_room_for_the_state_and_a_snapshot_comes_before_the_disk_is_full() {
+    let (mut world, map) = with_map(1, |options| options.snapshot_log_bytes = 1 << 20);
+    world.step(0, tight(75_000));
+    fill(&mut world, map, 5);
+    let kept = world.servers[0].disk.space_tasks.last();
+    assert!(matches!(kept, Some(SpaceTask::KeepFree(50_000..70_000))), "{kept:?}");
+    fill(&mut world, map, 5);
+    assert_eq!(reclaims(&world, 0), 1);
+}
+
+#[test]
+fn d9_clients_that_come_and_go_do_not_lock_an_operator_out() {
+    // Room for four clients that read.
+    let (mut world, _) = with_map(1, |options| options.snapshot_log_bytes = 16 << 10);
+    world.step(0, tight(0));
+    world.step(0, Input::Room(false));
+    for _ in 0..12 {
+        let client = world.client(None);
+        world.session(client);
+    }
+}
+
+fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer, Bytes) {
+    let mut frames = world.go_on(link, &[Frame::Request(ClientRequest::Backup(request))]).into_iter();
+    let answer = frames.find_map(|frame| match frame {
+        Frame::Response(ClientResponse::Backup(answer, bytes)) => Some((answer, bytes)),
+        _ => None,
+    });
+    answer.expect("an answer")
+}
+
+#[test]
+fn d9_a_backup_needs_no_room_on_the_disk() {
+    let (mut world, map) = with_map(1, |options| options.raft.snapshot_chunk_bytes = 8_000);
+    fill(&mut world, map, 3);
+    world.servers[0].disk.snapshot_room = Some(0);
+    let (link, _) = world.exchange(None, &[Frame::Hello(client(None))]);
+    let index = world.status(0).applied_index;
+    let meta = (0..5).find_map(|_| match ask(&mut world, link, BackupRequest::Begin(index)).0 {
+        BackupAnswer::Begins(meta) => Some(meta),
+        _ => None,
+    });
+    let meta = meta.expect("a backup");
+    let mut read = Vec::new();
+    while (read.len() as u64) < meta.size {
+        let (_, part) = ask(&mut world, link, BackupRequest::Read(meta.last, read.len() as u64));
+        assert!(!part.is_empty());
+        read.extend(part);
+    }
+    assert!(read.len() > 3 * VALUE && world.servers[0].disk.snapshot.is_none());
+    assert_eq!(crate::support::disk::checksum(&read), meta.checksum);
+    assert!(ask(&mut world, link, BackupRequest::Read(meta.last, u64::MAX)).1.is_empty());
+}

@@ -1,0 +1,71 @@
+//! The log leaves room for a snapshot, and gives space back.
+
+#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+
+mod support;
+
+use atomix_storage::{Storage, StorageError};
+use support::workload::{Step, append, entries, id, identify, index, run, term};
+use support::{CrashDisk, Image, open};
+
+const SEGMENT: u64 = 8_192;
+const VALUE: usize = 300;
+
+/// Appends entries until the storage has no room. The state grows with each. Returns their number.
+fn fill(storage: &mut dyn Storage) -> u64 {
+    run(storage, &identify()).unwrap();
+    let mut last = 0;
+    while storage.has_room().unwrap() {
+        last += 1;
+        storage.keep_free(last * VALUE as u64);
+        run(storage, &append(entries(1, last..=last, VALUE))).unwrap();
+    }
+    last
+}
+
+#[test]
+fn d9_a_full_volume_has_room_for_a_snapshot_of_its_state() {
+    for total in (40_000..200_000).step_by(7_001) {
+        let disk = CrashDisk::new(Image::default());
+        disk.tell_total(total);
+        let storage = &mut open(&disk, SEGMENT).unwrap().storage;
+        let state = fill(storage) * VALUE as u64;
+        let space = storage.space().unwrap();
+        assert!(space.free >= state, "{space:?}, with a state of {state}");
+        assert!(state > total / 5, "{space:?} holds only {state}");
+        assert!(space.is_tight && space.headroom == 0 && space.used + space.free == total, "{space:?}");
+    }
+}
+
+#[test]
+fn d9_space_returns_also_after_the_reserve_is_used_up() {
+    let disk = CrashDisk::new(Image::default());
+    disk.tell_total(100_000);
+    let mut storage = open(&disk, SEGMENT).unwrap().storage;
+    let mut last = fill(&mut storage);
+    let state = last * VALUE as u64;
+    let refused = loop {
+        match run(&mut storage, &append(entries(1, last + 1..=last + 1, 10))) {
+            Ok(()) => last += 1,
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(refused, StorageError::Full(_)), "{refused}");
+    assert!(storage.space().unwrap().free >= state / 2);
+    storage.keep_free(2_000);
+    for step in [
+        Step::PrepareReclaim,
+        Step::Publish(id(term(1), index(last))),
+        Step::Compact(index(last)),
+        Step::Reclaim,
+    ] {
+        run(&mut storage, &step).unwrap();
+    }
+    assert!(storage.has_room().unwrap());
+    assert_eq!(disk.image().named("log-").len(), 1);
+    assert!(storage.space().unwrap().used < 2 * SEGMENT, "{:?}", disk.image().names());
+    run(&mut storage, &append(entries(1, last + 1..=last + 1, VALUE))).unwrap();
+    drop(storage);
+    let opened = open(&disk, SEGMENT).unwrap();
+    assert_eq!((opened.entries.len(), opened.recovered.damage), (1, Vec::new()));
+}
