@@ -9,7 +9,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::{Command, command_line};
 use crate::demo;
-use crate::exit::{Exit, Failure, Result, complain, failure};
+use crate::exit::{Exit, Failure, Result, complain, denial, failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status};
 use crate::output::stderr;
 use crate::process::{cluster, job, signals};
@@ -90,7 +90,7 @@ fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     // Tasks that still run are not needed after the command.
     runtime.shutdown_background();
     stderr::flush();
-    result.map_or_else(|failure| complain(&failure).into(), ExitCode::from)
+    result.map_or_else(|failure| complain(&denial::of_command(&line, failure)).into(), ExitCode::from)
 }
 
 /// Ends the process with the help text, or with the fault in its command line.

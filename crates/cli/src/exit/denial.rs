@@ -1,8 +1,21 @@
 //! Messages that name the right which a refused client lacks.
 
-use atomix::{Denial, Error, MissingRight, NotDone, ResourceError};
+use std::iter;
 
-use super::{Failure, failure};
+use atomix::permissions::ANONYMOUS;
+use atomix::resource::text::shell_word;
+use atomix::{Denial, Error, MissingRight, NotDone, ResourceError, Right};
+use clap::ArgMatches;
+
+use super::{Failure, changes, failure};
+use crate::output::text::message;
+
+/// The denial of a client without any rule. The server refuses it before it has named a path.
+const NO_RULES: &str = "no rule allows anything to this client";
+/// The remedy for that, if the command line has no path either.
+const FIRST_RULE: &str = "an operator adds its first rule with `atomix permit add CLIENT RIGHTS PREFIX`";
+/// Where to find the name for a rule. A client with a token does not know its own name.
+const NAME: &str = "the server's log has its name";
 
 /// Converts the error of a request that needs the right `manage` at `/`.
 pub(crate) fn of_manager(error: Error) -> Failure {
@@ -10,7 +23,7 @@ pub(crate) fn of_manager(error: Error) -> Failure {
         Error::Denied(Denial::Forbidden) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden)) => {
             failure!(
                 "no rule allows this to this client, which lacks the right `manage` at /: use the certificate or token of a \
-             manager, or have one run `atomix permit add CLIENT manage /`"
+                 manager, or have one run `atomix permit add CLIENT manage /`"
             )
         }
         error => error.into(),
@@ -20,16 +33,49 @@ pub(crate) fn of_manager(error: Error) -> Failure {
 /// Converts the error of a request for which any rule is enough: connecting, or reading the status.
 pub(crate) fn of_any_client(error: Error) -> Failure {
     match error {
-        Error::Denied(Denial::Forbidden) => failure!(
-            "no rule allows anything to this client, whose name is in the server's log: an operator adds its first \
-             rule with `atomix permit add CLIENT RIGHTS PREFIX`"
-        ),
+        Error::Denied(Denial::Forbidden) => failure!("{NO_RULES}: {FIRST_RULE}; {NAME}"),
         error => error.into(),
     }
 }
 
 /// Puts a missing right in place of the general words of a denial. Another failure stays as it is.
 pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
-    let message = failure.message.replacen(&Denial::Forbidden.to_string(), &missing.to_string(), 1);
-    Failure { message, ..failure }
+    let mut words = missing.to_string();
+    if missing.client() == ANONYMOUS {
+        // The proposed rule would hold for everybody.
+        words.insert_str(
+            0,
+            "this client has shown no token: if it has one, give it with --token-file; otherwise ",
+        );
+    }
+    Failure { message: failure.message.replacen(&Denial::Forbidden.to_string(), &words, 1), ..failure }
+}
+
+/// Names the path and the right of a command line in a denial that has neither. A server names none to a
+/// client without rules, and a server of an earlier version never does.
+pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
+    let Some((right, path)) = needs(line) else { return failure };
+    let rule = format!(
+        "the command needs the right `{right}` at {path}, which an operator adds with `atomix permit add CLIENT {right} {}`",
+        shell_word(&path)
+    );
+    let unnamed = format!("no rule allows this to this client: {rule}; {NAME}");
+    let message = failure.message.replacen(FIRST_RULE, &rule, 1);
+    Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
+}
+
+/// Returns the right that a command line needs, and the path.
+fn needs(line: &ArgMatches) -> Option<(Right, String)> {
+    let commands = Vec::from_iter(iter::successors(line.subcommand(), |(_, flags)| flags.subcommand()));
+    let right = match Vec::from_iter(commands.iter().map(|(name, _)| *name))[..] {
+        ["backup" | "permit", ..] | ["session", "end"] => return Some((Right::Manage, "/".into())),
+        ["delete" | "resume" | "revoke"] => Right::Manage,
+        ["lock" | "election" | "semaphore", "run"] => Right::Own,
+        _ if !changes::is_expected() => Right::Read,
+        ["group" | "semaphore", _] => Right::Own,
+        _ => Right::Write,
+    };
+    let (_, flags) = commands.last()?;
+    let path = ["path", "under"].into_iter().find_map(|name| flags.try_get_one::<String>(name).ok()?)?;
+    Some((right, message(path)))
 }

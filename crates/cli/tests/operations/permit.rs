@@ -70,8 +70,10 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
     let refused = shell.run("lock run /jobs/nightly --token-file app -- true").await;
     refused.check(1, &["client app, which lacks the right `own` at /jobs/nightly"]);
     server.says("lacks the right `own` at /jobs/nightly").await;
+    shell.write("new", shell.out("permit token add new").await);
     for (line, right) in [
         ("lock run /jobs/nightly --token-file app -- true", "own"),
+        ("semaphore run /s --permits 1 --token-file app -- true", "own"),
         ("election run /e --token-file app -- true", "own"),
         ("map put /m k v --token-file app", "write"),
         ("map list /n --token-file app", "read"),
@@ -80,14 +82,16 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
         let refused = shell.run(line).await;
         let remedy = refused.err.split('`').find_map(|part| part.strip_prefix("atomix ")).expect("a command");
         assert!(remedy.starts_with(&format!("permit add app {right} /")), "{line}: {refused:?}");
+        // The server refuses a client without rules before it names a path.
+        let without_rules = shell.run(&line.replace("app", "new")).await;
+        without_rules.check(1, &["no rule allows anything", &remedy.replace("app", "CLIENT")]);
         shell.out(remedy).await;
         shell.out(line).await;
     }
     for line in ["backup b", "backup -", "member transfer", "permit list"] {
         shell.run(&format!("{line} --token-file app")).await.check(1, &["the right `manage` at /:"]);
     }
-    shell.write("new", shell.out("permit token add new").await);
-    shell.run("map get /m k --token-file new").await.check(1, &["no rule allows anything"]);
+    shell.run("status --token-file new").await.check(1, &["no rule allows anything", "first rule"]);
 }
 
 #[tokio::test]
