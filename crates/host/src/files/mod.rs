@@ -28,6 +28,8 @@ const RUNS_AS: &str = "this process runs as";
 pub enum Need {
     /// Read a file.
     Read,
+    /// Write into an existing file or pipe.
+    Write,
     /// Create a file, or rename another one to its name.
     Replace,
     /// Read a data directory and its files.

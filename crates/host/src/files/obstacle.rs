@@ -61,6 +61,7 @@ pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
         return process.report(&closed, "", ENTER, &remedy);
     }
     let own = user(process.user);
+    let access = if need == Need::Write { WRITE } else { READ };
     match (need, fs::metadata(&path)) {
         (Need::Replace, found) => in_replacing(&path, found.ok(), process),
         (Need::WriteDirectory, Err(error)) if error.kind() == ErrorKind::NotFound => {
@@ -71,12 +72,12 @@ pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
         (Need::ReadDirectory | Need::WriteDirectory, Ok(found)) if found.is_dir() => {
             in_directory(&path, need, process)
         }
-        (_, Ok(found)) if (process.is_denied)(&path, READ) => {
+        (_, Ok(found)) if (process.is_denied)(&path, access) => {
             let command = format!("chown {own} {}", word(&path));
             let owner = user(found.uid());
             let remedy =
                 format!("run it as {owner}, or, if the file is meant for {own}, run `{command}` as root");
-            process.report(&path, "", READ, &remedy)
+            process.report(&path, "", access, &remedy)
         }
         _ => None,
     }
@@ -120,7 +121,7 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
         [] => return None,
         [file] => (&**file, access, String::new()),
         [file, rest @ ..] => {
-            (&**file, access, format!(" ({} of the other files are closed too)", rest.len()))
+            (&**file, access, format!(" (this process can't use {} of the other files either)", rest.len()))
         }
     };
     let own = user(process.user);

@@ -50,10 +50,8 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     let own = || user(made.uid());
     Ok(if !keeps_owner {
         let owner = user(old.uid());
-        Some(format!(
-            "user {} can't keep the owner {owner} of {shown}: write it as {owner}, or as root",
-            own()
-        ))
+        let others = if old.uid() == 0 { "" } else { ", or as root" };
+        Some(format!("user {} can't keep the owner {owner} of {shown}: write it as {owner}{others}", own()))
     } else if group_loses_access {
         let group = group(old.gid());
         Some(format!("user {} can't keep the group {group} of {shown}: add the user to that group", own()))

@@ -48,6 +48,7 @@ fn the_obstacle_is_named_with_a_remedy_that_fits() {
         ("", Need::WriteDirectory, "mode 0755", "for the server alone"),
         ("data", Need::ReadDirectory, "/data/lock belongs to user", "; run it as"),
         ("key", Need::Read, "/key belongs to user", "`chown 54321 /key`"),
+        ("shared/backup", Need::Write, "mode 0644", "`chown 54321 /shared/backup`"),
         ("hidden", Need::Read, "/home belongs to user", "`chmod a+x /home`"),
         ("key", Need::Replace, "mode 0755", "choose a directory"),
         ("shared/backup", Need::Replace, "/shared/backup belongs to user", "run it as"),

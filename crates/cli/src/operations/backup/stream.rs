@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use atomix::Error;
+use atomix::host::files::{self, Need};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, ioctl_fionread};
 use tokio::io::Interest;
@@ -98,7 +99,11 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
             Err(Errno::NXIO) => {
                 bail!(Usage, "{} is a pipe without a reader: start one, or name a file", path.display())
             }
-            Err(error) => bail!(Usage, "cannot write {}: {error}; check its permissions", path.display()),
+            Err(error) => {
+                let cause = files::explain(&error, path, Need::Write);
+                let advice = cause.as_deref().unwrap_or("check its permissions");
+                bail!(Usage, "cannot write {}: {error}; {advice}", path.display())
+            }
         }
     }
 }
