@@ -1,13 +1,15 @@
 //! `atomix serve`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
 use atomix::resource::Registry;
-use atomix::{Error, Replica, ReplicaBuilder};
+use atomix::{Address, Error, Replica, ReplicaBuilder, parse_addresses};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::net::lookup_host;
 
 use crate::args::Settings;
 use crate::exit::Result;
@@ -44,6 +46,8 @@ pub(crate) async fn run(
     let builder = set(builder, tls, ReplicaBuilder::tls);
     let builder = configure(set(builder, token, ReplicaBuilder::token), &args);
     let replica = if args.join.is_empty() {
+        // A slow resolver must not delay the start.
+        tokio::spawn(warn_of_aliases(parse_addresses(&args.bootstrap)?));
         builder.bootstrap(args.bootstrap.iter().map(String::as_str)).await?
     } else {
         builder.join(args.join.iter().map(String::as_str)).await?
@@ -82,6 +86,18 @@ pub(crate) async fn run(
         tracing::warn!(target: LOG_TARGET, "the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
         result
     })?)
+}
+
+/// Warns if `bootstrap` lists a server under two names. The servers would wait for the second one for ever.
+async fn warn_of_aliases(listed: Vec<Address>) {
+    let mut names = BTreeMap::new();
+    for name in &listed {
+        let sockets = Vec::from_iter(lookup_host(name.as_str()).await.into_iter().flatten());
+        if let Some(other) = sockets.iter().find_map(|socket| names.get(socket)) {
+            tracing::warn!(target: LOG_TARGET, "`bootstrap` lists {other} and {name}, which lead to the same server: list each server once, by its advertised address, or no cluster forms");
+        }
+        names.extend(sockets.into_iter().map(|socket| (socket, name)));
+    }
 }
 
 fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {

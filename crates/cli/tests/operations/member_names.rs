@@ -2,17 +2,27 @@
 
 use std::net::SocketAddrV4;
 
-use atomix_cli::cluster::until;
+use atomix_cli::cluster::{free_addresses, until};
 use rustix::process::Signal;
 
 use crate::support::members::{cluster, id_of, json, kinds, member};
 use crate::support::run::{WAIT, run};
+use crate::support::shell::Shell;
 
 /// Returns another name for an address. The resolver takes an IP address as one number, with no file of
 /// hosts.
 fn alias(address: &str) -> String {
     let address: SocketAddrV4 = address.parse().expect("an address");
     format!("{}:{}", address.ip().to_bits(), address.port())
+}
+
+#[tokio::test]
+async fn a_server_that_bootstrap_lists_twice_is_named() {
+    let address = free_addresses(1).expect("a port").remove(0);
+    let listed = format!("{address},{}", alias(&address));
+    let shell = Shell::new();
+    let mut server = shell.start(&format!("serve --listen {address} --bootstrap {listed} --data-dir d"));
+    server.says("which lead to the same server").await;
 }
 
 #[tokio::test]

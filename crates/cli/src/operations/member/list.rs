@@ -6,6 +6,7 @@ use atomix::{Member, MemberKind, Status};
 use serde_json::{Value, json};
 
 use super::view::View;
+use crate::operations::answers::remedy;
 use crate::operations::status::{kind_in_words, member_as_json};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
@@ -15,6 +16,12 @@ use crate::output::text::message;
 fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
     let leader = view.leader().filter(|_| member.kind != MemberKind::Reserve)?;
     Some(leader.last_index.since(status.durable_index))
+}
+
+/// Returns what an operator can do about a member that answers under no name.
+fn remedy_for(view: &View, member: &Member) -> Option<String> {
+    let answer = view.answers.iter().find(|answer| answer.address == member.client_address.as_str())?;
+    remedy(answer, &view.answers).filter(|_| view.of_member(member).is_none())
 }
 
 pub(super) fn as_json(view: &View) -> Value {
@@ -59,7 +66,8 @@ pub(super) fn as_text(view: &View) -> String {
             view.silence_of(member)
         };
         if !note.is_empty() {
-            notes.push_str(&format!("server {}: {}\n", member.id, message(note)));
+            let remedy = remedy_for(view, member).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+            notes.push_str(&format!("server {}: {}{remedy}\n", member.id, message(note)));
         }
         table.row(row);
     }

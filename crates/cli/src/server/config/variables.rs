@@ -35,7 +35,7 @@ const OTHERS: [&str; 14] = [
     "TASK_TOKEN",
 ];
 /// Names that other products use, with the variable that is meant.
-const SYNONYMS: [(&str, &str); 11] = [
+const SYNONYMS: [(&str, &str); 13] = [
     ("ADDRESS", "LISTEN"),
     ("BIND", "LISTEN"),
     ("PORT", "LISTEN"),
@@ -47,6 +47,8 @@ const SYNONYMS: [(&str, &str); 11] = [
     ("CERT_FILE", "TLS_CERT"),
     ("KEY_FILE", "TLS_KEY"),
     ("DEBUG", "LOG"),
+    ("QUOTA", "MAX_STATE_BYTES"),
+    ("QUOTA_BACKEND_BYTES", "MAX_STATE_BYTES"),
 ];
 /// Variables that users expect for flags of clients.
 const ONLY_FLAGS: [(&str, &str); 2] = [("TIMEOUT", "--timeout"), ("SESSION_TIMEOUT", "--session-timeout")];
