@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use atomix::host::files::{self, Need};
+
 use crate::exit::{Result, bail, failure};
 
 /// Most bytes of a file. It is read whole, so that a fault in a late line is found before the first task is
@@ -17,7 +19,8 @@ pub(super) fn read(file: &Path) -> Result<String> {
     let (length, source) = if file == Path::new("-") {
         (read_all(&mut io::stdin()), "standard input".into())
     } else {
-        (File::open(file).and_then(|mut file| read_all(&mut file)), file.to_string_lossy())
+        let explained = |error| io::Error::other(files::explained(&error, file, Need::Read));
+        (File::open(file).map_err(explained).and_then(|mut file| read_all(&mut file)), file.to_string_lossy())
     };
     if length.map_err(|error| failure!("can't read {source}: {error}"))? as u64 > FILE_BYTES {
         bail!("not done: {source} has more than {} MiB: split it", FILE_BYTES >> 20);
