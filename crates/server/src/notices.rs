@@ -196,7 +196,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             warn!(
                 server,
                 term,
-                "the disk is full except for the reserve, so this server accepts no commands: free some space"
+                "the disk is full except for the reserve, so this server accepts only deletions and releases: delete data, or free some space"
             );
         }
         Notice::Full(false) => info!(server, term, "the disk has free space again"),

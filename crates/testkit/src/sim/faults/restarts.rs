@@ -204,6 +204,13 @@ impl World {
         if at.disk.lock().take_refused() && std::mem::take(&mut at.damage.filled) {
             self.coverage.fault(Class::FullDisk);
         }
+        if at
+            .process
+            .as_mut()
+            .is_some_and(|process| std::mem::take(&mut process.threads.shortage.has_reclaimed))
+        {
+            self.coverage.count(Situation::SpaceReclaimed, 1);
+        }
         if at.process.as_mut().is_some_and(|process| std::mem::take(&mut process.threads.shortage.holds)) {
             self.server_after(SNAPSHOT_AGAIN, server, move |world| world.on_room(server, SNAPSHOTS));
         }
@@ -212,6 +219,8 @@ impl World {
     /// Counts situations of full disks.
     pub(crate) fn count_room(&mut self, server: Node, input: &EngineInput) {
         self.coverage.count(Situation::WriteRefused, u64::from(matches!(input, EngineInput::NotWritten(..))));
+        let is_tight = matches!(input, EngineInput::Space(space) if space.is_tight);
+        self.coverage.count(Situation::TightVolume, u64::from(is_tight));
         if let EngineInput::Room(room) = input {
             let state = if *room { "has room on its disk again" } else { "has a full disk" };
             self.trace_change(Actor::Server(server), |_| state.into());

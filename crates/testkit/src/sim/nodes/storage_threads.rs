@@ -123,6 +123,8 @@ pub(crate) struct Shortage {
     held: Vec<EntryId>,
     /// Whether the snapshot thread has delayed a task since the last call.
     pub(crate) holds: bool,
+    /// Whether the storage has given space back since the last call.
+    pub(crate) has_reclaimed: bool,
 }
 
 /// Result of a start.
@@ -251,7 +253,10 @@ impl Threads {
             Task::Do(Output::Probe) => run.reports.push(Input::Probed(self.storage.probe()?)),
             Task::Do(Output::Space(SpaceTask::KeepFree(bytes))) => self.storage.keep_free(bytes),
             Task::Do(Output::Space(SpaceTask::PrepareReclaim)) => self.storage.prepare_reclaim()?,
-            Task::Do(Output::Space(SpaceTask::Reclaim)) => self.storage.reclaim()?,
+            Task::Do(Output::Space(SpaceTask::Reclaim)) => {
+                self.storage.reclaim()?;
+                self.shortage.has_reclaimed = true;
+            }
             Task::Look => {
                 run.reports.extend(self.storage.space().map(Input::Space));
                 // The server repeats a refused write when it gets any such input.

@@ -211,6 +211,10 @@ situations! {
     WriteRefused "write given back for want of room" BOTH;
     /// A server reported that its disk has room again.
     RoomAgain "room again" BOTH;
+    /// A storage reported that its volume is tight.
+    TightVolume "tight volume" BOTH;
+    /// A storage removed its older snapshot and its log, to give space back.
+    SpaceReclaimed "space given back" FULL;
     /// A server was started on a full disk.
     StartedFull "started on a full disk" BOTH;
     /// The only voter lost data and stopped.
