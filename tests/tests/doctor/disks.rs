@@ -1,6 +1,6 @@
 //! Disks that are slow, hang, fill or fail.
 
-use atomix::doctor::Severity::{Critical, Warning};
+use atomix::doctor::Severity::{Advice, Critical, Warning};
 use atomix::doctor::Subject;
 
 use super::faults::Condition;
@@ -36,11 +36,17 @@ async fn a_disk_is_slow_fills_is_full_fails_and_has_lost_entries() {
     let report = report_of(&doctor, &[NO_TOLERANCE, (Critical, Subject::DamagedDisk)]).await;
     says(&report.findings[1], "input/output error", "repair the disk");
 
+    // Without a leader, no server repairs the log.
+    let other = (follower + 1) % 3;
     servers.stop(follower).await;
+    servers.stop(other).await;
+    finding(&doctor, Critical, Subject::NoLeader).await;
     disk.set(Condition::Damaged);
     servers.start_one(follower).await;
-    let report = report_of(&doctor, &[NO_TOLERANCE, (Warning, Subject::DamagedDisk)]).await;
-    says(&report.findings[1], "part of the log was damaged", "keep the other servers running");
+    let damage = finding(&doctor, Warning, Subject::DamagedDisk).await;
+    says(&damage, "part of the log was damaged", "keep the other servers running");
+    servers.start_one(other).await;
+    says(&finding(&doctor, Advice, Subject::DamagedDisk).await, "repaired: a bad sector", "check the device");
 }
 
 #[tokio::test]
@@ -60,13 +66,14 @@ async fn a_member_whose_disk_hangs_lags_and_counts_as_failed() {
 
 #[tokio::test]
 async fn frequent_elections_are_traced_to_disks_that_have_room_again() {
-    let servers = Servers::start(3).await;
+    // A server pauses before it hands over a second time, so each hand-over needs another one.
+    let servers = Servers::start(7).await;
+    let mut leader = servers.ready().await;
     for _ in 0..4 {
-        let leader = servers.ready().await;
         servers.disks[leader].set(Condition::Full);
-        servers.deposed(leader).await;
-        servers.disks[leader].set(Condition::Sound);
+        leader = servers.deposed(leader).await;
     }
+    servers.disks.iter().for_each(|disk| disk.set(Condition::Sound));
     let elections = finding(&servers.doctor(), Warning, Subject::Elections).await;
     says(&elections, "because the leader's disk was full", "delete data");
 }

@@ -41,7 +41,8 @@ async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
 
     servers.stop(3).await;
     servers.stop(4).await;
-    assert!(matches!(doctor.examine().await, Err(Error::Unreachable { .. })));
+    let examined = tokio::spawn(async move { doctor.examine().await }).await.expect("no panic");
+    assert!(matches!(examined, Err(Error::Unreachable { .. })));
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::faults::{Condition, Disk};
 
 /// Nothing here takes so long unless it hangs.
-pub(super) const WAIT: Duration = Duration::from_secs(60);
+pub(super) const WAIT: Duration = Duration::from_secs(30);
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -82,9 +82,9 @@ impl Servers {
         .await
     }
 
-    /// Waits until another server leads.
-    pub(super) async fn deposed(&self, leader: usize) {
-        until(|| self.leader().filter(|next| *next != leader)).await;
+    /// Waits until another server leads. Returns that one.
+    pub(super) async fn deposed(&self, leader: usize) -> usize {
+        until(|| self.leader().filter(|next| *next != leader)).await
     }
 
     fn leader(&self) -> Option<usize> {

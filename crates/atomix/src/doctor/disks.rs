@@ -17,6 +17,7 @@ const LOW_BYTES: u64 = 2 << 30;
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     for (server, status) in evidence.members() {
         findings.extend(findings_of(server, status));
+        findings.extend(repaired_damage(server, status));
     }
 }
 
@@ -33,6 +34,14 @@ fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
     status.abstains_until?;
     let remedy = "keep the other servers running until the leader has repaired the log; then check the disk";
     Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy))
+}
+
+/// A repair takes a moment, so an operator seldom sees it. The disk may lose data again.
+fn repaired_damage(server: &ServerReport, status: &Status) -> Option<Finding> {
+    let first = status.damage.first().filter(|_| status.abstains_until.is_none())?;
+    let problem = format!("{} found damage at its start, which is repaired: {first}", server.address);
+    let remedy = "check the device and the kernel's log; this finding stays until the server's next start";
+    Some(Finding::new(Severity::Advice, Subject::DamagedDisk, &problem, remedy))
 }
 
 fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {

@@ -50,7 +50,6 @@ impl Evidence {
         let mut options = doctor.options.clone();
         options.servers = answering.map(|server| server.address.clone()).collect();
         options.cluster = evidence.newest().and_then(|status| status.cluster);
-        options.label = "doctor".into();
         options.connect_timeout = doctor.timeout;
         options.operation_timeout = Some(doctor.timeout);
         let atomix = Atomix::lazy(options, doctor.transport.clone());

@@ -42,7 +42,10 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
         format!("the servers run different versions: {releases}")
     } else {
         // Programs with the same version of Atomix can differ in their own resources.
-        keys(evidence, |setup| &setup.levels).into_iter().find_map(|kind| {
+        let mut kinds = Vec::from_iter(keys(evidence, |setup| &setup.levels));
+        // A pseudo kind, whose name is in brackets, tells an operator less.
+        kinds.sort_by_key(|kind| kind.starts_with('('));
+        kinds.into_iter().find_map(|kind| {
             let level = |server: &ServerReport| {
                 let level = server.setup.as_ref()?.levels.get(kind);
                 Some(level.map_or("unknown".into(), |level| format!("level {level}")))

@@ -81,9 +81,11 @@ impl Doctor {
     /// transport. One server is enough: it names the other members, and relays to them if necessary.
     pub fn new<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses<A>) -> Self {
         let servers = servers.into_addresses();
+        let mut options = ClientOptions::new(servers.clone());
+        options.label = "doctor".into();
         Doctor {
-            transport: with_relays(transport, servers.clone()),
-            options: ClientOptions::new(servers),
+            options,
+            transport: with_relays(transport, servers),
             timeout: Duration::from_secs(3),
             thresholds: Thresholds {
                 resource_bytes: 256 << 20,
@@ -97,6 +99,12 @@ impl Doctor {
     /// Sets the longest wait for each answer. The default is 3 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// Sets the [label](crate::AtomixBuilder::label) of the doctor's session. The default is `doctor`.
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.options.label = label.into();
         self
     }
 

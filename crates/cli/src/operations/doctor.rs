@@ -20,6 +20,9 @@ pub(crate) async fn run(args: &args::Doctor) -> Result<u8> {
     let cluster = &args.query.cluster;
     let servers = parse_addresses(&cluster.cluster)?;
     let mut doctor = Doctor::new(cluster.identity.transport()?, servers).timeout(cluster.timeout);
+    if let Some(label) = &cluster.label {
+        doctor = doctor.label(label.to_string_lossy());
+    }
     if let Some(bytes) = args.large_resource {
         doctor = doctor.large_resource(bytes);
     }
