@@ -33,7 +33,7 @@ impl AckTimer {
         self.running = (sent > durable).then_some((sent, now));
     }
 
-    /// Times the running measurement from now. The silence of a follower says nothing about its disk.
+    /// Times the running measurement from now. The absence of a follower says nothing about its disk.
     pub(crate) fn restart(&mut self, now: LocalTime) {
         if let Some((_, since)) = &mut self.running {
             *since = now;

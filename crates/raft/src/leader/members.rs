@@ -40,7 +40,7 @@ impl Leader {
     }
 
     /// Whether a round began less than `age` ago.
-    fn is_recent(&self, now: LocalTime, round: Round, age: Duration) -> bool {
+    pub(super) fn is_recent(&self, now: LocalTime, round: Round, age: Duration) -> bool {
         let oldest_recent = self.recent.iter().find(|heartbeat| now.since(heartbeat.at) < age);
         oldest_recent.is_some_and(|heartbeat| round >= heartbeat.round)
     }

@@ -19,8 +19,11 @@ impl Leader {
         from: ServerId,
         round: Round,
     ) -> Option<&mut Progress> {
+        let was_silent = now.since(self.progress.get(&from)?.contact) >= self.silence;
+        // A follower that answers an old round was not away. It has held its replies back for its disk.
+        let was_away = was_silent && self.is_recent(now, round, self.silence);
         let progress = self.progress.get_mut(&from)?;
-        if now.since(progress.contact) >= self.silence {
+        if was_away {
             progress.acks.restart(now);
         }
         progress.contact = now;
