@@ -103,7 +103,7 @@ async fn s17_all_commands_work_through_one_follower_with_the_clients_own_rights(
     follower.line().await;
     let sessions = net.json("session list").await;
     let is_visitor = |session: &&Value| session.to_string().contains("visitor");
-    let visitor = sessions["sessions"].as_array().expect("a list").iter().find(is_visitor).expect("listed");
+    let visitor = sessions.as_array().expect("a list").iter().find(is_visitor).expect("listed");
     assert!(visitor.to_string().contains("\"billing\""), "{visitor}");
     assert!(visitor.to_string().contains("\"127.0.0.1\""), "{visitor}");
     net.out(OPERATOR, &format!("session end {} --no-wait", visitor["session"])).await;
