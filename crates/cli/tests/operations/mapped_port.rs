@@ -114,7 +114,7 @@ async fn s17_all_commands_work_through_one_follower_with_the_clients_own_rights(
     assert!(servers.len() == 3 && servers.iter().all(|server| server["role"].is_string()), "{status}");
     net.out(OPERATOR, "backup b").await;
 
-    let _newcomer = net.serve(3, "");
+    let _newcomer = net.serve(3, &format!("--bootstrap {all},{}", net.name(3)));
     net.out(OPERATOR, &format!("member add {}", net.name(3))).await;
     // The answer passes through the server that leaves.
     let members = net.json(&format!("member remove {}", net.name(0))).await;
