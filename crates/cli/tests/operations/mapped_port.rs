@@ -115,7 +115,12 @@ async fn s17_all_commands_work_through_one_follower_with_the_clients_own_rights(
     net.out(OPERATOR, "backup b").await;
 
     let _newcomer = net.serve(3, &format!("--bootstrap {all},{}", net.name(3)));
-    net.out(OPERATOR, &format!("member add {}", net.name(3))).await;
+    net.shell.write("operator.token", net.out(OPERATOR, "permit token add operator").await);
+    net.out("--token-file operator.token", &format!("member add {} --reserve", net.name(3))).await;
+    let door = format!("--cluster 127.0.0.1:{} --token-file operator.token --timeout 30s", net.ports[3]);
+    for line in ["map put /billing/prices tea 4", "backup c", "member list"] {
+        net.start("outside", &format!("{line} {door}")).ended().await.check(0, &[]);
+    }
     // The answer passes through the server that leaves.
     let members = net.json(&format!("member remove {}", net.name(0))).await;
     assert_eq!(members["members"].as_array().expect("a list").len(), 3, "{members}");

@@ -7,6 +7,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::access::ANONYMOUS;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OPERATORS, Refusal, RefusalReason, Role};
 use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame, RelayedClient};
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use super::{identity, relayed, token_check};
 use crate::node::Node;
 use crate::node::links::{Callee, LinkStage, RelayStage};
+use crate::origin::Proof;
 use crate::output::Output;
 use crate::{access, limits};
 
@@ -242,9 +244,14 @@ fn introduce(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
     let mut introduction = RelayedClient::default();
     introduction.peer = origin.peer.as_deref().map(Into::into);
     introduction.remote = origin.remote.to_string();
-    // Only members get tokens.
     if server != Callee::Newcomer {
         introduction.token = origin.token.as_ref().map(|(token, _)| token.clone());
+    } else if origin.proof == Proof::Missing
+        && let Some(cluster) = origin.peer.as_deref().and_then(|peer| peer.strip_suffix(ANONYMOUS))
+        && let Some(name) = origin.name()
+    {
+        // Only members get tokens, but with TLS a client needs a name.
+        introduction.peer = Some(format!("{cluster}client/{name}"));
     }
     introduction.earlier_relays = earlier_relays(node, client);
     send(node, call, &RelayFrame::Client(introduction));
