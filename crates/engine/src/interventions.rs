@@ -13,6 +13,8 @@ use crate::output::Notice;
 pub struct InterventionReport {
     /// The entry.
     pub index: Index,
+    /// Whether the entry was in the log when this server started. An earlier process may have reported it.
+    pub is_replayed: bool,
     /// What was done.
     pub intervention: Intervention,
     /// The operator. `None` if the step is not the operator's command itself.
@@ -23,10 +25,11 @@ pub struct InterventionReport {
 
 /// Reports the interventions of the entry that was just applied.
 pub(crate) fn report(node: &mut Node, index: Index) {
+    let is_replayed = index <= node.stats.recovered_index;
     for intervention in node.table.interventions().to_vec() {
         let operator = intervention.operator().and_then(|session| node.table.client(session));
         let client = node.table.client(intervention.session());
-        let report = InterventionReport { index, intervention, operator, client };
+        let report = InterventionReport { index, is_replayed, intervention, operator, client };
         node.notice(Notice::Intervention(Box::new(report)));
     }
 }

@@ -7,6 +7,7 @@ use tracing::warn;
 /// Logs one step. The level is that of a warning, so that a quiet log has it too.
 pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
     let index = report.index.0;
+    let replayed = report.is_replayed.then_some(true);
     let session = report.intervention.session().0;
     let client = report.client.as_ref().map(ToString::to_string);
     let operator_session = report.intervention.operator().map(|operator| operator.0);
@@ -16,6 +17,7 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             server,
             term,
             index,
+            replayed,
             path = brief(path),
             token = token.0,
             ?grace,
@@ -29,6 +31,7 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             server,
             term,
             index,
+            replayed,
             path = brief(path),
             token = token.0,
             session,
@@ -39,6 +42,7 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             server,
             term,
             index,
+            replayed,
             session,
             client,
             operator_session,
@@ -46,7 +50,10 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             "an operator has ended a session; it keeps its grants until its timeout has passed"
         ),
         other => {
-            warn!(server, term, index, session, client, operator, "an operator has intervened: {other:?}")
+            warn!(
+                server,
+                term, index, replayed, session, client, operator, "an operator has intervened: {other:?}"
+            )
         }
     }
 }

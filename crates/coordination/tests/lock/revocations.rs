@@ -117,8 +117,7 @@ fn l19_an_expelled_session_gets_no_lock_and_a_snapshot_keeps_the_grace_period() 
     for open_lock in [lock, legacy_lock] {
         let loopback = loopback();
         let operator = loopback.session();
-        let _other = ready(open_lock(&loopback).lock()).unwrap();
-        let holder = ready(open(&operator).holder()).unwrap().unwrap().session;
+        let guard = ready(open_lock(&loopback).lock()).unwrap();
         let waiter = loopback.session();
         let _waits = Box::pin(open(&waiter).lock());
         let mut next = Box::pin(open_lock(&loopback).lock());
@@ -129,13 +128,30 @@ fn l19_an_expelled_session_gets_no_lock_and_a_snapshot_keeps_the_grace_period() 
         loopback.advance(Duration::from_secs(2));
         assert!(poll(&mut next).is_pending(), "an expelled holder keeps its lock");
         assert_ne!(loopback.snapshot_and_restore(register(Registry::new())), before);
-        loopback.expire(holder);
-        assert!(matches!(poll(&mut next), Poll::Ready(Ok(_))));
-
         assert!(poll(&mut Box::pin(ending.completed())).is_pending());
-        loopback.expire(waiter.id());
+
+        drop(guard);
+        assert!(matches!(poll(&mut next), Poll::Ready(Ok(_))));
+        loopback.advance(ending.timeout());
         ready(ending.completed()).unwrap();
+        assert!(waiter.state().is_final());
     }
+}
+
+#[test]
+fn l19_a_holder_that_keeps_its_guard_loses_the_lock_after_grace_period_and_timeout() {
+    let loopback = loopback();
+    let _guard = ready(lock(&loopback).lock()).unwrap();
+    let waiter = lock(&loopback);
+    let mut next = Box::pin(waiter.lock());
+    let handover = begun(&loopback.session(), "/lock", Revocation::new());
+    let [holder] = handover.holders() else { panic!("{handover:?}") };
+    let moment = Duration::from_millis(1);
+    loopback.advance(holder.grace + holder.session_timeout - moment);
+    assert!(poll(&mut next).is_pending());
+    loopback.advance(moment);
+    assert!(matches!(poll(&mut next), Poll::Ready(Ok(_))));
+    ready(handover.completed()).unwrap();
 }
 
 #[test]

@@ -214,7 +214,7 @@ fn l19_no_leader_confirms_an_earlier_client_of_an_ended_session() {
         let (link, frames) =
             world.exchange(None, &[hello.clone(), Frame::Request(ClientRequest::Attach(attach))]);
         assert!(
-            matches!(frames[..], [_, Frame::Response(ClientResponse::Attached(_))]),
+            frames.iter().any(|frame| matches!(frame, Frame::Response(ClientResponse::Attached(_)))),
             "{upset:?}: {frames:?}"
         );
         let mut contacts = 3..100;

@@ -3,7 +3,8 @@
 //! A [`Loopback`] has the real session table and one state machine. Each command becomes one log entry and is
 //! applied before the call returns, so its future is ready when it is first polled. Several sessions share
 //! the state machine. Only [`Loopback::advance`] and [`Loopback::expire`] advance the time. Timers and
-//! session timeouts then work exactly as in a cluster.
+//! session timeouts then work exactly as in a cluster. A session that is expelled by an operator's command
+//! falls silent, and expires after its timeout.
 //!
 //! ```
 //! use atomix_testkit::loopback::{Loopback, ready};
@@ -53,8 +54,8 @@ use atomix_protocol::{
 };
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{
-    Levels, Locals, NotDone, Outcome, QueryContext, RecoveringSession, Session, SessionError, SessionState,
-    StateMachine,
+    Intervention, Levels, Locals, NotDone, Outcome, QueryContext, RecoveringSession, Session, SessionError,
+    SessionState, StateMachine,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -87,6 +88,8 @@ struct World {
     clock: watch::Sender<LocalTime>,
     /// All sessions that were ever opened.
     clients: BTreeMap<SessionId, Client>,
+    /// When each expelled session expires.
+    expelled: BTreeMap<SessionId, LocalTime>,
     asked: Vec<Asked>,
 }
 
@@ -96,7 +99,14 @@ impl Loopback {
         let machine = machine.into();
         let table = empty_table(&*machine);
         let clock = watch::Sender::new(LocalTime::ZERO);
-        let world = World { table, machine, clock, clients: BTreeMap::new(), asked: Vec::new() };
+        let world = World {
+            table,
+            machine,
+            clock,
+            clients: BTreeMap::new(),
+            expelled: BTreeMap::new(),
+            asked: Vec::new(),
+        };
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
 
@@ -275,7 +285,14 @@ impl World {
             kind: EntryKind::Session,
             payload: entry.encode(),
         };
-        self.table.apply(&entry, &mut *self.machine)
+        let effects = self.table.apply(&entry, &mut *self.machine);
+        for session in self.table.interventions().iter().filter_map(Intervention::expelled) {
+            if let Some(client) = self.clients.get_mut(&session).filter(|client| !client.silent) {
+                client.silent = true;
+                self.expelled.insert(session, client.heard + client.timeout);
+            }
+        }
+        effects
     }
 
     /// Delivers published events to the subscribers in order, and acknowledges them. Returns the effects of
@@ -361,8 +378,9 @@ impl World {
             lowest_unanswered: client.sequence,
             acknowledged_event: client.delivered,
         };
-        let mut effects = self.append(&SessionEntry::Command(header, command));
-        match effects.pop() {
+        let effects = self.append(&SessionEntry::Command(header, command));
+        // An entry gives up the sessions that it expels after its reply.
+        match effects.into_iter().rfind(|effect| !matches!(effect, Effect::GivenUp { .. })) {
             Some(Effect::Reply { header, body, kept: false, .. })
                 if header.outcome == ReplyOutcome::Applied =>
             {
@@ -382,17 +400,22 @@ impl World {
 
     fn advance_to(&mut self, target: LocalTime) {
         let mut at_one_time = 0;
-        while let Some(deadline) = self.table.next_deadline() {
-            let deadline = LocalTime::from_millis(deadline.0);
-            if deadline > target {
-                break;
-            }
+        while let Some((deadline, expelled)) = self.next_step().filter(|(deadline, _)| *deadline <= target) {
             at_one_time = if deadline > self.now() { 0 } else { at_one_time + 1 };
             assert!(at_one_time < MOST_ENTRIES_AT_ONE_TIME, "a timer sets itself again without end");
             self.set_clock(deadline.max(self.now()));
-            self.append(&SessionEntry::Time);
+            match expelled {
+                Some(session) => self.log_expiry(session),
+                None => _ = self.append(&SessionEntry::Time),
+            }
         }
         self.set_clock(target);
+    }
+
+    /// Returns the time of the next timer, or the next expiry of an expelled session with that session.
+    fn next_step(&self) -> Option<(LocalTime, Option<SessionId>)> {
+        let timer = self.table.next_deadline().map(|deadline| (LocalTime::from_millis(deadline.0), None));
+        self.expelled.iter().map(|(session, end)| (*end, Some(*session))).chain(timer).min()
     }
 
     fn set_clock(&mut self, now: LocalTime) {
@@ -403,6 +426,9 @@ impl World {
     }
 
     fn expire(&mut self, session: SessionId) {
+        if let Some(end) = self.expelled.get(&session) {
+            return self.advance_to(*end);
+        }
         let client = self.client(session).expect("only an open session can expire");
         client.silent = true;
         let valid_until = client.valid_until();
@@ -410,12 +436,17 @@ impl World {
         self.advance_to(valid_until);
         self.clients[&session].state.send_replace(SessionState::Suspended);
         self.advance_to(timeout);
+        self.log_expiry(session);
+    }
+
+    fn log_expiry(&mut self, session: SessionId) {
         self.append(&SessionEntry::Expire(Expire { session, decided_in: TERM }));
         self.ended(session, SessionState::Expired);
     }
 
     fn ended(&mut self, session: SessionId, state: SessionState) {
         assert!(self.table.session(session).is_none(), "the table has ended the session");
+        self.expelled.remove(&session);
         let client = self.client(session).expect("a session ends once");
         client.silent = true;
         client.sinks.clear();

@@ -12,9 +12,9 @@ use super::{ELECTION, LOCK, Pass, READ_WRITE_LOCK, SEMAPHORE, User};
 use crate::sim::workload::operation::SharedResource;
 
 /// Probability that a pass revokes grants.
-const REVOKES: f64 = 0.15;
+const REVOKES: f64 = 0.4;
 /// Probability that a pass ends a session. It is low, because the other workloads need long sessions.
-const ENDS: f64 = 0.005;
+const ENDS: f64 = 0.04;
 /// Probability that a holder keeps a revoked grant.
 const IGNORES: f64 = 0.3;
 /// Number of the latest sessions among which the operator chooses.
