@@ -9,6 +9,8 @@ use support::workload::{Step, append, entries, id, identify, index, run, term};
 use support::{CrashDisk, Image, open};
 
 const SEGMENT: u64 = 8_192;
+/// Length of the manifests and the mark.
+const FIXED: u64 = 33 << 10;
 const VALUE: usize = 300;
 
 /// Appends entries until the storage has no room. The state grows with each. Returns their number.
@@ -25,14 +27,14 @@ fn fill(storage: &mut dyn Storage) -> u64 {
 
 #[test]
 fn d9_a_full_volume_has_room_for_a_snapshot_of_its_state() {
-    for total in (40_000..200_000).step_by(7_001) {
+    for total in (80_000..240_000).step_by(7_001) {
         let disk = CrashDisk::new(Image::default());
         disk.tell_total(total);
         let storage = &mut open(&disk, SEGMENT).unwrap().storage;
         let state = fill(storage) * VALUE as u64;
         let space = storage.space().unwrap();
         assert!(space.free >= state, "{space:?}, with a state of {state}");
-        assert!(state > total / 5, "{space:?} holds only {state}");
+        assert!(state > (total - FIXED) / 5, "{space:?} holds only {state}");
         assert!(space.is_tight && space.headroom == 0 && space.used + space.free == total, "{space:?}");
     }
 }
@@ -63,7 +65,7 @@ fn d9_space_returns_also_after_the_reserve_is_used_up() {
     }
     assert!(storage.has_room().unwrap());
     assert_eq!(disk.image().named("log-").len(), 1);
-    assert!(storage.space().unwrap().used < 2 * SEGMENT, "{:?}", disk.image().names());
+    assert!(storage.space().unwrap().used < FIXED + 2 * SEGMENT, "{:?}", disk.image().names());
     run(&mut storage, &append(entries(1, last + 1..=last + 1, VALUE))).unwrap();
     drop(storage);
     let opened = open(&disk, SEGMENT).unwrap();

@@ -228,7 +228,7 @@ fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes)
     if !is_full && !is_crowded && !sizes::may_reach_quota(node) {
         return Ok(());
     }
-    let growth = node.machine.sizes().map_or(Growth::Stores, |sizes| sizes.growth(session, command));
+    let growth = growth_by(node, session, command);
     if growth == Growth::Frees {
         return Ok(());
     }
@@ -244,6 +244,14 @@ fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes)
     }
     sizes::check_quota(node, id)?;
     if is_crowded { Err(NotLogged::Busy) } else { Ok(()) }
+}
+
+fn growth_by(node: &Node, session: SessionId, command: &Bytes) -> Growth {
+    // An instance has the index of its opening. The state can't tell what a later one will be.
+    let (applied, _) = node.table.applied();
+    let is_ahead = matches!(Envelope::decode(command), Ok(Envelope::Operation(operation, _)) if operation.instance.0 > applied.0);
+    let sizes = node.machine.sizes().filter(|_| !is_ahead);
+    sizes.map_or(Growth::Stores, |sizes| sizes.growth(session, command))
 }
 
 /// Returns why a command must not be logged, if it creates a resource of a kind without a level.

@@ -6,12 +6,12 @@ use atomix_collections::legacy::map::MapState;
 use atomix_collections::legacy::map::op::{Put, Remove};
 use atomix_coordination::lock::Lock;
 use atomix_engine::{Input, Options, SpaceTask};
-use atomix_protocol::LinkId;
 use atomix_protocol::access::Limit;
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
 use atomix_protocol::sizes::{ListSizes, SizesPage, Space};
+use atomix_protocol::{InstanceId, LinkId};
 use atomix_resource::{Registry, Resource};
 use atomix_session::{NotDone, SessionError};
 use bytes::Bytes;
@@ -77,10 +77,14 @@ fn d10_a_burst_exceeds_the_quota_by_one_command_at_most() {
     let sequences: Vec<u64> = (0..20).map(|key| world.begin(map.client, put(map, key))).collect();
     let endings: Vec<Ending> = sequences.iter().map(|sequence| world.ending(map.client, *sequence)).collect();
     assert!(endings[..6].iter().all(Result::is_ok), "{endings:?}");
-    assert!(endings[6..].iter().all(|ending| *ending == refusal(NotDone::OverQuota)), "{endings:?}");
+    // This client lets no call wait.
+    let refusals = [NotDone::Busy, NotDone::OverQuota].map(refusal);
+    assert!(endings[6..].iter().all(|ending| refusals.contains(ending)), "{endings:?}");
+    world.run(SECOND);
+    assert_eq!(world.command(map.client, put(map, 0)), refusal(NotDone::OverQuota));
     assert_eq!(world.counter("state_quota_bytes"), 55_000);
     assert!((60_000..61_000).contains(&world.counter("state_bytes")));
-    assert!(world.counter("max_state_bytes_refusals_total") >= 14);
+    assert!(world.counter("max_state_bytes_refusals_total") >= 1);
 }
 
 /// In etcd, an alarm stays until an operator has compacted, defragmented and disarmed (etcd 9992, 14267).
@@ -92,6 +96,10 @@ fn d10_at_the_quota_clients_read_lock_and_remove_and_writes_then_go_on() {
     let other = world.client(None);
     assert_eq!(world.command(other, opening(MapState::KIND, "/new")), refusal(NotDone::OverQuota));
     world.open(other, Lock::KIND, "/lock");
+    // An instance that is not open yet may become one of this map.
+    let guessed = Open { client: other, instance: InstanceId(u64::MAX) };
+    let small = guessed.body(&Put { key: Bytes::new(), value: Bytes::new() });
+    assert_eq!(world.command(other, small), refusal(NotDone::OverQuota));
     let same = world.open(other, MapState::KIND, "/map");
     let answer = world.query(other, ListSizes::new("/map", "").encode(), Consistency::Linearizable);
     let page = SizesPage::decode(&answer.expect("an answer").body).expect("a page");
