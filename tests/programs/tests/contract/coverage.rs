@@ -33,7 +33,7 @@ const EXEMPT: &[(&str, &str)] = &[
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
          TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
-         Attempt::is_suspect",
+         Attempt::is_suspect Atomix::missing_right",
     ),
     (
         "builds a plain value",
