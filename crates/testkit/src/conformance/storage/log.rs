@@ -59,6 +59,18 @@ pub(super) fn entries_are_found(mut server: Server) {
     server.finds(&[all, vec![configuration]].concat());
 }
 
+pub(super) fn probes(mut server: Server) {
+    server.storage().probe().expect("probes an empty place");
+    server.restart();
+    assert_eq!(server.recovered.identity, None);
+    server.begin_log(3);
+    server.storage().probe().expect("probes after a write");
+    server.finds(&entries(1, 1..=3));
+    server.storage().probe().expect("probes after a start");
+    server.append(entries(1, 4..=5));
+    server.finds(&entries(1, 1..=5));
+}
+
 pub(super) fn many_starts(mut server: Server) {
     server.identify();
     for at in 1..=25 {

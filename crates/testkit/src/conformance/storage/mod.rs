@@ -34,6 +34,7 @@ pub fn suite(fresh: &mut dyn FnMut() -> Place) {
         ("a truncation to the last entry changes nothing", log::truncation_to_the_end),
         ("a long log", log::long_log),
         ("a batch of nothing changes nothing", log::nothing_to_write),
+        ("a probe changes nothing", log::probes),
         ("entries of all kinds and lengths", log::entries_of_all_kinds),
         ("each field by itself", log::each_field_by_itself),
         ("a truncation against the log empties it", log::truncation_against_the_log),
