@@ -139,7 +139,8 @@ fn a1_a_guessed_instance_does_not_let_a_reader_write() {
     world.open(permissions.client, Long::KIND, "/number");
     world.permit(permissions, "reader", Right::Read, "/");
     let client = world.named("reader");
-    let instance = InstanceId(world.session(client).0 + 1);
+    // The description of the client comes before the opening.
+    let instance = InstanceId(world.session(client).0 + 2);
     world.begin(client, opening(Long::KIND, "/number"));
     assert_eq!(
         world.command(client, Open { client, instance }.body(&Add { delta: 1 })),
@@ -244,7 +245,8 @@ fn a2_the_session_of_a_removed_token_gets_no_events_and_lasts_for_its_timeout() 
 fn a2_a_watch_that_was_logged_behind_the_first_rule_ends() {
     let (mut world, permissions) = World::without_rules(1, |_| ());
     let client = world.named("team");
-    let instance = InstanceId(world.session(client).0 + 2);
+    // The description of the client and the rules come before the opening.
+    let instance = InstanceId(world.session(client).0 + 3);
     let rules = [rule("operator", Right::Manage, "/"), rule("team", Right::Read, "/team")].concat();
     world.begin(permissions.client, permissions.body(&AddRules { rules }));
     world.run(Duration::from_micros(900));

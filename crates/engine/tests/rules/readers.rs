@@ -174,7 +174,8 @@ fn a5_a_reader_gains_no_time_by_acknowledging_slowly_or_never() {
         let (link, heard) = world
             .exchange(Some(&certificate("watcher")), &[Frame::Hello(client(None)), Frame::Request(request)]);
         let Some(Frame::Response(ClientResponse::Opened(opened))) = heard.last() else { panic!("{heard:?}") };
-        let topic = Open { client: 0, instance: InstanceId(opened.session.0 + 1) };
+        // The description of the client comes before the opening.
+        let topic = Open { client: 0, instance: InstanceId(opened.session.0 + 2) };
         for (sequence, body) in [(1, opening(Topic::KIND, NEWS)), (2, topic.body(&Subscribe {}))] {
             let command = SessionEntry::Command(header(opened.session, sequence), body).encode();
             world.go_on(link, &[Frame::Request(ClientRequest::Command(command))]);
