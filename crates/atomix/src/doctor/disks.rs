@@ -67,7 +67,10 @@ fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
     let address = &server.address;
     let remedy = "delete data (`atomix list --long --sort bytes` shows the largest), or enlarge the volume";
     if status.full {
-        let problem = format!("the disk of {address} is full");
+        let mut problem = format!("the disk of {address} is full");
+        if let Some(free) = server.gauge("disk_free_bytes").filter(|free| *free >= 1 << 20) {
+            problem += &format!(": the server keeps the last {} free for its next snapshot", size(free));
+        }
         return Some(Finding::new(Severity::Critical, Subject::FillingDisk, &problem, remedy));
     }
     let headroom = server.gauge("disk_headroom_bytes")?;
