@@ -81,7 +81,6 @@ fn s17_a_command_and_each_request_of_an_operator_work_from_outside() {
             let count = from_outside(world, async |process| {
                 let atomix = connect(process).await?;
                 atomix.long("/count").await?.add_and_get(1).await?;
-                atomix.back_up_to(std::io::sink()).await?;
                 Ok(atomix.long("/count").await?.get().await?)
             });
             assert_eq!(count, round);
@@ -131,7 +130,9 @@ fn s17_a_reserve_member_serves_clients_and_operators() {
         });
         door(world, &["spare"]);
         world.run_for(4 * SECOND);
-        from_outside(world, async |process| Ok(connect(process).await?.back_up_to(std::io::sink()).await?));
+        from_outside(world, async |process| {
+            Ok(connect(process).await?.long("/count").await?.add_and_get(1).await?)
+        });
         let outcome = from_outside(world, async |process| {
             Ok(manage_over(process.transport(), DOOR, ManageAction::Transfer(None), 4 * SECOND).await?)
         });
