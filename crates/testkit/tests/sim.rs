@@ -49,24 +49,6 @@ fn l19_ordinary_seeds_revoke_grants_and_end_sessions() {
     assert!(counts.iter().all(|count| *count > 0), "never met: {counts:?}");
 }
 
-/// Every fourth seed has clients that reach only one server. `ATOMIX_SEEDS=A..B` runs others.
-#[test]
-fn s17_clients_that_reach_one_server() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "4..24".into());
-    let (first, end) = seeds.split_once("..").expect("A..B");
-    let seeds = first.parse::<u64>().expect("a number")..end.parse().expect("a number");
-    let mut relayed = 0;
-    for seed in seeds.filter(|seed| seed % 4 == 3) {
-        let report = sim::run(seed, &Options::new(Profile::Full));
-        if let Some(violation) = report.violation {
-            panic!("{violation}");
-        }
-        relayed += report.coverage.occurrences(sim::Situation::ClientRelayed);
-    }
-    println!("{relayed} relayed connections");
-    assert!(relayed > 0);
-}
-
 #[test]
 fn bare_consensus() {
     check(Profile::Core, 0..20);

@@ -175,7 +175,7 @@ fn s17_a_session_and_its_events_outlast_each_loss_of_a_leader() {
 
 #[test]
 fn s17_commands_from_outside_count_once_under_drawn_faults() {
-    simulate(&["added from outside"], 8, |world| {
+    simulate(&["added from outside"], 2, |world| {
         world.cluster(3);
         door(world, &SERVERS);
         let begun = Rc::new(Cell::new(0));

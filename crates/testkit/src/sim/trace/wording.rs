@@ -10,6 +10,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::election::Resignation;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
+use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
 };
@@ -134,6 +135,7 @@ fn frame(bytes: &Bytes) -> String {
         }
         Err(_) if let Some(count) = QueryCount::decode(bytes) => brief(&count),
         Err(_) if let Some(resignation) = Resignation::decode(bytes) => brief(&resignation),
+        Err(_) if let Some(frame) = RelayFrame::decode(bytes) => brief(&frame),
         Err(_) => format!("a damaged frame of {} bytes", bytes.len()),
     }
 }
