@@ -282,7 +282,9 @@ pub(super) fn refusal(refused: ChangeRefused) -> Failure {
         }
         ChangeRefused::NotALearner => "make it a learner, and wait until it has caught up",
         ChangeRefused::NotCaughtUp { .. } => "try again when it has: see `atomix member list`",
-        ChangeRefused::NoQuorum { .. } => "start the servers that do not answer, or remove them instead",
+        ChangeRefused::NoQuorum { .. } => {
+            "start the servers that do not answer, or remove them instead; a server whose disk hangs counts as one of them"
+        }
         refused if is_temporary(refused) => "try again",
         _ => "nothing was changed",
     };
