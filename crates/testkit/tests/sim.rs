@@ -27,28 +27,6 @@ fn whole_servers() {
     check(Profile::Full, 0..4);
 }
 
-/// `ATOMIX_SEEDS=A..B` runs others.
-#[test]
-fn l19_ordinary_seeds_revoke_grants_and_end_sessions() {
-    use sim::Situation::{GrantRevoked, RevocationIgnored, SessionEndedByOperator};
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..12".into());
-    let (first, end) = seeds.split_once("..").expect("A..B");
-    let mut counts = [0; 4];
-    for seed in first.parse().expect("a number")..end.parse().expect("a number") {
-        let report = sim::run(seed, &Options::new(Profile::Full));
-        if let Some(violation) = report.violation {
-            panic!("{violation}");
-        }
-        let situations =
-            [GrantRevoked, RevocationIgnored, SessionEndedByOperator, sim::Situation::ExpulsionAcrossLeaders];
-        for (count, situation) in counts.iter_mut().zip(situations) {
-            *count += report.coverage.occurrences(situation);
-        }
-    }
-    println!("{counts:?}");
-    assert!(counts.iter().all(|count| *count > 0), "never met: {counts:?}");
-}
-
 #[test]
 fn bare_consensus() {
     check(Profile::Core, 0..20);

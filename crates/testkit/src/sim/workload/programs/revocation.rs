@@ -14,11 +14,11 @@ use crate::sim::workload::operation::SharedResource;
 /// Probability that a pass revokes grants.
 const REVOKES: f64 = 0.4;
 /// Probability that a pass ends a session. It is low, because the other workloads need long sessions.
-const ENDS: f64 = 0.04;
+const ENDS: f64 = 0.08;
 /// Probability that a holder keeps a revoked grant.
 const IGNORES: f64 = 0.3;
 /// Number of the latest sessions among which the operator chooses.
-const RECENT: u64 = 4;
+const RECENT: usize = 4;
 
 impl User {
     /// Revokes grants or ends a session, as long as there are faults.
@@ -40,23 +40,33 @@ impl User {
         Ok(())
     }
 
-    /// Makes the own session known to other operators, and draws one of the latest sessions.
+    /// Makes the own session known to other operators, and draws one of the latest others.
     fn draw_session(&mut self) -> Option<SessionId> {
+        let own = self.session.id();
         let mut results = self.results.lock();
-        results.sessions.insert(self.session.id());
-        results.sessions.iter().rev().nth(self.random.below(RECENT) as usize).copied()
+        results.sessions.insert(own);
+        let others = results.sessions.iter().rev().copied().filter(|session| *session != own);
+        self.random.pick(&Vec::from_iter(others.take(RECENT)))
     }
 
+    /// Tries one resource after another, because few of them are held at a time.
     async fn revoke_somewhere(&mut self, mut revocation: Revocation) -> Pass {
         if self.random.chance(0.3) {
             let grace = self.random.below(self.settings.session_timeout.1);
             revocation = revocation.grace(Duration::from_micros(grace));
         }
         let earlier = SharedResource::Lock(0).path();
-        let current = self.random.pick(&[LOCK, READ_WRITE_LOCK, SEMAPHORE, ELECTION]);
-        let path = current.filter(|_| self.settings.demand.current && self.random.chance(0.8));
-        if let Revoked::Begun(handover) = revoke(&self.session, path.unwrap_or(&earlier), revocation).await? {
-            self.briefly(handover.completed()).await;
+        let mut paths = vec![earlier.as_str()];
+        if self.settings.demand.current {
+            paths.extend([LOCK, READ_WRITE_LOCK, SEMAPHORE, ELECTION]);
+        }
+        let first = self.random.below(paths.len() as u64) as usize;
+        paths.rotate_left(first);
+        for path in paths {
+            if let Revoked::Begun(handover) = revoke(&self.session, path, revocation).await? {
+                self.briefly(handover.completed()).await;
+                break;
+            }
         }
         Ok(())
     }
