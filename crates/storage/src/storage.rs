@@ -146,7 +146,7 @@ pub trait Storage: Send {
 
     /// Returns whether there is room beyond the reserve. A storage without a reserve returns true.
     ///
-    /// Without that room the server accepts no commands. Writes that it can't avoid, such as votes, use the
+    /// Without that room the server takes no new data. Deletions, votes and other small writes use the
     /// reserve.
     ///
     /// The server calls this method after each write as long as it returns true, so the call should cost

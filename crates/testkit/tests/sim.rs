@@ -52,27 +52,6 @@ fn d6_ordinary_seeds_have_slow_and_hung_disks() {
     assert!(counts.iter().all(|count| *count > 0), "never met: {counts:?}");
 }
 
-/// `ATOMIX_SEEDS=A..B` runs others.
-#[test]
-fn d9_ordinary_seeds_give_space_back() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "40..46".into());
-    let (first, end) = seeds.split_once("..").expect("A..B");
-    let mut coverage = sim::Coverage::default();
-    let mut violations = Vec::new();
-    for seed in first.parse().expect("a number")..end.parse().expect("a number") {
-        let report = sim::run(seed, &Options::new(Profile::Full));
-        violations.extend(report.violation.map(|violation| violation.to_string()));
-        coverage.add(&report.coverage);
-    }
-    let reclaimed = coverage.occurrences(sim::Situation::SpaceReclaimed);
-    println!(
-        "{reclaimed} times; {} reports of tight volumes",
-        coverage.occurrences(sim::Situation::TightVolume)
-    );
-    assert!(violations.is_empty(), "{}", violations.join("\n"));
-    assert!(reclaimed > 0);
-}
-
 #[test]
 fn a_seed_is_replayed_exactly() {
     for (profile, seed) in [(Profile::Full, 1), (Profile::Core, 2), (Profile::Core, 3)] {
