@@ -48,7 +48,7 @@ impl WaitLimit {
 #[command(after_help = "\
 Examples:
   atomix lock run /jobs/nightly --cluster 127.0.0.1:8701 -- ./nightly.sh
-  atomix lock status /jobs/nightly --cluster 127.0.0.1:8701
+  atomix lock status /jobs/nightly --long --cluster 127.0.0.1:8701
 
 `atomix revoke` takes the lock away from its holder.")]
 pub(crate) enum Lock {
@@ -92,11 +92,11 @@ smaller than an earlier one.")]
     /// Prints the holders of the lock and the waiting clients, each with its duration
     #[command(after_help = "\
 Examples:
-  atomix lock status /jobs/nightly --cluster 127.0.0.1:8701
+  atomix lock status /jobs/nightly --long --cluster 127.0.0.1:8701
   atomix lock status /jobs/nightly --json --cluster 127.0.0.1:8701
 
 A lock that no program uses is free. This command does not create it.")]
-    Status(ResourceQuery),
+    Status(StatusQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -104,7 +104,7 @@ A lock that no program uses is free. This command does not create it.")]
 Examples:
   atomix semaphore run /downloads --permits 3 --cluster 127.0.0.1:8701 -- ./download.sh
   atomix semaphore set /downloads --permits 5 --cluster 127.0.0.1:8701
-  atomix semaphore status /downloads --cluster 127.0.0.1:8701
+  atomix semaphore status /downloads --long --cluster 127.0.0.1:8701
 
 `atomix revoke` takes permits away from their holder.")]
 pub(crate) enum Semaphore {
@@ -150,18 +150,18 @@ semaphore. Until then, the --permits of `atomix semaphore run` has no effect.")]
     /// Prints the number of free permits, and the clients that hold the others or wait
     #[command(after_help = "\
 Examples:
-  atomix semaphore status /downloads --cluster 127.0.0.1:8701
+  atomix semaphore status /downloads --long --cluster 127.0.0.1:8701
   atomix semaphore status /downloads --json --cluster 127.0.0.1:8701
 
 Prints `unused` (with --json: null) if no program has the semaphore open, and its number was never set.")]
-    Status(ResourceQuery),
+    Status(StatusQuery),
 }
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- ./scheduler
-  atomix election status /services/scheduler --cluster 127.0.0.1:8701
+  atomix election status /services/scheduler --long --cluster 127.0.0.1:8701
 
 `atomix revoke` deposes the leader.")]
 pub(crate) enum Election {
@@ -186,11 +186,11 @@ here, run `election run` under a service manager. All else is as with `atomix lo
     /// Prints the leader and the waiting candidates, each with its duration
     #[command(after_help = "\
 Examples:
-  atomix election status /services/scheduler --cluster 127.0.0.1:8701
+  atomix election status /services/scheduler --long --cluster 127.0.0.1:8701
   atomix election status /services/scheduler --json --cluster 127.0.0.1:8701
 
 This command does not create the election.")]
-    Status(ResourceQuery),
+    Status(StatusQuery),
 }
 
 #[derive(Debug, Subcommand)]
@@ -263,10 +263,10 @@ if another party leaves before all have arrived. Then all parties must arrive ag
     /// Prints the parties that have arrived, each with its client and its wait
     #[command(after_help = "\
 Example:
-  atomix barrier status /upgrade --cluster 127.0.0.1:8701
+  atomix barrier status /upgrade --long --cluster 127.0.0.1:8701
 
 Prints `unused` (with --json: null) if no program has the barrier open.")]
-    Status(ResourceQuery),
+    Status(StatusQuery),
 }
 
 /// A latch with its initial count.

@@ -91,12 +91,12 @@ pub(crate) enum HolderOrder {
     Duration,
 }
 
-/// A resource whose status names clients only on request, because scripts know its short form.
+/// A resource whose status names clients only to a person or on request, because scripts know its short form.
 #[derive(Debug, Args)]
 pub(crate) struct StatusQuery {
     #[command(flatten)]
     pub(crate) look: ResourceQuery,
-    /// Also print the clients that hold something or wait
+    /// Also print the clients that hold something or wait; at a terminal, this is the default without --json
     #[arg(long)]
     pub(crate) long: bool,
 }

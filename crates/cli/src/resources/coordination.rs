@@ -50,12 +50,12 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
             };
             job::run(&at, &job, request).await
         }
-        Lock::Status(ResourceQuery { at, json }) => {
+        Lock::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
             let found = session::with(&at.cluster, async |atomix| {
                 Ok((inspect(atomix, &at.path).await?, Named::at(atomix, &at.path).await?))
             });
             let (found, named) = found.await?;
-            named.print(json, lock_forms(found));
+            named.print(json, long, lock_forms(found));
             Ok(Exit::Ok as u8)
         }
     }
@@ -148,10 +148,10 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
             say!("{former}");
             Ok(Exit::Ok as u8)
         }
-        Semaphore::Status(ResourceQuery { at, json }) => {
+        Semaphore::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
             let found = at.status(async |semaphore: DistributedSemaphore| Ok(semaphore.inspect().await?));
             let (found, named) = found.await?;
-            named.print(json, semaphore_forms(found));
+            named.print(json, long, semaphore_forms(found));
             Ok(Exit::Ok as u8)
         }
     }
@@ -174,11 +174,11 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
 pub(crate) async fn run_election(args: Election) -> Result<u8> {
     match args {
         Election::Run { at, job } => stand(&at, &job).await,
-        Election::Status(ResourceQuery { at, json }) => {
+        Election::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
             let found = at.status(async |election: DistributedLeaderElection| Ok(election.inspect().await?));
             let (found, named) = found.await?;
             let vacant = election::Inspection { leader: None, candidates: Vec::new() };
-            named.print(json, election_forms(&found.unwrap_or(vacant)));
+            named.print(json, long, election_forms(&found.unwrap_or(vacant)));
             Ok(Exit::Ok as u8)
         }
     }
@@ -227,7 +227,7 @@ fn election_forms(found: &election::Inspection) -> (String, Value) {
 pub(crate) async fn run_barrier(args: Barrier) -> Result {
     match args {
         Barrier::Wait { look, parties, wait } => arrive(look, parties, wait).await,
-        Barrier::Status(ResourceQuery { at, json }) => {
+        Barrier::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
             let (found, named) =
                 at.status(async |barrier: DistributedBarrier| Ok(barrier.inspect().await?)).await?;
             let forms = found.map(|barrier::Inspection { parties, waiting }| {
@@ -236,7 +236,7 @@ pub(crate) async fn run_barrier(args: Barrier) -> Result {
                     json!({ "parties": parties, "waiting": waiting }),
                 )
             });
-            named.print(json, forms.unwrap_or(("unused".into(), Value::Null)));
+            named.print(json, long, forms.unwrap_or(("unused".into(), Value::Null)));
             Ok(())
         }
     }
@@ -278,10 +278,11 @@ pub(crate) async fn run_latch(args: Latch) -> Result {
                 (text, json!({ "count": count, "left": left, "waiting": waiting }))
             });
             let forms = forms.unwrap_or(("unused".into(), Value::Null));
-            if long {
-                named.print(json, forms)
-            } else {
+            // Released versions have recorded this JSON.
+            if json && !long {
                 print_form(json, forms)
+            } else {
+                named.print(json, long, forms)
             }
             Ok(())
         }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use atomix::overview::{Elapsed, Participant, Role, Wait};
@@ -101,9 +102,15 @@ impl Named {
         json_line(&json)
     }
 
-    /// Prints one of the two forms of a status.
-    pub(crate) fn print(&self, is_json: bool, (text, json): (String, Value)) {
-        say!("{}", if is_json { self.within(json) } else { self.below(text) });
+    /// Prints one of the two forms of a status. A script gets the table only with `is_long`.
+    pub(crate) fn print(&self, is_json: bool, is_long: bool, (text, json): (String, Value)) {
+        if is_json {
+            say!("{}", self.within(json));
+        } else if is_long || io::stdout().is_terminal() {
+            say!("{}", self.below(text));
+        } else {
+            say!("{text}");
+        }
     }
 }
 

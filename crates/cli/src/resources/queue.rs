@@ -26,12 +26,11 @@ pub(crate) async fn run(args: Queue) -> Result {
             let [ready, in_hand, dead] = counts.unwrap_or_default();
             let text =
                 counts.map_or("unused".into(), |_| format!("{ready} ready, {in_hand} in hand, {dead} dead"));
-            if long {
-                named.print(json, (text, json!({ "ready": ready, "in_hand": in_hand, "dead": dead })));
-            } else if json {
+            // Released versions have recorded this JSON.
+            if json && !long {
                 say!(r#"{{"ready":{ready},"in_hand":{in_hand},"dead":{dead}}}"#);
             } else {
-                say!("{text}");
+                named.print(json, long, (text, json!({ "ready": ready, "in_hand": in_hand, "dead": dead })));
             }
             Ok(())
         }

@@ -182,7 +182,7 @@ async fn a_command_that_ends_hands_over_and_its_exit_code_is_passed_on() {
     let (epoch, path) = line.split_once(' ').expect("two words");
     assert_eq!(path, "/e");
     let told = run(&status).await.out;
-    assert!(told.contains(&format!("leads with epoch {epoch}, 0 waiting\n")), "{told}");
+    assert!(told.ends_with(&format!("leads with epoch {epoch}, 0 waiting\n")), "{told}");
     let mut second = election("echo $ATOMIX_EPOCH");
     first.close_stdin();
     first.ended().await.check(7, &[]);

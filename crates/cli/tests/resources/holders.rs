@@ -39,8 +39,9 @@ async fn the_holder_of_a_lock_is_named_wherever_an_operator_looks() {
     let mut waiter = shell.start("lock run /jobs/nightly --session-timeout 1m -- true");
     waiter.says(&format!("pid {}, label nightly) holds the lock (for ", holder.pid())).await;
 
-    let text = shell.out("lock status /jobs/nightly").await;
+    let text = shell.out("lock status /jobs/nightly --long").await;
     let [summary, "", _, first, second] = Vec::from_iter(text.lines())[..] else { panic!("{text}") };
+    assert_eq!(shell.out("lock status /jobs/nightly").await, format!("{summary}\n"));
     assert!(summary.starts_with("held by session ") && summary.ends_with(", 1 waiting"), "{text}");
     assert!(first.contains(" holds the lock ") && first.contains(" billing    127.0.0.1 "), "{text}");
     assert!(second.contains(" anonymous ") && second.ends_with(r#"label "billing\n\u{1b}[2J""#), "{text}");
@@ -99,9 +100,9 @@ async fn each_kind_of_resource_names_its_holders_and_waiters() {
     assert_eq!(rows(&all), expected);
     assert!(all.as_array().expect("a list").iter().all(|it| it["duration_ms"].is_u64()), "{all}");
     for (line, words) in [
-        ("barrier status /a/barrier", "waits for the other parties"),
-        ("election status /a/election", "holds the leadership"),
-        ("semaphore status /a/permits", "waits for 1 permit"),
+        ("barrier status /a/barrier --long", "waits for the other parties"),
+        ("election status /a/election --long", "holds the leadership"),
+        ("semaphore status /a/permits --long", "waits for 1 permit"),
         ("latch status /a/latch --long", "waits for the opening"),
         ("queue status /a/tasks --long", "holds task"),
         ("tasks status /a/tasks", "holds task"),
@@ -205,7 +206,7 @@ async fn lists_of_200_clients_with_10_000_locks() {
     for (line, lines) in [
         ("session list --sort rate", 201),
         (&format!("session show {session}"), 65),
-        ("lock status /jobs/7/7", 4),
+        ("lock status /jobs/7/7 --long", 4),
         ("holders /jobs/7", 51),
         ("holders --sort duration --limit 10", 11),
         ("holders", 10_001),

@@ -18,11 +18,11 @@ pub(crate) fn lock_run<'a>(
     [&["lock", "run", path, "--cluster", all], options, &["--"], command].concat()
 }
 
-/// Returns the first line that `atomix lock status` prints.
+/// Returns what `atomix lock status` prints.
 pub(crate) async fn status(all: &str, path: &str) -> String {
     let ended = run(&["lock", "status", path, "--cluster", all]).await;
     ended.check(0, &[]);
-    ended.out.lines().next().unwrap_or_default().to_owned()
+    ended.out.trim_end().to_owned()
 }
 
 /// Waits until a process has ended. It may stay as a zombie.
