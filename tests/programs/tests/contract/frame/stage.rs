@@ -19,6 +19,8 @@ use crate::tables;
 
 const SERVER: &str = "server-1";
 const PROGRAM: &str = "program";
+/// Name and version of a part of snapshots. Its length follows.
+const CLIENTS_PART: &[u8] = b"\x07clients\x01\x00";
 /// Time for which [`Stage::cut_off`] separates the program from the server.
 pub(crate) const OUTAGE: Duration = Duration::from_millis(2_500);
 
@@ -94,12 +96,21 @@ impl Stage {
         atomix.session_end().map_or(Ok(()), |end| Err(format!("a client has lost its session: {end}")))
     }
 
-    /// Returns the size of the server's replicated state.
+    /// Returns the size of the server's replicated state, without the snapshot's part `clients`. That part has
+    /// the times of entries, so it grows with time up to its bound, whatever the calls are.
     pub(crate) async fn server_bytes(&self) -> u64 {
         let transport = self.process.transport();
         let server = Address::from(self.process.servers().remove(0));
         let status = atomix::cluster_status_over(transport.clone(), server.clone()).await.expect("a status");
-        Backup::begin(transport, &server, status.applied_index, PATIENCE).await.expect("a snapshot").meta.size
+        let backup = Backup::begin(transport, &server, status.applied_index, PATIENCE).await;
+        let mut backup = backup.expect("a snapshot");
+        let mut snapshot = Vec::new();
+        while let Some(bytes) = backup.next().await.expect("the snapshot's bytes") {
+            snapshot.extend_from_slice(&bytes);
+        }
+        let head = snapshot.windows(CLIENTS_PART.len()).position(|bytes| bytes == CLIENTS_PART);
+        let length = snapshot[head.expect("the part `clients`") + CLIENTS_PART.len()..].first_chunk();
+        backup.meta.size - u64::from_le_bytes(*length.expect("the part's length"))
     }
 
     /// Begins an [`OUTAGE`]. For its first moment, requests still reach the server, and only the replies are
