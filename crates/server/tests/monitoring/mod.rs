@@ -96,10 +96,17 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     let rows = manual.lines().filter(|line| line.starts_with("| `atomix_"));
     let listed: BTreeSet<_> = rows.filter_map(|row| metrics_in(row).next()).collect();
     let differing: Vec<_> = listed.symmetric_difference(&registered).copied().collect();
+    // This server has no TLS, no data directory, and a state machine without sizes.
     assert_eq!(
         differing,
         [
             "atomix_certificate_expiry_seconds",
+            "atomix_data_directory_bytes",
+            "atomix_disk_free_bytes",
+            "atomix_disk_headroom_bytes",
+            "atomix_disk_total_bytes",
+            "atomix_state_bytes",
+            "atomix_state_quota_bytes",
             "atomix_tls_certificate_expiry_timestamp_seconds",
             "atomix_tls_handshake_failures_total"
         ]
