@@ -108,6 +108,12 @@ impl Client {
         Err("the session has ended".into())
     }
 
+    /// Connects again within this start of the program. The new client does not recover.
+    pub(crate) async fn reconnect(&self) -> Result<Client> {
+        let atomix = self.process.atomix().await?;
+        Ok(Client { process: self.process, atomix, recovers: false, run: self.run.clone() })
+    }
+
     /// Repeats a step until the programs rest.
     pub(crate) async fn repeat(&self, activity: &'static str, mut step: impl AsyncFnMut() -> Result) {
         let key = (self.process.name(), activity);

@@ -52,7 +52,18 @@ impl Drop for Reliance<'_> {
     }
 }
 
+/// An operator can end a session before the first fault, when a program must not fail yet. So a client that
+/// has ended is replaced.
 async fn program(client: &Client, model: &Model) -> Result {
+    let _ = contend(client, model).await;
+    loop {
+        let next = client.reconnect().await?;
+        let _ = contend(&next, model).await;
+    }
+}
+
+/// Returns only when the client has ended.
+async fn contend(client: &Client, model: &Model) -> Result {
     let activities = async {
         tokio::join!(
             client.repeat("hold", async || hold(client, model).await),
