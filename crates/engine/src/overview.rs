@@ -205,18 +205,13 @@ impl Viewer<'_> {
         row.role = entry.role;
         row.detail.clone_from(&entry.detail);
         row.token = entry.token;
-        row.is_revoked = entry.is_revoked || (entry.role != Role::Watcher && self.is_expelled(entry.session));
+        row.is_revoked = entry.is_revoked;
         row.duration = match entry.since {
             Some(Since::Entry(index)) => self.node.table.elapsed(index, self.now),
             Some(Since::Time(time)) => Elapsed::known(self.now - time),
             _ => Elapsed::default(),
         };
         Some(row)
-    }
-
-    fn is_expelled(&self, session: SessionId) -> bool {
-        let is_given_up = self.node.table.session(session).is_some_and(|info| info.given_up);
-        is_given_up && self.node.machine.expulsion(session).is_some()
     }
 }
 

@@ -89,21 +89,7 @@ impl Connections {
                 node.refuse(id, RefusalReason::NotAMember, &detail);
             }
             Err((reason, detail)) => {
-                let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
-                node.stats.removed_refused += u64::from(removed);
-                if reason == RefusalReason::NotAMember
-                    && let Some(address) = &dialed
-                {
-                    // The server there has a directory of this cluster. It is dialled again only if a member
-                    // is expected at the address.
-                    node.peers.met_member(address, node.now);
-                }
-                node.refuse(id, reason, &detail);
-                if reason == RefusalReason::ForeignCluster
-                    && let Some(address) = dialed
-                {
-                    forming.met_foreign(node, &address);
-                }
+                refuse_remote(node, forming, id, &hello, reason, &detail);
             }
             Ok(Remote::Forming | Remote::Member(_)) if node.failed().is_some() => {
                 node.refuse(id, RefusalReason::Busy, "the disk of this server has failed");
@@ -241,6 +227,33 @@ impl Connections {
                 self.establish(node, id, &hello, server);
             }
         }
+    }
+}
+
+/// Refuses a handshake, and remembers what the dialled address has turned out to be.
+fn refuse_remote(
+    node: &mut Node,
+    forming: &mut Forming,
+    id: LinkId,
+    hello: &Hello,
+    reason: RefusalReason,
+    detail: &str,
+) {
+    let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
+    let removed = reason == RefusalReason::NotAMember && hello.server.is_some();
+    node.stats.removed_refused += u64::from(removed);
+    if reason == RefusalReason::NotAMember
+        && let Some(address) = &dialed
+    {
+        // The server there has a directory of this cluster. It is dialled again only if a member
+        // is expected at the address.
+        node.peers.met_member(address, node.now);
+    }
+    node.refuse(id, reason, detail);
+    if reason == RefusalReason::ForeignCluster
+        && let Some(address) = dialed
+    {
+        forming.met_foreign(node, &address);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use atomix_protocol::overview::{ListParticipants, Position, Selection};
+use atomix_protocol::overview::{ListParticipants, Position, Role, Selection};
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId};
 use atomix_session::{Participants, ResourceParticipants};
 
@@ -72,8 +72,8 @@ impl State {
     }
 }
 
-/// Marks the grants that an operator has revoked, and those of expelled sessions. Only the registry keeps a
-/// record of that.
+/// Marks the grants that an operator has revoked, and the grants and waits of expelled sessions. Only the
+/// registry keeps a record of that.
 fn mark_revoked<'a>(
     mut found: ResourceParticipants<'a>,
     revoked: &BTreeMap<(ResourceId, SessionId), Index>,
@@ -82,7 +82,7 @@ fn mark_revoked<'a>(
     for entry in &mut found.entries {
         let through = revoked.get(&(found.resource, entry.session));
         entry.is_revoked |= entry.token.zip(through).is_some_and(|(token, through)| token <= *through);
-        entry.is_revoked |= entry.token.is_some() && revocations.is_expelled(entry.session);
+        entry.is_revoked |= entry.role != Role::Watcher && revocations.is_expelled(entry.session);
     }
     found
 }
