@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::LinkId;
 use atomix_protocol::access::Limit;
 use atomix_protocol::setup::Setup;
+use atomix_protocol::{LinkId, MemberKind};
 use atomix_session::Action;
 
 use crate::access;
@@ -20,7 +20,15 @@ pub(crate) fn on_request(node: &mut Node, id: LinkId) {
     let mut setup = Setup::default();
     setup.version = env!("CARGO_PKG_VERSION").into();
     setup.levels = node.levels.own.clone();
-    setup.settings = shared_settings(&node.options);
+    // A reserve and a server that is no member have no rules, so they can't tell a manager from other clients.
+    let own = node.server().and_then(|server| node.configuration()?.member(server));
+    if own.is_some_and(|own| own.kind != MemberKind::Reserve) {
+        setup.settings = shared_settings(&node.options);
+    }
+    // A new member may lack the rules too. Without rules, superusers have no effect.
+    if node.rules().is_none() {
+        setup.settings.remove("superuser");
+    }
     node.push(Output::Send(id, setup.encode()));
 }
 

@@ -13,7 +13,7 @@ const CRITICAL_PART: u32 = 7;
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(versions(evidence));
     for name in keys(evidence, |setup| &setup.settings) {
-        // A server of another version may lack the setting.
+        // A reserve, or a server of another version, may not tell the setting.
         if let Some(values) =
             differences(evidence, |server| server.setup.as_ref()?.settings.get(name).cloned())
         {
