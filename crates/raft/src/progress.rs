@@ -115,6 +115,11 @@ impl Progress {
         }
     }
 
+    /// Whether the follower waits for a snapshot or for entries that the leader must read from its disk.
+    pub(crate) fn needs_leaders_disk(&self) -> bool {
+        self.fetching.is_some() || matches!(self.mode, Mode::Snapshot(_))
+    }
+
     /// Whether the pipeline has reached its limit.
     pub(crate) fn is_full(&self, config: &Config) -> bool {
         self.in_flight.is_full(config)

@@ -191,11 +191,14 @@ impl LeaderContext<'_> {
         let waited = self.server.durability.outstanding_for(self.now)?;
         let own = self.server.durability.index();
         let better = || self.successors().filter(|other| other.durable > own && other.lag * BETTER <= waited);
-        // A voter that does not answer this leader may still reach the successor.
         let hangs = waited >= self.server.config.election_timeout.1 * HUNG;
         let may_vote = |id| {
+            // A voter that does not answer this leader may still reach the successor.
             let is_silent = !self.leader.answers(self.server, self.now, id);
-            (hangs && is_silent) || better().any(|other| other.id == id)
+            // A voter that waits for this disk can't show how good its own is.
+            let progress = self.leader.progress.get(&id);
+            let is_starved = progress.is_some_and(|other| other.needs_leaders_disk() && !other.repairing);
+            (hangs && (is_silent || is_starved)) || better().any(|other| other.id == id)
         };
         let best = better().max_by_key(Successor::at_once)?;
         quorum::holds(self.server.log.configuration(), may_vote).then_some(best.id)

@@ -123,6 +123,33 @@ fn d6_a_leader_whose_disk_hangs_hands_over_to_the_only_voter_that_it_reaches() {
 }
 
 #[test]
+fn d6_a_leader_whose_disk_hangs_hands_over_if_a_voter_waits_for_its_snapshot() {
+    let config = Config { log_memory_bytes: 300, log_tail_bytes: 0, ..Config::default() };
+    let mut cluster = slowed(&[0; 3], Settings { config, ..Settings::default() });
+    cluster.isolate(3);
+    write_for(&mut cluster, 1_000);
+    cluster.snapshot(1);
+    cluster.hang(1, true);
+    cluster.propose(1, "command").unwrap();
+    cluster.heal();
+    let mut chunks = 0;
+    // The leader can't read its snapshot, so no chunk arrives.
+    for _ in 0..7_000 {
+        cluster.hold(1, 3);
+        cluster.run(1);
+        let is_chunk = |message: &PeerMessage| matches!(message, PeerMessage::InstallSnapshot(_));
+        while let Some(position) = cluster.queued(1, 3).iter().position(is_chunk) {
+            cluster.drop_message(1, 3, position);
+            chunks += 1;
+        }
+        cluster.deliver_link(1, 3);
+    }
+    assert!(chunks > 0, "server 3 needs no snapshot");
+    assert_eq!(cluster.leader(), Some(2));
+    assert!(write_for(&mut cluster, 1_000) > 0);
+}
+
+#[test]
 fn d6_a_leader_stays_while_too_many_disks_hang_and_answers_reads() {
     for hung in [&[1, 2][..], &[1, 2, 3]] {
         let mut cluster = with_syncs(&[0; 3]);
