@@ -1,23 +1,30 @@
 //! What a damaged, a full and a failed disk mean for this server.
 
-use atomix_protocol::WriteBatch;
 use atomix_protocol::durable::REACH_UNKNOWN;
+use atomix_protocol::session::CommandHeader;
 use atomix_protocol::status::Status;
+use atomix_protocol::{Index, WriteBatch};
 use atomix_raft::Raft;
 
 use crate::node::Node;
 use crate::node::membership::{DiskFailure, Membership};
 use crate::output::{Notice, StopReason};
+use crate::storage::Taken;
 
 /// Most descriptions of damage in one notice. The status has them all.
 const NAMED: usize = 3;
 
-/// Most bytes of a full disk's reserve for clients that only read.
-const FOR_READERS: u64 = 4 << 20;
-/// These clients also get at most this share of the log size that makes a snapshot due.
-const READERS_SHARE: u64 = 16;
-/// Bytes that such a client needs beside those that it sends: entry headers, and the end of its session.
-const READER_BYTES: u64 = 256;
+/// Most bytes of a full disk's reserve for new sessions and their first commands. Other commands get half as
+/// much again.
+const FOR_NEWCOMERS: u64 = 4 << 20;
+/// New sessions also get at most this share of the log size that makes a snapshot due.
+const NEWCOMERS_SHARE: u64 = 16;
+/// Bytes of the entries that begin and end a session.
+const SESSION_BYTES: u64 = 256;
+/// Bytes of an entry beside its command.
+const ENTRY_BYTES: u64 = 80;
+/// Number of commands for which a session counts as new.
+const FIRST_COMMANDS: u64 = 16;
 
 /// On a tight volume, commands of this share of the log size that makes a snapshot due may always be in
 /// flight.
@@ -102,7 +109,7 @@ pub(crate) fn on_room(node: &mut Node, room: bool) {
     }
     node.disk.full = is_full;
     if room {
-        node.disk.taken_by_readers = 0;
+        node.disk.taken = Taken::default();
     }
     node.consensus(atomix_raft::Input::Room(room));
     if let Some(batch) = node.disk.unwritten.take() {
@@ -127,18 +134,43 @@ pub(crate) fn refuses_for_room(node: &Node) -> bool {
     (node.disk.full || raft.lacks_room(node.now)) && !raft.is_handing_over()
 }
 
-/// Returns whether there is room for what a client logs before it can read: its session, and the opening of a
-/// resource. A full disk gives part of its reserve for that.
-pub(crate) fn has_room_for_reader(node: &mut Node, logged: usize) -> bool {
-    if !refuses_for_room(node) {
+/// Returns whether there is room for a new session. A full disk gives part of its reserve for that.
+pub(crate) fn has_room_for_session(node: &mut Node) -> bool {
+    !refuses_for_room(node) || charge_newcomer(node, SESSION_BYTES)
+}
+
+/// Returns whether a full disk's reserve has room for a skip, or for a command that frees or reads. When
+/// their budget is used up, only the first commands of later sessions pass. So clients that poll can't lock
+/// an operator out.
+pub(crate) fn has_room_for_command(node: &mut Node, header: CommandHeader, length: usize) -> bool {
+    let bytes = length as u64 + ENTRY_BYTES;
+    let most = newcomers_budget(node) / 2;
+    let taken = &mut node.disk.taken;
+    if taken.by_commands + bytes <= most {
+        taken.by_commands += bytes;
+        node.disk.needs_snapshot |= taken.by_commands > most / 2;
         return true;
     }
-    let most = FOR_READERS.min(node.options.snapshot_log_bytes / READERS_SHARE);
-    node.disk.taken_by_readers += logged as u64 + READER_BYTES;
-    // An operator must still get a session to delete data. A snapshot gives the room of the earlier ones
-    // back.
-    node.disk.needs_snapshot |= node.disk.taken_by_readers > most / 2;
-    node.disk.taken_by_readers <= most
+    node.disk.needs_snapshot = true;
+    let last = node.raft.as_ref().map_or(Index::ZERO, |raft| raft.last().index);
+    // A session's id is the index of its entry.
+    let is_later = header.session.0 > taken.used_up_at.get_or_insert(last).0;
+    is_later && header.sequence.0 <= FIRST_COMMANDS && charge_newcomer(node, bytes)
+}
+
+fn newcomers_budget(node: &Node) -> u64 {
+    FOR_NEWCOMERS.min(node.options.snapshot_log_bytes / NEWCOMERS_SHARE)
+}
+
+fn charge_newcomer(node: &mut Node, bytes: u64) -> bool {
+    let most = newcomers_budget(node);
+    let taken = node.disk.taken.by_newcomers + bytes;
+    // A snapshot gives the room of the earlier ones back.
+    node.disk.needs_snapshot |= taken > most / 2;
+    if taken <= most {
+        node.disk.taken.by_newcomers = taken;
+    }
+    taken <= most
 }
 
 /// Returns whether a command of this length must wait for earlier ones. Entries that don't fit into the log

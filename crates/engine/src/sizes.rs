@@ -20,6 +20,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 50;
 /// That factor while commands are refused, or wait for the result.
 const URGENT_PAUSE_FACTOR: u32 = 4;
+/// Pause between two measurements that include large resources with few commands.
+const COMPLETE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The measuring of changed resources, on another thread.
 #[derive(Debug, Default)]
@@ -28,6 +30,8 @@ pub(crate) struct Measuring {
     since: Option<LocalTime>,
     /// End and duration of the last one.
     last: Option<(LocalTime, Duration)>,
+    /// When the next measurement of all changed resources is due.
+    complete_at: LocalTime,
 }
 
 impl Measuring {
@@ -37,8 +41,7 @@ impl Measuring {
         }
         node.machine.sizes()?.unmeasured_bytes()?;
         let Some((end, took)) = self.last else { return Some(node.now) };
-        let is_urgent = disk::refuses_for_room(node) || may_reach_quota(node);
-        Some(if is_urgent {
+        Some(if is_urgent(node) {
             end + (PAUSE / 10).max(took * URGENT_PAUSE_FACTOR)
         } else {
             end + PAUSE.max(took * PAUSE_FACTOR)
@@ -46,10 +49,15 @@ impl Measuring {
     }
 
     pub(crate) fn on_time(&mut self, node: &mut Node) {
-        if self.next_deadline(node).is_some_and(|due| due <= node.now)
-            && let Some(sizes) = node.machine.sizes_mut()
-        {
-            let measurement = sizes.begin_measuring();
+        if self.next_deadline(node).is_none_or(|due| node.now < due) {
+            return;
+        }
+        let is_complete = self.complete_at <= node.now || is_urgent(node);
+        if is_complete {
+            self.complete_at = node.now + COMPLETE_PAUSE;
+        }
+        if let Some(sizes) = node.machine.sizes_mut() {
+            let measurement = sizes.begin_measuring(is_complete);
             self.since = Some(node.now);
             node.push(Output::Measure(measurement));
         }
@@ -61,6 +69,11 @@ impl Measuring {
             sizes.end_measuring(measured);
         }
     }
+}
+
+/// Returns whether commands are refused, or wait for a measurement.
+fn is_urgent(node: &Node) -> bool {
+    disk::refuses_for_room(node) || may_reach_quota(node)
 }
 
 /// Returns the size of the applied state. Zero for a state machine that can't tell.

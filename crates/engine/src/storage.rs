@@ -41,10 +41,21 @@ pub(crate) struct Disk {
     pub(crate) space: Option<Space>,
     /// Whether the log has run out of room since the last snapshot that gave space back.
     pub(crate) needs_snapshot: bool,
-    /// Bytes of the reserve used by clients that only read.
-    pub(crate) taken_by_readers: u64,
+    /// What clients have used of the reserve.
+    pub(crate) taken: Taken,
     /// A batch that found no room. Only before there is consensus, which repeats its own writes.
     pub(crate) unwritten: Option<WriteBatch>,
+}
+
+/// What clients have used of a full disk's reserve.
+#[derive(Debug, Default)]
+pub(crate) struct Taken {
+    /// Bytes of new sessions and their first commands.
+    pub(crate) by_newcomers: u64,
+    /// Bytes of all other commands, and of skips.
+    pub(crate) by_commands: u64,
+    /// The end of the log when the budget of commands ran out.
+    pub(crate) used_up_at: Option<Index>,
 }
 
 /// A disk that may have been restored from a copy.

@@ -18,6 +18,15 @@ fn the_storage_conforms_in_a_directory() {
 }
 
 #[test]
+fn a_directory_tells_its_space() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let mut storage = RedbStorage::open(folder.path().join("data"), RedbOptions::default()).expect("opens");
+    storage.recover(&mut |_| {}).expect("recovers");
+    let space = storage.space().expect("a space");
+    assert!(space.used > 0 && space.free <= space.total && space.headroom == space.free, "{space:?}");
+}
+
+#[test]
 fn only_one_storage_opens_a_directory() {
     storage::exclusive(&mut || {
         let folder = Rc::new(tempfile::tempdir().expect("a temporary directory"));

@@ -35,7 +35,7 @@ impl Leader {
         if is_opening && node.rules().is_some() {
             return node.park(id, ClientRequest::Open(open));
         }
-        if !disk::has_room_for_reader(node, 0) {
+        if !disk::has_room_for_session(node) {
             node.stats.full_refused += 1;
             return node.turn_away(id, "the disks of the servers are full");
         }

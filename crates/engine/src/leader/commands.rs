@@ -214,14 +214,23 @@ fn admit_command(
         return Err(NotLogged::Busy);
     }
     match limits::check_command(node, id, header.session, body) {
-        Ok(amounts) => Ok(amounts),
+        Ok(amounts) => check_reserve(node, header, body).map(|()| amounts),
         Err(limit) if node.links.knows_access(id) => Err(NotLogged::Limit(limit)),
         // A client of an earlier version can't decode a named limit.
         Err(_) => Err(NotLogged::Busy),
     }
 }
 
-/// Refuses a command for which the disk or the quota has no room. One that frees something always passes.
+/// Charges what passes on a full disk to its reserve.
+fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -> Result<(), NotLogged> {
+    if disk::refuses_for_room(node) && !disk::has_room_for_command(node, header, body.map_or(0, Bytes::len)) {
+        node.stats.full_refused += 1;
+        return Err(NotLogged::Full);
+    }
+    Ok(())
+}
+
+/// Refuses a command for which the disk or the quota has no room. One that frees something passes.
 fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes) -> Result<(), NotLogged> {
     let is_full = disk::refuses_for_room(node);
     let is_crowded = disk::has_too_much_in_flight(node, command.len());
@@ -232,12 +241,9 @@ fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes)
     if growth == Growth::Frees {
         return Ok(());
     }
-    if is_full {
-        let is_for_reader = growth == Growth::Reads || node.machine.serves_readers(command);
-        if !is_for_reader || !disk::has_room_for_reader(node, command.len()) {
-            node.stats.full_refused += 1;
-            return Err(NotLogged::Full);
-        }
+    if is_full && growth != Growth::Reads && !node.machine.serves_readers(command) {
+        node.stats.full_refused += 1;
+        return Err(NotLogged::Full);
     }
     if growth != Growth::Stores {
         return Ok(());

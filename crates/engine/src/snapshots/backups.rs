@@ -15,7 +15,7 @@ use crate::output::Output;
 
 /// How long a request for a snapshot counts. A client that still waits repeats it well within this time.
 const WAITS: Duration = Duration::from_secs(2);
-/// How long a snapshot stays in memory after its last use.
+/// How long a snapshot stays after its last use by a backup.
 const KEPT: Duration = Duration::from_secs(30);
 
 /// The backups that clients read.
@@ -64,6 +64,11 @@ impl Backups {
 }
 
 impl Snapshots {
+    fn note_read(&mut self, now: LocalTime) {
+        self.backups.last_read = Some(now);
+        self.reclaiming.on_read(now + KEPT);
+    }
+
     /// The state is written into memory, unless it can't be encoded.
     pub(crate) fn on_backup_encoded(&mut self, node: &Node, encoded: Option<(SnapshotMeta, Bytes)>) {
         self.backups.is_encoding = false;
@@ -95,7 +100,7 @@ impl Snapshots {
                     self.newest.iter().chain(in_memory).find(|meta| meta.last.index >= index).cloned();
                 let answer = newest.map_or(BackupAnswer::NotYet, BackupAnswer::Begins);
                 if answer != BackupAnswer::NotYet {
-                    self.backups.last_read = Some(node.now);
+                    self.note_read(node.now);
                 } else if self.retry_at.is_some_and(|at| node.now < at) {
                     self.backups.encode(node, index);
                 } else {
@@ -106,7 +111,7 @@ impl Snapshots {
             }
             BackupRequest::Read(last, offset) => {
                 let bytes = node.options.raft.snapshot_chunk_bytes;
-                self.backups.last_read = Some(node.now);
+                self.note_read(node.now);
                 match self.backups.read(node.now, last, offset, bytes) {
                     Some(part) => on_backup_read(node, link, offset, Some(part)),
                     None => node.push(Output::ReadBackup { link, last, offset, bytes }),

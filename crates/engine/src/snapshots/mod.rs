@@ -92,7 +92,7 @@ impl Snapshots {
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
         let is_wanted = self.wanted.is_some_and(wanted);
         let log_bytes = raft.bytes_since_snapshot();
-        // Giving space back removes the snapshot that a backup reads.
+        // Even a full disk waits for a backup that reads without a pause.
         let is_for_space = !self.backups.is_read(node.now) && self.reclaiming.is_due(node, log_bytes);
         let is_due = log_bytes > limit || has_panic || replaces || is_wanted || is_for_space;
         let waits_after_failure = log_bytes < self.failed || self.retry_at.is_some_and(|at| node.now < at);

@@ -11,6 +11,7 @@ use super::compact;
 use crate::node::Node;
 use crate::output::{Output, SpaceTask};
 use crate::sizes;
+use crate::storage::Taken;
 
 /// How long the state must stay smaller. A queue that fills and drains needs no snapshot each time.
 const SHRUNK_FOR: Duration = Duration::from_secs(3);
@@ -43,6 +44,10 @@ pub(super) struct Reclaiming {
     kept_free: Option<u64>,
     /// The index through which the log was compacted, while a follower holds the rest back.
     compacted: Option<Index>,
+    /// Until when a backup may still read a snapshot.
+    read_until: LocalTime,
+    /// Whether the removal of earlier snapshots waits for a backup.
+    is_deferred: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,11 +75,20 @@ impl Reclaiming {
                 node.push(Output::Space(SpaceTask::KeepFree(needed + margin)));
             }
         }
-        if self.compacted.is_some()
-            && self.compacted < node.raft.as_ref().map(|raft| raft.compactable_index())
-        {
+        let may_compact = self.compacted.is_some()
+            && self.compacted < node.raft.as_ref().map(|raft| raft.compactable_index());
+        if may_compact || self.is_deferred {
             self.reclaim(node);
         }
+    }
+
+    /// A backup reads a snapshot, and may go on until this time.
+    pub(super) fn on_read(&mut self, until: LocalTime) {
+        self.read_until = until;
+    }
+
+    fn waits_for_backup(&self, node: &Node) -> bool {
+        node.now < self.read_until && !node.disk.full
     }
 
     fn has_shrunk(&self, node: &Node) -> bool {
@@ -92,7 +106,7 @@ impl Reclaiming {
         if matches!(self.stage, Stage::Applying { .. }) {
             return true;
         }
-        if log_bytes == 0 || node.now < self.pause_until {
+        if log_bytes == 0 || node.now < self.pause_until || self.waits_for_backup(node) {
             return false;
         }
         let has_shrunk =
@@ -154,7 +168,7 @@ impl Reclaiming {
         if matches!(core::mem::take(&mut self.stage), Stage::Writing { .. }) {
             self.pause_until = node.now + PAUSE;
             if node.disk.space.is_some() {
-                node.disk.taken_by_readers = 0;
+                node.disk.taken = Taken::default();
             }
             self.reclaim(node);
         }
@@ -173,8 +187,12 @@ impl Reclaiming {
         }
     }
 
-    /// Has storage remove all that the newest snapshot replaces.
+    /// Has storage remove all that the newest snapshot replaces, once no backup reads it.
     fn reclaim(&mut self, node: &mut Node) {
+        self.is_deferred = self.waits_for_backup(node);
+        if self.is_deferred {
+            return;
+        }
         let Some(raft) = &mut node.raft else { return };
         raft.release_snapshotted();
         self.compacted = Some(raft.compactable_index()).filter(|through| *through < raft.snapshot_index());
@@ -183,11 +201,16 @@ impl Reclaiming {
     }
 
     /// Returns the times at which a snapshot may become due, or may begin.
-    pub(super) fn deadlines(&self) -> [Option<LocalTime>; 3] {
+    pub(super) fn deadlines(&self) -> [Option<LocalTime>; 4] {
         let until = match self.stage {
             Stage::Applying { until, .. } => Some(until),
             Stage::Idle | Stage::Writing { .. } => None,
         };
-        [self.shrunk_since.map(|since| since + SHRUNK_FOR), Some(self.pause_until), until]
+        [
+            self.shrunk_since.map(|since| since + SHRUNK_FOR),
+            Some(self.pause_until),
+            Some(self.read_until),
+            until,
+        ]
     }
 }

@@ -4,15 +4,20 @@ use std::time::Duration;
 
 use atomix_collections::legacy::map::MapState;
 use atomix_collections::legacy::map::op::{Put, Remove};
+use atomix_collections::queue::Queue;
+use atomix_collections::queue::op::Configure;
 use atomix_coordination::lock::Lock;
+use atomix_coordination::semaphore::Semaphore;
+use atomix_coordination::semaphore::op::SetPermits;
 use atomix_engine::{Input, Options, SpaceTask};
 use atomix_protocol::access::Limit;
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency};
-use atomix_protocol::codec::Frame;
-use atomix_protocol::envelope::{DeleteResource, Envelope};
+use atomix_protocol::codec::{self, Frame};
+use atomix_protocol::envelope::{DeleteResource, Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::sizes::{ListSizes, SizesPage, Space};
 use atomix_protocol::{InstanceId, LinkId};
-use atomix_resource::{Registry, Resource};
+use atomix_resource::{Operation as _, Registry, Resource};
 use atomix_session::{NotDone, SessionError};
 use bytes::Bytes;
 
@@ -27,7 +32,8 @@ const SECOND: Duration = Duration::from_secs(1);
 fn with_map(servers: usize, options: fn(&mut Options)) -> (World, Open) {
     let mut world = World::new(servers);
     world.options = options;
-    world.machine = Some(|| Registry::new().with::<MapState>().with::<Lock>().into());
+    world.machine =
+        Some(|| Registry::new().with::<MapState>().with::<Lock>().with::<Semaphore>().with::<Queue>().into());
     world.start_all();
     let client = world.client(None);
     world.until("levels", |world| world.engine(0).table().levels().of(Lock::KIND) > 0);
@@ -175,6 +181,67 @@ fn d9_clients_that_come_and_go_do_not_lock_an_operator_out() {
     }
 }
 
+/// Other files have filled the volume, so no snapshot gives room back.
+#[test]
+fn d9_clients_that_poll_leave_the_reserve_to_an_operator() {
+    let polls: [fn(Open) -> Bytes; 3] = [
+        |map| map.body(&Remove { key: Bytes::new() }),
+        |_| opening(MapState::KIND, "/map"),
+        // Each refusal is followed by a skip.
+        |map| put(map, 0),
+    ];
+    for poll in polls {
+        let (mut world, map) = with_map(1, |options| options.snapshot_log_bytes = 32 << 10);
+        world.servers[0].disk.snapshot_room = Some(0);
+        world.step(0, Input::Room(false));
+        let before = world.status(0).last_index;
+        let sequences: Vec<u64> = (0..40).map(|_| world.begin(map.client, poll(map))).collect();
+        world.run(30 * SECOND);
+        assert!(world.status(0).last_index.since(before) < 20);
+        let operator = world.client(None);
+        let same = world.open(operator, MapState::KIND, "/map");
+        world.command(operator, same.body(&Remove { key: Bytes::new() })).expect("room");
+        delete(&mut world, operator);
+        world.step(0, Input::Room(true));
+        let _ = world.ending(map.client, sequences[39]);
+    }
+}
+
+#[test]
+fn d10_a_large_state_is_measured_after_many_changes_or_a_long_time() {
+    let (mut world, map) = with_map(1, |_| {});
+    fill(&mut world, map, 120);
+    let before = world.counter("state_bytes");
+    remove(&mut world, map, 0);
+    world.run(10 * SECOND);
+    assert_eq!(world.counter("state_bytes"), before);
+    world.run(60 * SECOND);
+    assert!(world.counter("state_bytes") < before);
+    for key in 120..130 {
+        world.command(map.client, put(map, key)).expect("room");
+    }
+    world.run(2 * SECOND);
+    assert!(world.counter("state_bytes") > before);
+}
+
+#[test]
+fn d10_settings_that_would_outlast_their_session_count_as_data() {
+    let (mut world, map) = with_map(1, |options| options.limits = [(Limit::StateBytes, 5_000)].into());
+    fill(&mut world, map, 1);
+    let configuration = Bytes::from_static(&[1, 3]);
+    let open = OpenResource {
+        path: "/permits".into(),
+        kind: Semaphore::KIND.into(),
+        configuration,
+        sharing: Sharing::Own,
+    };
+    let reply = world.command(map.client, Envelope::Open(open).encode()).expect("opened");
+    let Ok(OpenReply::Opened { instance, .. }) = codec::from_bytes(&reply.body) else { panic!("{reply:?}") };
+    let set = Open { client: map.client, instance }.body(&SetPermits { permits: 5 });
+    assert_eq!(world.command(map.client, set), refusal(NotDone::OverQuota));
+    assert!(!Queue::COMMANDS_WITHOUT_DATA.contains(&Configure::NUMBER));
+}
+
 fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer, Bytes) {
     let mut frames = world.go_on(link, &[Frame::Request(ClientRequest::Backup(request))]).into_iter();
     let answer = frames.find_map(|frame| match frame {
@@ -184,18 +251,42 @@ fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer
     answer.expect("an answer")
 }
 
+fn begin_backup(world: &mut World, link: LinkId) -> SnapshotMeta {
+    let index = world.status(0).applied_index;
+    let meta = (0..5).find_map(|_| match ask(world, link, BackupRequest::Begin(index)).0 {
+        BackupAnswer::Begins(meta) => Some(meta),
+        _ => None,
+    });
+    meta.expect("a backup")
+}
+
+#[test]
+fn d9_a_snapshot_stays_while_a_backup_reads_it_unless_the_disk_is_full() {
+    for becomes_full in [false, true] {
+        let (mut world, map) = with_map(1, |options| options.snapshot_log_bytes = 200_000);
+        fill(&mut world, map, 10);
+        let (link, _) = world.exchange(None, &[Frame::Hello(client(None))]);
+        let first = begin_backup(&mut world, link);
+        delete(&mut world, map.client);
+        world.run(SECOND);
+        assert_ne!(begin_backup(&mut world, link).last, first.last);
+        world.run(20 * SECOND);
+        assert_eq!(reclaims(&world, 0), 0);
+        if becomes_full {
+            world.step(0, Input::Room(false));
+        }
+        world.run(if becomes_full { SECOND } else { 15 * SECOND });
+        assert_eq!(reclaims(&world, 0), 1);
+    }
+}
+
 #[test]
 fn d9_a_backup_needs_no_room_on_the_disk() {
     let (mut world, map) = with_map(1, |options| options.raft.snapshot_chunk_bytes = 8_000);
     fill(&mut world, map, 3);
     world.servers[0].disk.snapshot_room = Some(0);
     let (link, _) = world.exchange(None, &[Frame::Hello(client(None))]);
-    let index = world.status(0).applied_index;
-    let meta = (0..5).find_map(|_| match ask(&mut world, link, BackupRequest::Begin(index)).0 {
-        BackupAnswer::Begins(meta) => Some(meta),
-        _ => None,
-    });
-    let meta = meta.expect("a backup");
+    let meta = begin_backup(&mut world, link);
     let mut read = Vec::new();
     while (read.len() as u64) < meta.size {
         let (_, part) = ask(&mut world, link, BackupRequest::Read(meta.last, read.len() as u64));

@@ -11,7 +11,7 @@ use atomix_protocol::sizes::{ListSizes, ResourceSize, SizesPage};
 use atomix_protocol::{ResourceId, SessionId};
 use atomix_session::{Growth, Measured, Measurement, Sizes};
 use bytes::Bytes;
-use imbl::OrdSet;
+use imbl::OrdMap;
 
 use super::Registry;
 use super::machine::Machine;
@@ -30,6 +30,9 @@ const PAGE_BYTES: u64 = 128 << 10;
 const SMALL: u64 = 64 << 10;
 /// Bytes that one page measures before it ends.
 const MEASURED_PER_PAGE: u64 = 512 << 10;
+/// A state above this size is measured again only after commands of [`CHANGED_SHARE`] of its size.
+const LARGE: u64 = 1 << 20;
+const CHANGED_SHARE: u64 = 16;
 /// Longest command that counts as a release, although no resource says so.
 const RELEASE_BYTES: usize = 1 << 10;
 
@@ -46,8 +49,9 @@ pub(crate) struct Totals {
 
 #[derive(Clone, Default)]
 struct Changes {
-    resources: OrdSet<ResourceId>,
-    /// Bytes of their commands.
+    /// The changed resources, each with the bytes of its commands.
+    resources: OrdMap<ResourceId, u64>,
+    /// Invariant: the sum of those bytes.
     bytes: u64,
 }
 
@@ -70,23 +74,24 @@ impl Totals {
 
     pub(crate) fn remove(&mut self, resource: ResourceId, slot: &Slot) {
         self.bytes -= slot.bytes();
-        self.changed.resources.remove(&resource);
+        self.changed.bytes -= self.changed.resources.remove(&resource).unwrap_or(0);
     }
 
     /// Follows a call that may have changed a resource.
     pub(crate) fn update(&mut self, resource: ResourceId, slot: &mut Slot) {
         match slot.machine.counted_size() {
             Some(size) => self.resize(slot, size),
-            None if self.changed.resources.contains(&resource) => {}
+            None if self.changed.resources.contains_key(&resource) => {}
             None => {
-                self.changed.resources.insert(resource);
+                self.changed.resources.insert(resource, 0);
             }
         }
     }
 
     /// Notes the bytes of a command that was applied to a resource.
     pub(crate) fn note_command(&mut self, resource: ResourceId, bytes: usize) {
-        if self.changed.resources.contains(&resource) {
+        if let Some(of_resource) = self.changed.resources.get_mut(&resource) {
+            *of_resource += bytes as u64;
             self.changed.bytes += bytes as u64;
         }
     }
@@ -96,7 +101,7 @@ impl Totals {
     }
 
     fn is_out_of_date(&self, resource: ResourceId) -> bool {
-        self.changed.resources.contains(&resource) || self.measuring.resources.contains(&resource)
+        self.changed.resources.contains_key(&resource) || self.measuring.resources.contains_key(&resource)
     }
 }
 
@@ -196,16 +201,22 @@ impl Sizes for Registry {
         known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })
     }
 
-    fn begin_measuring(&mut self) -> Measurement {
+    fn begin_measuring(&mut self, is_complete: bool) -> Measurement {
         let State { totals, resources, .. } = &mut self.state;
-        totals.measuring = mem::take(&mut totals.changed);
-        let changed = totals.measuring.resources.clone();
-        let resources = resources.clone();
+        totals.measuring = Changes::default();
+        // A change must copy its resource as long as the measurement shares it.
+        let mut copies = Vec::new();
+        for (resource, bytes) in mem::take(&mut totals.changed).resources {
+            let Some(slot) = resources.get(&resource) else { continue };
+            let is_due = is_complete || slot.size.bytes <= LARGE || bytes >= slot.size.bytes / CHANGED_SHARE;
+            let changes = if is_due { &mut totals.measuring } else { &mut totals.changed };
+            changes.resources.insert(resource, bytes);
+            changes.bytes += bytes;
+            if is_due {
+                copies.push((resource, slot.machine.clone()));
+            }
+        }
         Measurement::new(move || {
-            let copies: Vec<_> =
-                changed.iter().filter_map(|id| Some((*id, resources.get(id)?.machine.clone()))).collect();
-            // A change of a resource must copy it as long as this thread shares it.
-            drop(resources);
             let sizes = copies.into_iter().map(|(resource, machine)| {
                 let StateSize { entries, bytes } = measure(&*machine, u64::MAX);
                 Measured::new(resource, entries, bytes)
@@ -217,7 +228,7 @@ impl Sizes for Registry {
     fn end_measuring(&mut self, measured: &[Measured]) {
         let State { totals, resources, .. } = &mut self.state;
         let awaited = mem::take(&mut totals.measuring).resources;
-        for size in measured.iter().filter(|size| awaited.contains(&size.resource)) {
+        for size in measured.iter().filter(|size| awaited.contains_key(&size.resource)) {
             if let Some(slot) = resources.get_mut(&size.resource) {
                 totals.resize(slot, StateSize { entries: size.entries, bytes: size.bytes });
             }

@@ -22,8 +22,9 @@ pub trait Sizes {
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth;
 
     /// Returns the work that measures the changed resources. [`Sizes::end_measuring`] follows before the next
-    /// call.
-    fn begin_measuring(&mut self) -> Measurement;
+    /// call. Unless it `is_complete`, it leaves out large resources whose commands were few: a change during
+    /// a measurement copies its resource.
+    fn begin_measuring(&mut self, is_complete: bool) -> Measurement;
 
     /// Takes the result of that work. A state that was restored meanwhile ignores it.
     fn end_measuring(&mut self, measured: &[Measured]);
@@ -33,7 +34,7 @@ pub trait Sizes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Growth {
-    /// It removes data, or releases something. It passes above the quota, and on a full disk.
+    /// It removes data, or releases something. It passes above the quota, and on a full disk within a budget.
     Frees,
     /// It only begins a watch, or asks. It passes above the quota, and on a full disk within a budget.
     Reads,

@@ -184,3 +184,21 @@ fn side_objects_say_what_failed() {
         assert_eq!(error, failed);
     }
 }
+
+#[test]
+fn reclaiming_leaves_only_the_newest_snapshot() {
+    let device = Device::default();
+    let (mut storage, ..) = start(&device);
+    storage.write(&identify()).expect("writes");
+    storage.write(&batch(entries(1..=5))).expect("writes");
+    snapshot(&mut storage, id(1, 2), b"older");
+    snapshot(&mut storage, id(1, 4), b"newer");
+    let mut reader = storage.reader().expect("a reader");
+    assert_eq!(reader.snapshot(id(1, 2), 0, 9), Ok(Some(Bytes::from_static(b"older"))));
+    storage.compact(Index(4)).expect("compacts");
+    storage.reclaim().expect("reclaims");
+    assert_eq!(reader.snapshot(id(1, 2), 0, 9), Ok(None));
+    assert_eq!(reader.snapshot(id(1, 4), 0, 9), Ok(Some(Bytes::from_static(b"newer"))));
+    drop((storage, reader));
+    assert_eq!(start(&device).2, entries([5]));
+}

@@ -110,7 +110,7 @@ impl Resource for Queue {
         op::Cancel::NUMBER,
         op::Unschedule::NUMBER,
     ];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[op::Revive::NUMBER, op::Configure::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[op::Revive::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const KEEPS_CONFIGURATION: bool = true;
     const NOTES_CLOSING: bool = true;

@@ -24,7 +24,7 @@ pub struct Semaphore(Grants<Limit>);
 impl Resource for Semaphore {
     const KIND: &'static str = "std/semaphore";
     const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER, SetPermits::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
