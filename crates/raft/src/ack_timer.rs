@@ -45,6 +45,11 @@ impl AckTimer {
         self.last.unwrap_or_default()
     }
 
+    /// Returns how long the faster one of the last two acknowledgements took.
+    pub(crate) fn usual(&self) -> Duration {
+        self.usual
+    }
+
     /// Returns how long the last acknowledgement took, or the next one has taken so far if that is longer.
     pub(crate) fn lag(&self, now: LocalTime) -> Duration {
         self.last().max(self.running_for(now))

@@ -113,7 +113,7 @@ impl LeaderContext<'_> {
     /// disk is slow.
     fn transfer_time(&self, to: ServerId) -> Duration {
         let longest = self.server.config.election_timeout.1;
-        let write = self.leader.progress.get(&to).map_or(Duration::ZERO, |progress| progress.acks.last());
+        let write = self.leader.progress.get(&to).map_or(Duration::ZERO, |progress| progress.acks.usual());
         if write <= self.server.config.heartbeat {
             return longest;
         }
