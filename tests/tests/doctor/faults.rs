@@ -47,7 +47,7 @@ impl Disk {
         let condition = condition.lock().expect("no panic");
         let condition = *changed.wait_while(condition, |now| *now == Condition::Hangs).expect("no panic");
         match condition {
-            Condition::Slow => std::thread::sleep(Duration::from_millis(150)),
+            Condition::Slow => std::thread::sleep(Duration::from_millis(210)),
             Condition::Failed => return Err(StorageError::Failed("input/output error".into())),
             _ => {}
         }

@@ -7,8 +7,10 @@ use super::words::{size, time};
 use super::{Finding, ServerReport, Severity, Subject};
 use crate::Status;
 
-/// Typical time of a sync from which on a disk is slow. The example's alert has the same.
-const SLOW_SYNC: Duration = Duration::from_millis(100);
+/// Typical time of a sync that is worth a mention. A burst of large writes may take so long on a good disk.
+const NOTABLE_SYNC: Duration = Duration::from_millis(100);
+/// Typical time of a sync from which on a disk is slow. The server's log has the same.
+const SLOW_SYNC: Duration = Duration::from_millis(200);
 /// A disk fills if the server may use less than this share of the volume before it refuses writes…
 const LOW_SHARE: u64 = 10;
 /// …and less than this. A tenth of a large volume lasts for long.
@@ -55,12 +57,13 @@ fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
         return Some(Finding::new(Severity::Critical, Subject::SlowDisk, &problem, remedy));
     }
     let sync = Duration::from_micros(server.gauge("disk_sync_micros")?);
-    if sync < SLOW_SYNC {
+    if sync < NOTABLE_SYNC {
         return None;
     }
+    let severity = if sync < SLOW_SYNC { Severity::Advice } else { Severity::Warning };
     let problem = format!("the disk of {address} is slow: a sync takes {}", time(sync));
     let remedy = "give the log a faster disk, or one of its own; look for throttling and for other writers";
-    Some(Finding::new(Severity::Warning, Subject::SlowDisk, &problem, remedy))
+    Some(Finding::new(severity, Subject::SlowDisk, &problem, remedy))
 }
 
 fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
