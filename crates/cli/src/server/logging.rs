@@ -35,8 +35,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Starts the log. A wrong filter keeps no server from starting: the log reports it, and uses the
-    /// default.
+    /// Starts the log. A wrong filter keeps no server from starting: the log reports it, and uses its
+    /// other parts or the default.
     pub(crate) fn start(wanted: Option<&str>, default: &'static str) -> Self {
         let (filter, handle) = reload::Layer::new(EnvFilter::new(default));
         let lines = fmt::layer().with_writer(|| stderr::Writer).with_ansi(io::stderr().is_terminal());
@@ -46,7 +46,14 @@ impl Log {
         let log = Log { filter: handle, default };
         match log.parse(wanted) {
             Ok(filter) => log.set(filter),
-            Err(problem) => tracing::warn!(target: LOG_TARGET, "{problem}; the log uses `{default}`"),
+            Err(problem) => {
+                let rest = without_mistakes(wanted.unwrap_or_default());
+                let used = rest.as_ref().map_or(default.into(), ToString::to_string);
+                tracing::warn!(target: LOG_TARGET, "{problem}; the log uses `{used}`");
+                if let Some(rest) = rest {
+                    log.set(rest);
+                }
+            }
         }
         log
     }
@@ -78,13 +85,11 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
             excerpt(text)
         )
     };
-    // Docker's files of variables keep quotes.
-    let list = text.trim_matches(|c: char| c.is_whitespace() || "\"'\u{feff}".contains(c));
-    let mut parts = Vec::from_iter(list.split(',').map(str::trim).filter(|part| !part.is_empty()));
+    let mut parts = parts(text);
     if parts.is_empty() {
         return Ok(None);
     }
-    let has_level = parts.iter().any(|part| part.parse::<LevelFilter>().is_ok());
+    let has_level = parts.iter().any(|part| is_level(part));
     // Beside other parts, a word may be the name of a program's own crate.
     let may_be_crate = |part: &str| has_level || (parts.len() > 1 && !is_like_a_level(part));
     if let Some(mistake) = parts.iter().find_map(|part| mistake(part, may_be_crate(part))) {
@@ -96,6 +101,24 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
     EnvFilter::try_new(parts.join(",")).map(Some).map_err(|error| wrong(&error.to_string()))
 }
 
+fn parts(text: &str) -> Vec<&str> {
+    // Docker's files of variables keep quotes.
+    let list = text.trim_matches(|c: char| c.is_whitespace() || "\"'\u{feff}".contains(c));
+    list.split(',').map(str::trim).filter(|part| !part.is_empty()).collect()
+}
+
+/// Returns the right parts of a wrong filter, if a general level is among them.
+fn without_mistakes(text: &str) -> Option<EnvFilter> {
+    let mut parts = parts(text);
+    parts.retain(|part| mistake(part, true).is_none());
+    parts.iter().find(|part| is_level(part))?;
+    EnvFilter::try_new(parts.join(",")).ok()
+}
+
+fn is_level(word: &str) -> bool {
+    word.parse::<LevelFilter>().is_ok()
+}
+
 fn is_like_a_level(word: &str) -> bool {
     const SLIPS: usize = 2;
     let levels = ["error", "warn", "info", "debug", "trace"];
@@ -105,7 +128,7 @@ fn is_like_a_level(word: &str) -> bool {
 /// Returns why a part of a filter would select nothing. `EnvFilter` takes any word for the name of a crate.
 fn mistake(part: &str, may_be_crate: bool) -> Option<String> {
     // Spans and fields have a syntax of their own.
-    if part.contains(['[', ']', '{', '}']) || part.parse::<LevelFilter>().is_ok() {
+    if part.contains(['[', ']', '{', '}']) || is_level(part) {
         return None;
     }
     let (target, level) = part.split_once('=').map_or((part, None), |(target, level)| (target, Some(level)));
@@ -123,7 +146,8 @@ fn mistake(part: &str, may_be_crate: bool) -> Option<String> {
         Some(format!("`{word}` is no level"))
     } else {
         let is_for_all = ["*", "default", "level", "log", "root"].contains(&&*target.to_lowercase());
-        is_for_all.then(|| format!("`{target}` is no crate"))
+        let is_log_crate = may_be_crate && target == "log";
+        (is_for_all && !is_log_crate).then(|| format!("`{target}` is no crate"))
     }
 }
 
@@ -140,6 +164,7 @@ mod tests {
             ("\"debug\"", "debug"),
             ("info, atomix_server=debug,", "info,atomix_server=debug"),
             ("info,hyper", "info,hyper"),
+            ("debug,log=warn", "debug,log=warn"),
             ("atomix", "warn,atomix"),
             ("ledger,atomix=debug", "warn,ledger,atomix=debug"),
             ("atomix_server=debug", "warn,atomix_server=debug"),
@@ -151,6 +176,12 @@ mod tests {
         for empty in ["", " ", "''", ","] {
             assert!(parse(empty).unwrap().is_none(), "{empty}");
         }
+    }
+
+    #[test]
+    fn the_general_level_of_a_wrong_filter_counts() {
+        assert_eq!(without_mistakes("debug,atomix-server=trace").unwrap().to_string(), "debug");
+        assert!(without_mistakes("warning,atomix_server=debug").is_none());
     }
 
     #[test]

@@ -64,7 +64,12 @@ impl Reloader<'_> {
         // A slow disk must not block consensus, which runs on this thread.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
         let ValidSettings { tls, token, settings, values, .. } = loaded?;
-        let filter = self.log.parse(settings.log.as_deref()).map_err(|problem| failure!("{problem}"))?;
+        let filter = match self.log.parse(settings.log.as_deref()) {
+            Ok(filter) => Some(filter),
+            // The server has started with this filter, so it must not keep new certificates out.
+            Err(_) if self.values.get("log") == values.get("log") => None,
+            Err(problem) => return Err(failure!("{problem}")),
+        };
         let names = self.values.keys().chain(values.keys()).copied();
         let mut changed: BTreeSet<&str> =
             names.filter(|name| self.values.get(name) != values.get(name)).collect();
@@ -80,10 +85,13 @@ impl Reloader<'_> {
             changed.remove("token-file");
             reloaded.push("the token");
         }
-        self.log.set(filter);
-        changed.remove("log");
-        reloaded.push("the log filter");
-        info!(target: LOG_TARGET, "SIGHUP: reloaded {}", reloaded.join(", "));
+        if let Some(filter) = filter {
+            self.log.set(filter);
+            changed.remove("log");
+            reloaded.push("the log filter");
+        }
+        let reloaded = if reloaded.is_empty() { "nothing".into() } else { reloaded.join(", ") };
+        info!(target: LOG_TARGET, "SIGHUP: reloaded {reloaded}");
         if !changed.is_empty() {
             warn!(target: LOG_TARGET, "SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));
         }
