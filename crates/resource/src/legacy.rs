@@ -60,3 +60,11 @@ impl CommandContext<'_> {
         self.context.entry.hold_reply();
     }
 }
+
+#[cfg(test)]
+#[expect(dead_code, reason = "cargo-semver-checks can't see the auto traits of this hidden type")]
+fn replaced_keeps_its_auto_traits<N: Resource, E: Resource>(
+    replaced: Replaced<N, E>,
+) -> impl Send + Sync + Unpin {
+    replaced
+}
