@@ -54,6 +54,22 @@ pub async fn manage_over<A>(
     Ok(atomix_client::manage(transport, &servers, action, timeout).await?)
 }
 
+/// Does the same as [`manage_over`], but only a server of this cluster gets the request. Use it for addresses
+/// that servers have named: behind a tunnel, they may lead to another cluster.
+///
+/// # Errors
+/// Those of [`manage_over`].
+pub async fn manage_cluster_over<A>(
+    transport: Arc<dyn Transport>,
+    servers: impl IntoAddresses<A>,
+    cluster: crate::ClusterId,
+    action: ManageAction,
+    timeout: Duration,
+) -> Result<ManageOutcome, Error> {
+    let servers = servers.into_addresses();
+    Ok(atomix_client::manage_cluster(transport, &servers, cluster, action, timeout).await?)
+}
+
 /// Returns the members that an address stands for. No server is asked, so they may be down.
 ///
 /// If no member has this very address, the call compares the socket addresses to which the names resolve.

@@ -50,6 +50,30 @@ pub async fn manage(
     action: ManageAction,
     time_limit: Duration,
 ) -> Result<ManageOutcome, ClientError> {
+    search(transport, addresses, None, action, time_limit).await
+}
+
+/// Does the same as [`manage()`], but only a server of this cluster gets the request.
+///
+/// # Errors
+/// Those of [`manage()`].
+pub async fn manage_cluster(
+    transport: Arc<dyn Transport>,
+    addresses: &[Address],
+    cluster: ClusterId,
+    action: ManageAction,
+    time_limit: Duration,
+) -> Result<ManageOutcome, ClientError> {
+    search(transport, addresses, Some(cluster), action, time_limit).await
+}
+
+async fn search(
+    transport: Arc<dyn Transport>,
+    addresses: &[Address],
+    cluster: Option<ClusterId>,
+    action: ManageAction,
+    time_limit: Duration,
+) -> Result<ManageOutcome, ClientError> {
     let addresses = &read_addresses(&*transport, addresses)?[..];
     if addresses.is_empty() {
         return Err(ClientError::Settings("no server address was given".into()));
@@ -57,7 +81,7 @@ pub async fn manage(
     let mut search = Search {
         transport: with_relays(transport, addresses),
         action,
-        cluster: None,
+        cluster,
         is_misled: false,
         may_be_done: false,
         refusal: None,
@@ -89,7 +113,7 @@ enum Answer {
 struct Search {
     transport: Arc<dyn Transport>,
     action: ManageAction,
-    /// Cluster of the first server that has answered.
+    /// The cluster that the caller has named, or else that of the first server that has answered.
     cluster: Option<ClusterId>,
     /// Whether an address has led to another cluster. Members' addresses may mean something else in this
     /// network.

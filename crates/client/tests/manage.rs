@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_client::{ClientError, manage};
+use atomix_client::{ClientError, manage, manage_cluster};
 use atomix_protocol::change::{Change, ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::{Address, Configuration, GroupId, Index, ServerId, Term};
+use atomix_protocol::handshake::Hello;
+use atomix_protocol::{Address, ClusterId, Configuration, GroupId, Index, ServerId, Term};
 use atomix_transport::{Connection, MemoryNetwork, Transport};
 use tokio::sync::mpsc;
 
@@ -66,7 +67,7 @@ async fn serve(
         for frame in frames.drain(..) {
             let answer = match Frame::decode(&frame).expect("clients speak the protocol") {
                 Frame::Hello(_) if matches!(script, Script::Hangs(Up::BeforeHello)) => return None,
-                Frame::Hello(hello) => Frame::Hello(hello),
+                Frame::Hello(hello) => Frame::Hello(Hello { cluster: Some(ClusterId(1)), ..hello }),
                 Frame::Request(ClientRequest::Manage(Manage { ticket, action })) => {
                     tell.send(action).expect("the test listens");
                     Frame::Response(match &script {
@@ -222,6 +223,17 @@ async fn a_request_that_is_refused_was_not_done() {
     assert_eq!(ask(&network, &["strict", "leader"], change(), LONG).await, Ok(changed()));
     let error = ask(&network, &["strict"], change(), SHORT).await.expect_err("the only server refuses");
     assert!(error.to_string().contains("not for you"), "{error}");
+}
+
+#[tokio::test]
+async fn a_server_of_another_cluster_gets_no_request() {
+    let network = MemoryNetwork::new();
+    let mut told = server(&network, "a", [Script::Says(changed())]).await;
+    let servers = ["a".into()];
+    let ask = |cluster, limit| manage_cluster(Arc::new(network.clone()), &servers, cluster, change(), limit);
+    assert!(matches!(ask(ClusterId(2), SHORT).await, Err(ClientError::Unreachable { .. })));
+    assert_eq!(requests(&mut told), 0);
+    assert_eq!(ask(ClusterId(1), LONG).await.expect("an answer"), changed());
 }
 
 #[tokio::test]

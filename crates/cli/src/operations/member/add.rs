@@ -372,7 +372,7 @@ mod tests {
         let leader =
             Status { role: "leader".into(), members: vec![member(1, "a:1", Voter)], ..of_cluster(1, 7, 5) };
         let answer = Answer { address: "a:1".into(), status: Ok(leader) };
-        let view = View::from(vec![answer]).expect("a view");
+        let view = View::of(None, vec![answer]).expect("a view");
         let fit = |new: &Status| fits("b:1", new, &view).map_err(|failure| (failure.exit, failure.message));
         assert_eq!(fit(&Status::default()), Ok(()), "an empty directory");
         assert_eq!(fit(&of_cluster(1, 7, 5)), Ok(()), "a member");

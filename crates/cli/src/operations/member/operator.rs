@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use atomix::admin::{
     Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, NewMember, Plan, TransferRefused,
-    manage_over,
+    manage_cluster_over, manage_over,
 };
-use atomix::{Error, Index, ServerId, Status, Term, Transport, newcomer_status_through};
+use atomix::{ClusterId, Error, Index, ServerId, Status, Term, Transport, newcomer_status_through};
 use tokio::time::{sleep, timeout};
 
 use super::naming::id_of;
@@ -30,7 +30,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sends the requests of one command.
 pub(super) struct Operator {
     transport: Arc<dyn Transport>,
+    /// The same with relays. It remembers which cluster answers at the servers in `--cluster`.
+    with_relays: Arc<dyn Transport>,
     cluster: Cluster,
+    /// The cluster of the first view. Behind a tunnel, the addresses of its members may lead to another one.
+    cluster_id: Option<ClusterId>,
     /// The servers in `--cluster`, and the members that they know.
     addresses: Vec<String>,
     /// Newest term of a leader before the first request.
@@ -44,7 +48,16 @@ impl Operator {
         let addresses = cluster.cluster.clone();
         let until = Instant::now() + cluster.timeout;
         let transport = cluster.identity.transport()?;
-        Ok(Operator { transport, cluster: cluster.clone(), addresses, term: Term::ZERO, until })
+        let with_relays = atomix::with_relays(transport.clone(), &cluster.cluster);
+        Ok(Operator {
+            transport,
+            with_relays,
+            cluster: cluster.clone(),
+            cluster_id: None,
+            addresses,
+            term: Term::ZERO,
+            until,
+        })
     }
 
     /// Returns the status of a server that may not be a member. If this machine does not reach it, the leader
@@ -119,16 +132,17 @@ impl Operator {
     /// Fails if the servers in `--cluster` belong to different clusters.
     pub(super) async fn look(&mut self) -> Result<View> {
         let within = self.cluster.timeout.min(STATUS_TIMEOUT);
-        let transport = atomix::with_relays(self.transport.clone(), &self.cluster.cluster);
-        let answers = status::query_all(&transport, &self.addresses, within).await?;
+        let answers = status::query_all(&self.with_relays, &self.addresses, within).await?;
         if let Some(different) = status::different_clusters(&self.cluster.cluster, &answers) {
             return Err(Error::from(different).into());
         }
-        let Some(view) = View::from(answers) else {
+        let wanted = self.cluster_id.or_else(|| listed_cluster(&self.cluster.cluster, &answers));
+        let Some(view) = View::of(wanted, answers) else {
             let tried = self.addresses.join(", ");
             let advice = "check --cluster, or form the cluster first";
             bail!(Unreachable, "no member of a cluster answered (tried {tried}); {advice}");
         };
+        self.cluster_id = view.status.cluster;
         let members = view.configuration.members.iter().map(|member| member.client_address.to_string());
         let new: Vec<String> = members.filter(|address| !self.addresses.contains(address)).collect();
         self.addresses.extend(new);
@@ -203,7 +217,12 @@ impl Operator {
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(LEAST);
         let servers = self.addresses.iter().map(String::as_str);
-        manage_over(self.transport.clone(), servers, action, left).await.map_err(denial::of_manager)
+        let transport = self.transport.clone();
+        let outcome = match self.cluster_id {
+            Some(cluster) => manage_cluster_over(transport, servers, cluster, action, left).await,
+            None => manage_over(transport, servers, action, left).await,
+        };
+        outcome.map_err(denial::of_manager)
     }
 
     /// Finds out from the configuration whether a change was made whose answer was lost.
@@ -225,6 +244,13 @@ impl Operator {
             }
         }
     }
+}
+
+/// Returns the cluster that answers at the servers in `--cluster`.
+fn listed_cluster(listed: &[String], answers: &[status::Answer]) -> Option<ClusterId> {
+    let listed = atomix::parse_addresses(listed).ok()?;
+    let of_listed = answers.iter().filter(|answer| listed.iter().any(|it| it.as_str() == answer.address));
+    of_listed.filter_map(|answer| answer.status.as_ref().ok()).find_map(|status| status.cluster)
 }
 
 /// Returns whether a leader has committed a later configuration that contains the change.

@@ -1,7 +1,7 @@
 //! The members of a cluster, from the answers of its servers.
 
 use atomix::admin::Configuration;
-use atomix::{Member, Status};
+use atomix::{ClusterId, Member, Status};
 
 use crate::operations::status::{Answer, answered};
 
@@ -16,10 +16,11 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Returns `None` if no member of a cluster has answered.
-    pub(super) fn from(answers: Vec<Answer>) -> Option<Self> {
-        let members =
-            answered(&answers).filter(|status| status.cluster.is_some() && !status.members.is_empty());
+    /// Returns `None` if no member of the cluster has answered. Without a cluster, each one counts.
+    pub(super) fn of(cluster: Option<ClusterId>, answers: Vec<Answer>) -> Option<Self> {
+        let is_wanted =
+            |status: &Status| status.cluster.is_some() && cluster.or(status.cluster) == status.cluster;
+        let members = answered(&answers).filter(|status| is_wanted(status) && !status.members.is_empty());
         // Of two leaders, the one with the newer term is right.
         let rank = |status: &&Status| (leads(status), status.term, status.configuration_index);
         let status = members.max_by_key(rank)?.clone();
@@ -85,7 +86,7 @@ mod tests {
 
     #[track_caller]
     fn check(answers: &[Answer], expected: Option<(u64, bool)>) {
-        let view = View::from(answers.to_vec());
+        let view = View::of(None, answers.to_vec());
         let found = view.map(|view| (view.configuration.index.0, view.leader().is_some()));
         assert_eq!(found, expected);
     }
@@ -103,8 +104,17 @@ mod tests {
     }
 
     #[test]
+    fn the_leader_of_another_cluster_does_not_count() {
+        let mut foreign = answer("leader", 9, 9);
+        foreign.status.as_mut().expect("an answer").cluster = Some(ClusterId(2));
+        let view = View::of(Some(ClusterId(1)), vec![foreign.clone(), answer("follower", 1, 1)]);
+        assert_eq!(view.expect("a view").configuration.index, Index(1));
+        assert!(View::of(Some(ClusterId(1)), vec![foreign]).is_none());
+    }
+
+    #[test]
     fn a_member_is_known_by_its_directory() {
-        let view = View::from(vec![answer("leader", 1, 1), answer("joiner", 2, 0)]).expect("a view");
+        let view = View::of(None, vec![answer("leader", 1, 1), answer("joiner", 2, 0)]).expect("a view");
         let mut member = view.configuration.members[0].clone();
         assert_eq!(view.of_member(&member).map(|status| status.role.as_str()), Some("leader"));
         member.incarnation = Incarnation(3);
