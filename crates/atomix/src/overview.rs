@@ -11,7 +11,7 @@
 //! # #[cfg(all(unix, feature = "tcp", feature = "coordination"))]
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), atomix::Error> {
-//! # let cluster = atomix::Cluster::dev(1).start().await?;
+//! # let cluster = atomix::Cluster::dev(1).await?;
 //! # let atomix = cluster.client().await?;
 //! use atomix::overview::Role;
 //!

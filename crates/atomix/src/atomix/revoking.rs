@@ -14,11 +14,11 @@ impl Atomix {
     /// session as [`Atomix::end_session`] does. So two holders never overlap.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), atomix::Error> {
     /// use atomix::{Cluster, Loss, Revocation, Revoked};
     ///
-    /// let cluster = Cluster::start(1).await?;
+    /// let cluster = Cluster::dev(1).await?;
     /// let (holder, operator) = (cluster.client().await?, cluster.client().await?);
     /// let guard = holder.lock("/jobs/nightly").await?.lock().await?;
     ///
@@ -48,11 +48,11 @@ impl Atomix {
     /// them for that long. A client that recovers opens a new session.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), atomix::Error> {
     /// use atomix::{Cluster, SessionEnd};
     ///
-    /// let cluster = Cluster::start(1).await?;
+    /// let cluster = Cluster::dev(1).await?;
     /// let (other, operator) = (cluster.client().await?, cluster.client().await?);
     /// if let Some(ending) = operator.end_session(other.session().await?.id()).await? {
     ///     ending.completed().await?;
