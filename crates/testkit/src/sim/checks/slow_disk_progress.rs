@@ -23,6 +23,9 @@ use crate::sim::trace::wording::{list, span};
 const UNTIL_CHECKED: Time = 1_000_000 * SECOND;
 /// Limit on the syncs for one commit. It covers some elections that have no winner.
 const SYNCS: u64 = 100;
+/// Limit on the syncs for each entry that a follower lacks. With the smallest settings, each entry has a
+/// write, a segment, a snapshot and a compaction of its own.
+const SYNCS_PER_ENTRY: u64 = 4;
 
 impl World {
     /// Runs the checks for the lasting faults of disks that this run has. Returns with a sound cluster.
@@ -141,12 +144,12 @@ impl World {
         self.expect(Invariant::SlowDiskProgress, self.slow_deadline(sync), &problem, has_committed)
     }
 
-    /// Time limit for a commit. A follower that is behind may need one sync for each entry.
+    /// Time limit for a commit. A follower that is behind must catch up first.
     fn slow_deadline(&self, sync: Time) -> Time {
         let rafts = || self.replicas().filter_map(Server::raft);
         let last = rafts().map(|raft| raft.last().index).max().unwrap_or_default();
         let backlog = rafts().map(Raft::durable_index).min().map_or(0, |durable| last.since(durable));
-        self.progress_deadline() + (SYNCS + 2 * backlog) * sync
+        self.progress_deadline() + (SYNCS + SYNCS_PER_ENTRY * backlog) * sync
     }
 
     /// Number of times that the running servers gave up their leadership because of their disks.
