@@ -113,6 +113,16 @@ impl Recovery<'_> {
             })
     }
 
+    /// Whether the log ends where a part of the incomplete write would end it, whatever its snapshot.
+    fn ends_like_write(&self, disk: &DiskRecord) -> bool {
+        let Some(write) = disk.in_flight.first() else { return false };
+        (0..=write.entries.len()).any(|count| {
+            let mut log = disk.durable.clone();
+            write.apply(&mut log, count);
+            (log.last(), log.last_chain()) == (self.log.last(), self.log.last_chain())
+        })
+    }
+
     fn is_found(&self, log: &LogImage) -> bool {
         let found = (self.log.last(), self.log.last_chain());
         let goes_on = log.at(self.base.index).is_some_and(|(term, _)| term == self.base.term);
@@ -131,7 +141,8 @@ impl Recovery<'_> {
         };
         let covered = self.base >= disk.snapshot || self.log.last().index >= disk.snapshot.index;
         let of_snapshot = (!covered).then_some(disk.snapshot.index);
-        let of_log = (!holds(last, chain)).then_some(last);
+        // The incomplete write may have replaced that entry, as its leader had asked.
+        let of_log = (!holds(last, chain) && !self.ends_like_write(disk)).then_some(last);
         of_snapshot.max(of_log)
     }
 

@@ -6,6 +6,7 @@ use atomix_engine::Input as EngineInput;
 use atomix_protocol::client::Consistency::Linearizable;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::election::Resignation;
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_raft::Role;
@@ -77,7 +78,7 @@ impl FollowerFreshness {
             let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
             match Frame::decode(frame) {
                 _ if ended.contains(link) || server.relays_on(*link) => {}
-                Err(_) if is_about_client(frame) => {}
+                Err(_) if is_about_client(frame) || Resignation::decode(frame).is_some() => {}
                 Err(_) => _ = ended.insert(*link),
                 Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
                     record.last.at = Some(local);
