@@ -17,7 +17,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// Number of voters that may fail now, whichever they are. `None` if too few are left already.
     pub survives: Option<usize>,
-    /// The members, and the listed servers that are none. Each is here once, by whatever name it was reached.
+    /// The members, and the listed servers that are none. A server with several names is here once.
     pub servers: Vec<ServerReport>,
     /// The three largest resources, whether or not they are findings.
     pub largest_resources: Vec<ResourceSize>,

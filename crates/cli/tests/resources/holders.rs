@@ -34,7 +34,7 @@ async fn the_holder_of_a_lock_is_named_wherever_an_operator_looks() {
     let holder = holding(&shell, "lock run /jobs/nightly --token-file token --label nightly").await;
     let named = "of billing at 127.0.0.1 (reports program atomix, host ";
     shell.run("lock run /jobs/nightly --no-wait -- true").await.check(1, &["held by another", named]);
-    // This client has no name, whatever it says.
+    // This client stays anonymous, because its own report proves no name.
     shell.export("ATOMIX_LABEL", "billing\n\x1b[2J");
     let mut waiter = shell.start("lock run /jobs/nightly --session-timeout 1m -- true");
     waiter.says(&format!("pid {}, label nightly) holds the lock (for ", holder.pid())).await;

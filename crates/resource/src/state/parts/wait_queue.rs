@@ -192,7 +192,7 @@ impl<T: Clone> WaitQueue<T> {
     /// `detail` says in a few words what a command wants.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&T) -> D) {
         for (place, (command, wants)) in &self.queue {
-            // A command follows the opening of its instance, whatever place it has now.
+            // A command follows the opening of its instance, even if it has changed its place.
             let since =
                 self.arrivals.0.get(command).copied().unwrap_or(*place).max(Index(command.instance.0));
             list.waiter(command.session).detail(detail(wants)).since_entry(since);

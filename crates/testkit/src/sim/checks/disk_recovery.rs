@@ -113,7 +113,7 @@ impl Recovery<'_> {
             })
     }
 
-    /// Whether the log ends where a part of the incomplete write would end it, whatever its snapshot.
+    /// Whether the log ends where a part of the incomplete write would end it. The snapshot may differ.
     fn ends_like_write(&self, disk: &DiskRecord) -> bool {
         let Some(write) = disk.in_flight.first() else { return false };
         (0..=write.entries.len()).any(|count| {

@@ -97,7 +97,7 @@ impl Stage {
     }
 
     /// Returns the size of the server's replicated state, without the snapshot's part `clients`. That part has
-    /// the times of entries, so it grows with time up to its bound, whatever the calls are.
+    /// the times of entries, so it grows with time up to its bound, also without calls.
     pub(crate) async fn server_bytes(&self) -> u64 {
         let transport = self.process.transport();
         let server = Address::from(self.process.servers().remove(0));
