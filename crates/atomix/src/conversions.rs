@@ -5,7 +5,7 @@ use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::permissions::PermissionRefusal;
-use atomix_resource::{BadConfiguration, ResourceError};
+use atomix_resource::{BadConfiguration, ResourceError, TransactionError};
 use atomix_session::{NotDone, SessionEnd, SessionError};
 use atomix_storage::StorageError;
 use atomix_transport::TransportError;
@@ -37,6 +37,15 @@ by_effect!(atomix_collections::queue::ScheduleError);
 by_effect!(atomix_coordination::group::JoinRefusal, atomix_coordination::group::TaskRefusal);
 #[cfg(feature = "variables")]
 by_effect!(atomix_variables::Overflow);
+
+impl From<TransactionError> for Error {
+    fn from(error: TransactionError) -> Self {
+        match error {
+            TransactionError::Resource(error) => Error::Resource(error),
+            other => Error::Transaction(other),
+        }
+    }
+}
 
 impl From<Denial> for Error {
     fn from(denial: Denial) -> Self {

@@ -11,7 +11,7 @@ use atomix_host::files::{self, Need};
 use atomix_protocol::text::brief;
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{CallError, Effect, HasEffect, ResourceError};
+use atomix_resource::{CallError, Effect, HasEffect, ResourceError, TransactionError};
 #[cfg(unix)]
 use atomix_server::ServerError;
 #[cfg(unix)]
@@ -113,6 +113,9 @@ pub enum Error {
     /// limit.
     #[error(transparent)]
     Denied(Denial),
+    /// A part of a transaction has failed, so the transaction has changed nothing.
+    #[error(transparent)]
+    Transaction(TransactionError),
 }
 
 impl Error {
@@ -154,6 +157,7 @@ impl HasEffect for Error {
             Error::StreamEnded(end) => end.effect(),
             Error::Denied(denial) => denial.effect(),
             Error::Resource(error) => error.effect(),
+            Error::Transaction(error) => error.effect(),
         }
     }
 }

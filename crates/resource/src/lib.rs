@@ -87,6 +87,7 @@
 //! | show holders and waiters to operators | [`Resource::participants`], [`Participants`] | |
 //! | let entries expire | [`parts::Deadlines`] | [`Ttl`] |
 //! | refuse a former holder's writes | [`fencing`] | [`Handle::fenced`] |
+//! | take part in transactions | [`Resource::REPEATABLE_COMMANDS`] | [`transaction`], [`Handle::within`] |
 //! | store a program's values | [`Opaque`], [`ordered`] | [`encoding`] |
 //! | manage resources and rights | | [`management`], [`permissions`], [`revocation`] |
 
@@ -114,6 +115,7 @@ pub mod prelude;
 mod registry;
 pub mod revocation;
 mod state;
+pub mod transaction;
 mod ttl;
 #[doc(hidden)]
 pub mod turns;
@@ -165,5 +167,6 @@ pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 #[doc(hidden)]
 pub use crate::state::size::{StateSize, decode_as};
 pub use crate::state::{operation, ordered, parts};
+pub use crate::transaction::{Transaction, TransactionError};
 pub use crate::ttl::{Lifetime, Ttl};
 pub use crate::version::{Version, Versioned};

@@ -62,4 +62,5 @@ pub use crate::registry::Registry;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::state::parts::{Deadlines, WaitQueue, Watchers};
 pub use crate::state::resource::BadConfiguration;
+pub use crate::transaction::Within;
 pub use crate::{ClusterTime, Participants, SessionId, Slice, TimerId};

@@ -19,6 +19,8 @@ mod server;
 pub use client::completion::Completion;
 pub use client::core;
 pub use client::locals::Locals;
+#[doc(hidden)]
+pub use client::marks;
 pub use client::outcome::{NotDone, Outcome, SessionError};
 #[expect(deprecated, reason = "released name")]
 pub use client::recovery::Sessions;
@@ -30,7 +32,7 @@ pub use client::shared::{Clock, CoreSession, Due, SharedCore};
 pub use server::access::{Access, Action, Scope, Usage};
 pub use server::digests::Traced;
 pub use server::interventions::Intervention;
-pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels};
+pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels, TRANSACTIONS};
 pub use server::participants::{Participants, Participation, ResourceParticipants, Since};
 pub use server::sizes::{Growth, Measured, Measurement, Sizes};
 pub use server::state_machine::{

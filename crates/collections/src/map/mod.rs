@@ -148,6 +148,7 @@ pub use self::handle::changes::{MapChange, MapStream};
 pub use self::handle::migration::Copying;
 pub use self::handle::range::{Entries, KeyRange, Prefix};
 pub use self::handle::view::MapView;
+pub use self::handle::within::MapWithin;
 pub use self::handle::{DistributedMap, Versioned};
 pub(crate) use self::handle::{read::read_key, table_map};
 pub use self::table::op::{KEY_BYTES, MOST_WATCHES, MapRefusal};

@@ -24,7 +24,7 @@ use crate::set::SetStream;
 ///
 /// Clones are cheap and share the open multimap. Each method submits its operation when it is called.
 #[derive(Debug)]
-pub struct DistributedMultiMap<K, V>(DistributedMap<(K, V), ()>);
+pub struct DistributedMultiMap<K, V>(pub(super) DistributedMap<(K, V), ()>);
 
 impl<K, V> DistributedMultiMap<K, V>
 where
@@ -322,7 +322,7 @@ where
 }
 
 /// The pairs of a key. A multimap is a map whose keys are pairs of key and value.
-fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
+pub(super) fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
     let list = selecting_key(&(key,))?;
     // Without its end mark, a list is what all longer lists begin with. 0xff would go on with text at the end
     // of the key: no value begins with it.
@@ -332,7 +332,11 @@ fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
 }
 
 /// Reads the value of a pair. The type of its key does not matter.
-fn read_value<V: DeserializeOwned>(encoding: Encoding, pair: &Bytes, entry: &Entry) -> Result<V, MapError> {
+pub(super) fn read_value<V: DeserializeOwned>(
+    encoding: Encoding,
+    pair: &Bytes,
+    entry: &Entry,
+) -> Result<V, MapError> {
     let (_, value): (serde::de::IgnoredAny, V) = read_key(encoding, pair, entry)?;
     Ok(value)
 }

@@ -22,5 +22,7 @@
 //! ```
 
 mod handle;
+mod within;
 
 pub use self::handle::DistributedMultiMap;
+pub use self::within::MultiMapWithin;

@@ -80,6 +80,7 @@ pub use self::handle::schedule::{Missed, Schedule, ScheduleInfo};
 pub use self::handle::taken::Taken;
 pub use self::handle::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
 pub use self::handle::watch::{QueueChange, QueueStream};
+pub use self::handle::within::{QueueWithin, TakenWithin, TaskQueueWithin};
 pub use self::handle::worker::{Attempt, Failure, TakenTask, Worker};
 pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
 pub use self::settings::QueueSettings;

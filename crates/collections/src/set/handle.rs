@@ -27,7 +27,7 @@ use crate::map::{
 ///
 /// Clones are cheap and share the open set. Each method submits its operation when it is called.
 #[derive(Debug)]
-pub struct DistributedSet<T>(DistributedMap<T, ()>);
+pub struct DistributedSet<T>(pub(super) DistributedMap<T, ()>);
 
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Opens the set at a path, and creates it if there is none.

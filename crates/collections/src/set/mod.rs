@@ -24,5 +24,7 @@
 mod handle;
 #[cfg(test)]
 mod tests;
+mod within;
 
 pub use self::handle::{DistributedSet, SetChange, SetStream};
+pub use self::within::SetWithin;

@@ -9,7 +9,7 @@ use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::{LinkId, ServerId, limits};
-use atomix_session::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS};
+use atomix_session::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, TRANSACTIONS};
 
 /// The levels of the members' programs.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ impl Levels {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
         // Other servers refuse too many kinds, so pseudo kinds give way to those of the program.
-        for optional in [CLIENTS, REVOCATIONS, EVENT_ROOM, OVERSIZE, DIGESTS] {
+        for optional in [TRANSACTIONS, CLIENTS, REVOCATIONS, EVENT_ROOM, OVERSIZE, DIGESTS] {
             if own.len() >= limits::KINDS {
                 own.remove(optional);
             }

@@ -37,8 +37,8 @@ pub enum Delivery {
 ///
 /// Clones are cheap and share the open topic. Each method submits its command when it is called.
 pub struct DistributedTopic<T> {
-    handle: Handle<Topic>,
-    delivery: Delivery,
+    pub(super) handle: Handle<Topic>,
+    pub(super) delivery: Delivery,
     messages: PhantomData<fn() -> T>,
 }
 

@@ -36,6 +36,8 @@ pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
+mod within;
 
 pub use self::handle::{Delivery, DistributedTopic, MessageError, Messages};
 pub use self::state::Topic;
+pub use self::within::TopicWithin;

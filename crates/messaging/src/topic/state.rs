@@ -23,6 +23,7 @@ impl Resource for Topic {
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Subscribe::NUMBER, Unsubscribe::NUMBER];
+    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[Publish::NUMBER];
     type Operations = TopicOperations;
     type Configuration = ();
     type Event = TopicEvent;

@@ -10,6 +10,7 @@ use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::stop::stop_reason;
 use atomix_protocol::{Index, codec};
 use atomix_session::{Completion, Outcome};
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::instance::OpenInstance;
@@ -61,24 +62,25 @@ impl<T: DeserializeOwned> Future for Call<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
         let outcome = ready!(Pin::new(completion).poll(cx))?;
-        let not_understood = ResourceError::NotUnderstood { kind: self.kind, operation: self.operation };
-        Poll::Ready(match codec::take_from_bytes::<OperationStatus>(&outcome.body) {
-            Ok((OperationStatus::Ok, reply)) => {
-                Ok((outcome.index, (self.decode)(&reply).map_err(unreadable)?))
-            }
-            Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
-            Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),
-            Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => Err(not_understood),
-            Err(_) if let Some(ReplyTooLarge { bytes, most }) = ReplyTooLarge::decode(&outcome.body) => {
-                Err(ResourceError::ReplyTooLarge { bytes, most })
-            }
-            Err(_) if let Some(refusal) = wire::refusal_in(&outcome.body) => {
-                Err(ResourceError::Fenced(refusal))
-            }
-            Err(_) => {
-                Err(stop_reason(&outcome.body).map_or(ResourceError::Undecodable, ResourceError::Stopped))
-            }
-        })
+        let reply = own_reply(&outcome.body, self.kind, self.operation)?;
+        Poll::Ready(Ok((outcome.index, (self.decode)(&reply).map_err(unreadable)?)))
+    }
+}
+
+/// Returns what the resource itself has replied to an operation, or why the operation did not reach it.
+pub(crate) fn own_reply(body: &Bytes, kind: &'static str, operation: u16) -> Result<Bytes, ResourceError> {
+    match codec::take_from_bytes::<OperationStatus>(body) {
+        Ok((OperationStatus::Ok, reply)) => Ok(reply),
+        Ok((OperationStatus::UnknownInstance, _)) => Err(ResourceError::NotOpen),
+        Ok((OperationStatus::Deleted, _)) => Err(ResourceError::Deleted),
+        Ok((OperationStatus::UnknownOperation | OperationStatus::Malformed, _)) => {
+            Err(ResourceError::NotUnderstood { kind, operation })
+        }
+        Err(_) if let Some(ReplyTooLarge { bytes, most }) = ReplyTooLarge::decode(body) => {
+            Err(ResourceError::ReplyTooLarge { bytes, most })
+        }
+        Err(_) if let Some(refusal) = wire::refusal_in(body) => Err(ResourceError::Fenced(refusal)),
+        Err(_) => Err(stop_reason(body).map_or(ResourceError::Undecodable, ResourceError::Stopped)),
     }
 }
 

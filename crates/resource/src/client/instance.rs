@@ -118,6 +118,15 @@ impl InstanceRef {
         instance.absence.is_none() && (instance.resource == later.resource || is_created_again)
     }
 
+    /// Returns whether both are clones of one reference.
+    pub(crate) fn is(&self, other: &InstanceRef) -> bool {
+        match (self, other) {
+            (InstanceRef::Single(one), InstanceRef::Single(other)) => Arc::ptr_eq(one, other),
+            (InstanceRef::Recovering(one), InstanceRef::Recovering(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+
     pub(crate) fn session(&self) -> &Arc<dyn Session> {
         match self {
             InstanceRef::Single(instance) => &instance.session,

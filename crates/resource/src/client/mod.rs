@@ -7,7 +7,7 @@ pub(crate) mod call;
 pub(crate) mod configuration;
 pub(crate) mod current_or_legacy;
 pub(crate) mod handle;
-mod instance;
+pub(crate) mod instance;
 pub(crate) mod joinable;
 pub mod management;
 pub(crate) mod opening;

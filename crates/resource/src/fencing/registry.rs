@@ -40,7 +40,26 @@ pub(crate) struct TokenCheck {
     pub(super) answer: Result<(), FenceRefusal>,
 }
 
+impl TokenCheck {
+    /// Returns the answer for a token that is held.
+    pub(crate) fn passed(token: FencingToken) -> Self {
+        TokenCheck { token, answer: Ok(()) }
+    }
+}
+
 impl State {
+    /// Returns whether a token is held now. Of a program's own lock that does not list its tokens, the latest
+    /// one counts as held.
+    pub(crate) fn is_held(&self, token: FencingToken) -> bool {
+        let Some(slot) = self.resources.get(&token.lock) else { return false };
+        let ask = || match slot.machine.judge_token(token.token) {
+            Some(answer) => Some(answer.is_ok()),
+            None => slot.machine.held_tokens().map(|held| held.contains(&token.token)),
+        };
+        let is_latest = || self.tokens.latest.get(&token.lock) == Some(&token.token);
+        guarded(ask).is_ok_and(|answer| answer.unwrap_or_else(is_latest))
+    }
+
     /// Records that a resource has granted the index of this entry as a token.
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
         // The announcement can't ask such a resource for its tokens. No program of an earlier version has

@@ -46,7 +46,7 @@ pub(super) fn is_marked(command: &[u8]) -> bool {
 }
 
 /// Returns the token in the body of a [`Fenced`](super::Fenced) operation.
-pub(super) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken> {
+pub(crate) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken> {
     #[derive(Deserialize)]
     struct Head {
         token: FencingToken,

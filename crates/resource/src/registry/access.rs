@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::Cell;
 
 use atomix_protocol::access::{AccessToken, Right};
-use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::overview::{ListParticipants, ListSessions};
@@ -24,6 +24,7 @@ use crate::permissions::{PATH, Permissions};
 use crate::registry::Registry;
 use crate::revocation::Progress;
 use crate::state::resource::Resource;
+use crate::transaction::wire::{self as transactions, Call, Commit, Reading};
 
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
 /// Servers of all releases apply it alike, because they read a configuration only to create a resource.
@@ -113,6 +114,23 @@ impl Registry {
         }
     }
 
+    /// Decides about an operation of an open resource.
+    fn allows_operation(
+        &self,
+        may: &impl Fn(Right, &str) -> bool,
+        session: SessionId,
+        operation: Operation,
+        is_query: bool,
+    ) -> bool {
+        // A client can guess the id of an instance whose opening is not applied yet. Its path is still unknown.
+        let Some(resource) = self.state.instance_of(session, operation.instance) else { return false };
+        // The reply only reports the deletion.
+        let Some(slot) = self.state.resources.get(&resource) else { return true };
+        let Some(kind) = self.kinds.get(slot.kind) else { return false };
+        let reads = is_query || kind.is_for_readers(operation.number);
+        may(if reads { Right::Read } else { kind.right }, &slot.path)
+    }
+
     /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
     fn allows_body(
         &self,
@@ -124,6 +142,15 @@ impl Registry {
         match Envelope::decode(body) {
             Ok(Envelope::Open(open)) if open.kind == Permissions::KIND => may(Right::Manage, PATH),
             Ok(Envelope::Open(open)) if open.kind == REVOCATIONS => may(Right::Manage, &open.path),
+            Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
+                Commit::decode(&open.configuration).is_some_and(|commit| {
+                    let allows = |call: &Call, is_query| {
+                        self.allows_operation(&may, session, call.operation, is_query)
+                    };
+                    commit.queries().all(|query| allows(query, true))
+                        && commit.commands().all(|command| allows(command, false))
+                })
+            }
             Ok(Envelope::Open(open)) => {
                 may(self.right_to_create(&open), &open.path)
                     || (may(Right::Read, &open.path) && self.can_only_find(&open))
@@ -131,16 +158,10 @@ impl Registry {
             Ok(Envelope::Delete(delete)) => may(Right::Manage, &delete.path),
             Ok(Envelope::Exists(path)) => may(Right::Read, &path),
             Ok(Envelope::Operation(operation, _)) => {
-                // A client can guess the id of an instance whose opening is not applied yet. Its path is
-                // still unknown.
-                let Some(resource) = self.state.instance_of(session, operation.instance) else {
-                    return false;
-                };
-                // The reply only reports the deletion.
-                let Some(slot) = self.state.resources.get(&resource) else { return true };
-                let Some(kind) = self.kinds.get(slot.kind) else { return false };
-                let reads = is_query || kind.is_for_readers(operation.number);
-                may(if reads { Right::Read } else { kind.right }, &slot.path)
+                self.allows_operation(&may, session, operation, is_query)
+            }
+            Err(_) if let Some(reading) = Reading::decode(body) => {
+                reading.queries().all(|query| self.allows_operation(&may, session, query.operation, true))
             }
             // The leader leaves out the sessions that the client may not see.
             Err(_) if is_query && ListSessions::decode(body).is_some() => true,
@@ -213,7 +234,7 @@ impl Access for Registry {
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        if open.kind == REVOCATIONS {
+        if open.kind == REVOCATIONS || open.kind == transactions::LEVEL {
             return None;
         }
         let found = self.existing(&open);
@@ -229,7 +250,7 @@ impl Access for Registry {
 
     fn confine(&self, client: &str, command: &Bytes) -> Option<Bytes> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        if self.may(client, self.right_to_create(&open), &open.path) {
+        if open.kind == transactions::LEVEL || self.may(client, self.right_to_create(&open), &open.path) {
             return None;
         }
         Some(Envelope::Open(OpenResource { configuration: NO_CONFIGURATION, ..open }).encode())

@@ -196,6 +196,7 @@ pub(crate) struct Kind {
     pub(crate) close: Option<u16>,
     pub(crate) right: Right,
     for_readers: &'static [u16],
+    in_transactions: &'static [u16],
     pub(crate) is_removed_unused: bool,
     pub(crate) is_removed_unwritten: bool,
     pub(crate) keeps_configuration: bool,
@@ -217,6 +218,15 @@ impl Kind {
         self.close == Some(number) || self.for_readers.contains(&number)
     }
 
+    /// Returns whether a transaction may have this operation as a part.
+    pub(crate) fn is_for_transactions(&self, number: u16) -> bool {
+        if is_guarded(self.name) {
+            self.close != Some(number)
+        } else {
+            self.in_transactions.contains(&number)
+        }
+    }
+
     pub(crate) fn of<R: Resource>() -> Self {
         // A kind without operations has level 1, because kinds of level 0 can't be opened.
         let level = R::Operations::LEVEL.max(1);
@@ -234,6 +244,7 @@ impl Kind {
             close,
             right,
             for_readers,
+            in_transactions: R::OPERATIONS_IN_TRANSACTIONS,
             is_removed_unused,
             is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
             keeps_configuration: R::KEEPS_CONFIGURATION,
@@ -262,7 +273,7 @@ fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
     guarded(|| on_large_stack(exceeds)) != Ok(true)
 }
 
-fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
+pub(crate) fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
     let closes = R::Operations::CLOSE == Some(number);
     if closes || R::COMMANDS_THAT_FREE.contains(&number) || R::is_removal(number, body) {
         Growth::Frees

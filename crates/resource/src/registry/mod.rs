@@ -2,8 +2,8 @@
 //! session opens a resource, it gets an instance, which its operations name.
 
 mod access;
-mod digest;
-mod machine;
+pub(crate) mod digest;
+pub(crate) mod machine;
 mod participants;
 mod reconfiguration;
 mod sizes;
@@ -11,6 +11,7 @@ mod snapshot;
 pub(crate) mod state;
 pub(crate) mod stopped;
 mod troubles;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,8 +30,9 @@ use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
-    Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext,
-    ResourceParticipants, RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
+    Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, LEADERSHIPS,
+    QueryContext as EntryQueryContext, ResourceParticipants, RestoreError, Sizes, Slice, SnapshotSource,
+    StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
@@ -45,6 +47,7 @@ use crate::state::context::{Caller, CommandContext, QueryContext};
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, kind_name};
 use crate::state::size::StateSize;
+use crate::transaction::wire::{self as transactions, Reading};
 use crate::unwritten;
 
 /// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
@@ -76,6 +79,8 @@ pub struct Registry {
     is_before_clients: bool,
     /// Whether this registry stands for a version without the level [`REVOCATIONS`].
     is_before_revocations: bool,
+    /// Whether this registry stands for a version without transactions.
+    is_before_transactions: bool,
 }
 
 impl Registry {
@@ -109,6 +114,7 @@ impl Registry {
             self.is_before_event_room |= kind == EVENT_ROOM;
             self.is_before_clients |= kind == CLIENTS;
             self.is_before_revocations |= kind == REVOCATIONS;
+            self.is_before_transactions |= kind == transactions::LEVEL;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -129,6 +135,11 @@ impl Registry {
     /// Returns whether this registry offers the level at which operators revoke grants and end sessions.
     pub(crate) fn can_revoke(&self) -> bool {
         !self.is_before_revocations && !self.kinds.is_empty()
+    }
+
+    /// Returns whether this registry offers the level of transactions.
+    pub(crate) fn has_transactions(&self) -> bool {
+        !self.is_before_transactions && !self.kinds.is_empty()
     }
 
     pub(crate) fn open(
@@ -180,6 +191,14 @@ impl Registry {
         let instance = InstanceId(cx.index().0);
         self.state.add_instance(instance, Instance { session, resource, sharing: open.sharing });
         OpenReply::Opened { instance, resource }
+    }
+
+    /// Returns whether a name has a level, but is no kind and has no command. Its opening would stop all servers,
+    /// as if they lacked a kind (M2).
+    fn is_only_a_level(&self, name: &str) -> bool {
+        let is_level = [CLIENTS, DIGESTS, EVENT_ROOM, LEADERSHIPS, OVERSIZE].contains(&name)
+            || name.ends_with(&revision_of(""));
+        is_level && !self.kinds.contains_key(name)
     }
 
     fn closes(&self, kind: &str, number: u16) -> bool {
@@ -241,7 +260,12 @@ impl Registry {
         reply
     }
 
-    fn answer(&self, cx: &EntryQueryContext<'_>, operation: envelope::Operation, body: &Bytes) -> Reply {
+    pub(crate) fn answer(
+        &self,
+        cx: &EntryQueryContext<'_>,
+        operation: envelope::Operation,
+        body: &Bytes,
+    ) -> Reply {
         let envelope::Operation { instance, number } = operation;
         let EntryQueryContext { index, time, session, .. } = *cx;
         let Some(resource) = self.state.instance_of(session, instance) else {
@@ -341,6 +365,9 @@ impl StateMachine for Registry {
             Ok(Envelope::Open(open)) if self.is_order(cx, &open) => {
                 self.state.apply_order(cx, session, &open)
             }
+            Ok(Envelope::Open(open)) if self.is_transaction(cx, &open) => {
+                self.apply_transaction(cx, session, &open.configuration)
+            }
             Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
             Ok(Envelope::Operation(operation, body)) => {
                 self.command(cx, session, operation, &body, None).into_bytes()
@@ -363,6 +390,7 @@ impl StateMachine for Registry {
                 let slot = found.and_then(|resource| self.state.resources.get(resource));
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
+            Err(_) if let Some(reading) = Reading::decode(query) => self.answer_reading(cx, &reading),
             Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
             Err(_) if let Some(progress) = Progress::decode(query) => self.state.progress(&progress),
             Err(_) if let Some(list) = ListSizes::decode(query) => self.state.list_sizes(&list).encode(),
@@ -374,6 +402,10 @@ impl StateMachine for Registry {
 
     fn admits(&self, session: SessionId, command: &Bytes) -> bool {
         let (kind, number, body) = match Envelope::decode(command) {
+            Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
+                return self.admits_transaction(session, &open.configuration);
+            }
+            Ok(Envelope::Open(open)) if self.is_only_a_level(&open.kind) => return false,
             Ok(Envelope::Open(open)) => (self.kinds.get(open.kind.as_str()), None, open.configuration),
             Ok(Envelope::Operation(operation, body)) => {
                 let resource = self.state.instance_of(session, operation.instance);
@@ -388,7 +420,7 @@ impl StateMachine for Registry {
 
     fn serves_readers(&self, command: &Bytes) -> bool {
         match Envelope::decode(command) {
-            Ok(Envelope::Open(_)) => true,
+            Ok(Envelope::Open(open)) => open.kind != transactions::LEVEL,
             Ok(Envelope::Operation(envelope::Operation { instance, number }, _)) => {
                 let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
                 let slot = resource.and_then(|resource| self.state.resources.get(&resource));
@@ -451,6 +483,7 @@ impl StateMachine for Registry {
             (wire::LEVEL, self.can_ask_locks()),
             (unwritten::LEVEL, self.can_remove_unwritten()),
             (REVOCATIONS, self.can_revoke()),
+            (transactions::LEVEL, self.has_transactions()),
         ];
         for (feature, is_offered) in features {
             if is_offered {

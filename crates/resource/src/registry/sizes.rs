@@ -20,6 +20,7 @@ use super::stopped::guarded;
 use crate::fencing::wire;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
+use crate::transaction::wire as transactions;
 use crate::unwritten;
 
 /// Bytes of a resource in a snapshot, beside its path, its kind and its state.
@@ -172,7 +173,12 @@ impl Registry {
     }
 
     /// Returns `None` if the operation finds no resource.
-    fn growth_by_operation(&self, session: SessionId, operation: Operation, body: Bytes) -> Option<Growth> {
+    pub(crate) fn growth_by_operation(
+        &self,
+        session: SessionId,
+        operation: Operation,
+        body: Bytes,
+    ) -> Option<Growth> {
         let resource = self.state.instance_of(session, operation.instance)?;
         let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
         let (number, body) = wire::innermost(operation.number, body);
@@ -193,6 +199,9 @@ impl Sizes for Registry {
 
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth {
         let known = match Envelope::decode(command) {
+            Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
+                Some(self.growth_by_transaction(session, &open.configuration))
+            }
             Ok(Envelope::Open(open)) => self.growth_by_opening(command, &open),
             Ok(Envelope::Operation(operation, body)) => self.growth_by_operation(session, operation, body),
             Ok(Envelope::Delete(_) | Envelope::Exists(_)) | Err(_) => None,

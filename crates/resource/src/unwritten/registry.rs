@@ -48,6 +48,11 @@ impl Unwritten {
         self.resources.remove(&resource);
     }
 
+    /// Lets a resource count as unwritten again, because its first write was undone.
+    pub(crate) fn restore(&mut self, resource: ResourceId) {
+        self.resources.insert(resource, ());
+    }
+
     /// Notes that a client has deleted a resource, so that its handles do not create it again.
     pub(crate) fn note_deletion(&mut self, resource: ResourceId) {
         if self.is_announced {

@@ -6,6 +6,7 @@
 pub(crate) mod completion;
 pub mod core;
 pub(crate) mod locals;
+pub mod marks;
 pub(crate) mod outcome;
 pub(crate) mod recovery;
 pub(crate) mod session;

@@ -13,12 +13,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::client::completion::Completion;
 use crate::client::core::{Core, Input, Output};
+use crate::client::marks;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
 
@@ -60,6 +61,25 @@ struct Inner {
     driver_stopped: bool,
     /// The latest reason why a server could not be used.
     last_failure: String,
+}
+
+impl Inner {
+    /// Gives an event to the sinks of its instance. Moves the sinks that panic to `panicked`.
+    fn deliver(
+        &mut self,
+        instance: InstanceId,
+        index: Index,
+        body: &Bytes,
+        panicked: &mut Vec<(u64, EventSink)>,
+    ) {
+        // An instance has no sink after its handle was dropped.
+        let Some(sinks) = self.sinks.get_mut(&instance) else { return };
+        // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and not the
+        // session.
+        let panics =
+            |(_, sink): &mut (u64, EventSink)| catch_unwind(AssertUnwindSafe(|| sink(index, body))).is_err();
+        panicked.extend(sinks.extract_if(.., panics));
+    }
 }
 
 /// When the driver must take its next turn.
@@ -129,7 +149,8 @@ impl SharedCore {
         let mut panicked = Vec::new();
         let mut inner = self.lock();
         let mut rest = Vec::new();
-        for output in outputs {
+        let mut outputs = outputs.into_iter().peekable();
+        while let Some(output) = outputs.next() {
             match output {
                 Output::Completed(sequence, result) => {
                     if let Some(completer) = inner.commands.remove(&sequence) {
@@ -142,14 +163,19 @@ impl SharedCore {
                     }
                 }
                 Output::Event { instance, index, body } => {
-                    // An instance has no sink after its handle was dropped.
-                    let Some(sinks) = inner.sinks.get_mut(&instance) else { continue };
-                    // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and
-                    // not the session.
-                    let panics = |(_, sink): &mut (u64, EventSink)| {
-                        catch_unwind(AssertUnwindSafe(|| sink(index, &body))).is_err()
-                    };
-                    panicked.extend(sinks.extract_if(.., panics));
+                    let is_of_entry =
+                        |next: &Output| matches!(next, Output::Event { index: of, .. } if *of == index);
+                    if !outputs.peek().is_some_and(is_of_entry) {
+                        inner.deliver(instance, index, &body, &mut panicked);
+                        continue;
+                    }
+                    let mut events = vec![(instance, body)];
+                    while let Some(Output::Event { instance, body, .. }) = outputs.next_if(is_of_entry) {
+                        events.push((instance, body));
+                    }
+                    for (instance, body) in marks::around(events) {
+                        inner.deliver(instance, index, &body, &mut panicked);
+                    }
                 }
                 // Reported without the lock, because a task that waits for a state may call the session while
                 // it holds the lock of that state.

@@ -15,6 +15,9 @@ pub const EVENT_ROOM: &str = "(event room)";
 /// Replicas keep them once all members can.
 pub const CLIENTS: &str = "(clients)";
 
+/// Pseudo kind by which servers announce that they can apply transactions.
+pub const TRANSACTIONS: &str = "(transactions)";
+
 /// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind
 /// must not be created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

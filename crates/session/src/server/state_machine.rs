@@ -30,6 +30,9 @@ const EVENT_CHARGE: u64 = 32;
 /// The rest of the frame is for the empty ones. All replicas must decide alike, so the value never changes.
 const FULL_FRAME: u64 = limits::EVENT_BYTES as u64 - (64 << 10);
 
+/// Bytes of a frame that [`Context::exceeds_a_frame`] keeps free. The value never changes either.
+const FRAME_RESERVE: u64 = 1 << 10;
+
 /// The receivers of an event.
 type Receivers = Vec<(SessionId, InstanceId)>;
 
@@ -467,6 +470,19 @@ impl<'a> Context<'a> {
     /// Returns the bytes of the bodies of all events that the current entry has published so far.
     pub fn published_bytes(&mut self) -> u64 {
         self.tally.bodies(&self.published.events)
+    }
+
+    /// Returns whether the events of the current entry so far exceed the frame of a session. That would end
+    /// the session.
+    pub fn exceeds_a_frame(&mut self) -> bool {
+        let frame = if self.level(EVENT_ROOM) > 0 { limits::ROOM_FRAME_BYTES } else { limits::EVENT_BYTES };
+        self.tally.is_any_above(frame as u64 - FRAME_RESERVE, &self.published.events)
+    }
+
+    /// Returns the context for a query of `session` that is evaluated within the current entry.
+    #[must_use]
+    pub fn for_query(&self, session: SessionId) -> QueryContext<'a> {
+        QueryContext { index: self.index, time: self.time, session, levels: self.levels }
     }
 
     /// Returns the events of earlier entries that a session has not acknowledged, according to the log. All

@@ -47,13 +47,26 @@ impl Tally {
             // No session gets more than the whole entry has.
             return BTreeSet::new();
         }
+        self.count_by_session(events);
+        let is_above =
+            |(session, bytes): &(SessionId, u64)| self.by_session.get(session).unwrap_or(&0) + bytes > most;
+        shares(next).into_iter().filter(is_above).map(|(session, _)| session).collect()
+    }
+
+    /// Returns whether a session has more than `most` bytes of events.
+    pub(crate) fn is_any_above(&mut self, most: u64, events: &[Publication]) -> bool {
+        if self.bodies(events) + self.charges <= most {
+            return false;
+        }
+        self.count_by_session(events);
+        self.by_session.values().any(|bytes| *bytes > most)
+    }
+
+    fn count_by_session(&mut self, events: &[Publication]) {
         for (session, bytes) in events[self.counted_by_session..].iter().flat_map(shares) {
             *self.by_session.entry(session).or_default() += bytes;
         }
         self.counted_by_session = events.len();
-        let is_above =
-            |(session, bytes): &(SessionId, u64)| self.by_session.get(session).unwrap_or(&0) + bytes > most;
-        shares(next).into_iter().filter(is_above).map(|(session, _)| session).collect()
     }
 }
 

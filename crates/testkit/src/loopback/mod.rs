@@ -305,10 +305,10 @@ impl World {
             let Some(client) = client else { continue };
             for (index, event) in self.table.events(*session, client.delivered) {
                 client.delivered = index;
-                for (instance, body) in &event.parts {
-                    let body = &event.bodies[*body as usize];
-                    let meant = client.sinks.values_mut().filter(|(meant, _)| meant == instance);
-                    meant.for_each(|(_, sink)| sink(index, body));
+                let parts = event.parts.iter().map(|(to, body)| (*to, event.bodies[*body as usize].clone()));
+                for (instance, body) in atomix_session::marks::around(parts.collect()) {
+                    let meant = client.sinks.values_mut().filter(|(meant, _)| *meant == instance);
+                    meant.for_each(|(_, sink)| sink(index, &body));
                 }
             }
             let backlog = self.table.backlog(*session, Index::ZERO);

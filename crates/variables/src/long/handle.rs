@@ -20,7 +20,7 @@ use super::state::Long;
 pub struct DistributedLong {
     handle: Handle<Long>,
     /// The handle for commands that change the number. It may be fenced.
-    writer: Handle<Long>,
+    pub(super) writer: Handle<Long>,
     consistency: Consistency,
 }
 

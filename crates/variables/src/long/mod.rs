@@ -15,7 +15,9 @@ pub mod op;
 mod state;
 #[cfg(test)]
 mod tests;
+mod within;
 
 pub use self::handle::DistributedLong;
 pub use self::op::Overflow;
 pub use self::state::Long;
+pub use self::within::LongWithin;

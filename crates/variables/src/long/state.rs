@@ -21,6 +21,7 @@ impl Resource for Long {
     const COMMANDS_THAT_FREE: &'static [u16] = &[Unwatch::NUMBER];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
+    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[Add::NUMBER, Set::NUMBER, Get::NUMBER];
     type Operations = LongOperations;
     type Configuration = ();
     type Event = LongEvent;

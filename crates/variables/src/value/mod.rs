@@ -35,4 +35,5 @@ mod tests;
 pub use self::error::ValueError;
 pub use self::handle::DistributedValue;
 pub use self::handle::values::Values;
+pub use self::handle::within::ValueWithin;
 pub use self::state::Value;

@@ -36,6 +36,8 @@ impl Resource for Value {
         &[Unwatch::NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, EndTurn::NUMBER];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
+    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] =
+        &[Set::NUMBER, SetKeeping::NUMBER, Get::NUMBER, Set::FENCED_NUMBER, SetKeeping::FENCED_NUMBER];
     type Operations = ValueOperations;
     type Configuration = ();
     type Event = ValueEvent;

@@ -46,6 +46,18 @@ impl Resource for MapState {
         Unwatch::NUMBER,
     ];
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
+    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[
+        Put::NUMBER,
+        Remove::NUMBER,
+        Clear::NUMBER,
+        Get::NUMBER,
+        ContainsKey::NUMBER,
+        Len::NUMBER,
+        Entries::NUMBER,
+        Put::FENCED_NUMBER,
+        Remove::FENCED_NUMBER,
+        Clear::FENCED_NUMBER,
+    ];
     type Operations = MapOperations;
     type Configuration = ();
     type Event = MapEvent;

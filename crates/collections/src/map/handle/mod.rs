@@ -13,6 +13,7 @@ pub(super) mod read;
 mod ttl;
 pub(super) mod view;
 mod watch;
+pub(super) mod within;
 
 use std::borrow::Borrow;
 use std::fmt;

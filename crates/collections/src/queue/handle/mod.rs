@@ -5,6 +5,7 @@ pub(super) mod schedule;
 pub(super) mod taken;
 pub(super) mod tasks;
 pub(super) mod watch;
+pub(super) mod within;
 pub(super) mod worker;
 
 use std::borrow::Borrow;
@@ -27,6 +28,7 @@ use serde::de::DeserializeOwned;
 use self::taken::{Lease, Taken};
 use self::tasks::survey;
 use self::watch::QueueStream;
+use self::within::Completion;
 use super::error::QueueError;
 use super::op::{
     Clear, Contains, Given, Inspect, Inspection, Item, Overview, Peek, Pop, Push, Remove, Returned, Take,
@@ -236,9 +238,10 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         let taking = self.queue.request_from(location, &Take { wait }, until);
         async move {
             match taking.await? {
-                (hold, Given::Item(Item { value, attempts, returned })) => {
-                    Ok((Lease { queue, writer, hold, attempts, returned }, value))
-                }
+                (hold, Given::Item(Item { value, attempts, returned })) => Ok((
+                    Lease { queue, writer, hold, attempts, returned, completion: Completion::default() },
+                    value,
+                )),
                 (_, Given::Outcome(_)) => Err(ResourceError::Undecodable.into()),
             }
         }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::grant::{Hold, Lost, Requests};
-use atomix_resource::{Apply, Call, Handle, Joinable, Operation, ResourceError};
+use atomix_resource::{Apply, Call, Handle, Joinable, Operation, ResourceError, Transaction};
 
+use super::within::{Completion, TakenWithin};
 use crate::queue::error::QueueError;
 use crate::queue::op::{Done, Leave, Returned};
 use crate::queue::state::Queue;
@@ -30,6 +31,7 @@ pub(super) struct Lease {
     pub(super) hold: Hold,
     pub(super) attempts: u32,
     pub(super) returned: Option<Returned>,
+    pub(super) completion: Completion,
 }
 
 impl Lease {
@@ -43,9 +45,13 @@ impl Lease {
     where
         Queue: Apply<O>,
     {
+        Ok(self.in_its_session(handle)?.reserved().command(command))
+    }
+
+    fn in_its_session(&self, handle: &Handle<Queue>) -> Result<Handle<Queue>, ResourceError> {
         let present = handle.pinned();
         if Arc::ptr_eq(present.session(), self.hold.session()) {
-            Ok(present.reserved().command(command))
+            Ok(present)
         } else {
             Err(present.session_ended())
         }
@@ -58,7 +64,7 @@ impl Lease {
             // After an error, dropping the hold returns the item, unless it was done.
             let (_, is_done) = done?.await?;
             self.hold.ended();
-            Ok(is_done)
+            Ok(is_done || self.completion.is_done())
         }
     }
 
@@ -87,6 +93,15 @@ impl<T> Taken<T> {
     /// *not done*: the item returns to its place. *unknown*: it was removed, or returns.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.lease.done()
+    }
+
+    /// Returns this item as a part of a [transaction](atomix_resource::transaction), which can remove it from
+    /// the queue. Keep the item until the commit has returned.
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TakenWithin<'a> {
+        let Lease { writer, hold, completion, .. } = &self.lease;
+        let queue = self.lease.in_its_session(writer).map_err(|ended| (writer, ended));
+        TakenWithin { transaction, queue, request: hold.request(), completion }
     }
 
     /// Returns the item to its place, as a failed attempt.

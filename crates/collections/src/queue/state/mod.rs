@@ -116,6 +116,14 @@ impl Resource for Queue {
     const NOTES_CLOSING: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] =
         &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Done::NUMBER, Fail::NUMBER];
+    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[
+        op::Enqueue::NUMBER,
+        op::Pop::NUMBER,
+        Done::NUMBER,
+        op::Cancel::NUMBER,
+        op::Peek::NUMBER,
+        op::Inspect::NUMBER,
+    ];
     type Operations = QueueOperations;
     type Configuration = Option<QueueSettings>;
     type Event = QueueEvent;

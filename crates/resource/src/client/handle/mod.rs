@@ -10,19 +10,16 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::panic::Location;
 use std::sync::Arc;
-use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
-use atomix_session::{
-    CallKind, Guard, GuardOrigin, NotDone, RecoveringSession, Session, SessionError, Subscription,
-};
+use atomix_session::{CallKind, Guard, GuardOrigin, NotDone, RecoveringSession, Session, Subscription};
 use bytes::Bytes;
 
-pub(crate) use self::sending::is_between_sessions;
 use self::sending::submit;
+pub(crate) use self::sending::{delivered, is_between_sessions, refusal};
 use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
 use super::opening::{LEVEL_TIMEOUT, Opening};
@@ -31,9 +28,6 @@ use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
-
-/// Pause before a query is sent again that was refused.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// A typed handle that users call, such as `DistributedMap`. It wraps a [`Handle`].
 pub trait ResourceHandle: Sized {
@@ -331,23 +325,8 @@ impl<R: Resource> Handle<R> {
         let call = self.command(command);
         async move {
             let (index, reply) = call.await?;
-            let instance = instance_ref.current();
-            let session = &instance.session;
-            loop {
-                let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
-                match query.of(client.clone()).await {
-                    Ok(outcome) if outcome.body == Delivered::answer() => return Ok((index, reply)),
-                    Ok(_) => {
-                        return Err(ResourceError::Unconfirmed("a server has an earlier version".into()));
-                    }
-                    // A client that does not answer may take longer than a query may.
-                    Err(SessionError::NotDone(NotDone::TimedOut)) => {}
-                    Err(SessionError::NotDone(NotDone::Busy)) => {
-                        session.sleep_until(session.now() + PAUSE).await;
-                    }
-                    Err(error) => return Err(ResourceError::Unconfirmed(error.to_string())),
-                }
-            }
+            delivered(&*instance_ref.current().session, client, index).await?;
+            Ok((index, reply))
         }
     }
 

@@ -1,8 +1,11 @@
 //! How an operation gets to a session: at once, or in the next session if calls wait for a recovery.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{self, Envelope};
+use atomix_protocol::question::Delivered;
 use atomix_protocol::{Index, InstanceId, Sequence};
 use atomix_session::{
     CallKind, Completion, NotDone, Outcome, RecoveringSession, Session, SessionError, Subscription,
@@ -15,8 +18,13 @@ use crate::client::call::{Call, deleted};
 use crate::client::instance::{Absence, InstanceRef, OpenInstance};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
+use crate::fencing::FencingToken;
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
+use crate::transaction::Target;
+
+/// Pause before a query is sent again that was refused.
+const PAUSE: Duration = Duration::from_millis(100);
 
 impl<R: Resource> Handle<R> {
     /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties
@@ -96,6 +104,22 @@ impl<R: Resource> Handle<R> {
         })
     }
 
+    /// Returns what a transaction keeps of this handle.
+    pub(crate) fn target(&self) -> Target {
+        Target {
+            instance: self.instance_ref.clone(),
+            client: self.client.clone(),
+            is_patient: self.patient_client().is_some(),
+            path: self.path.clone(),
+            kind: R::KIND,
+        }
+    }
+
+    /// Returns the token that the commands of this handle carry.
+    pub(crate) fn fence(&self) -> Option<FencingToken> {
+        self.fence
+    }
+
     pub(super) fn encode<O: Operation>(
         &self,
         instance: InstanceId,
@@ -167,7 +191,7 @@ fn head<O: Operation>(instance: InstanceId) -> Bytes {
 }
 
 /// Returns the outcome of each operation, if the session could not open the resource.
-fn refusal(instance: &OpenInstance) -> Option<Completion> {
+pub(crate) fn refusal(instance: &OpenInstance) -> Option<Completion> {
     Some(Completion::ready(match instance.absence? {
         Absence::Deleted => Ok(deleted()),
         Absence::Denied(why) => Err(SessionError::NotDone(why)),
@@ -181,6 +205,25 @@ pub(super) fn submit(
     numbered: &mut dyn FnMut(Sequence),
 ) -> Completion {
     if is_reserved { session.submit_reserved(command, numbered) } else { session.submit(command, numbered) }
+}
+
+/// Waits until all live clients have the events of the entry at `index`.
+pub(crate) async fn delivered(
+    session: &dyn Session,
+    client: Option<Arc<RecoveringSession>>,
+    index: Index,
+) -> Result<(), ResourceError> {
+    loop {
+        let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
+        match query.of(client.clone()).await {
+            Ok(outcome) if outcome.body == Delivered::answer() => return Ok(()),
+            Ok(_) => return Err(ResourceError::Unconfirmed("a server has an earlier version".into())),
+            // A client that does not answer may take longer than a query may.
+            Err(SessionError::NotDone(NotDone::TimedOut)) => {}
+            Err(SessionError::NotDone(NotDone::Busy)) => session.sleep_until(session.now() + PAUSE).await,
+            Err(error) => return Err(ResourceError::Unconfirmed(error.to_string())),
+        }
+    }
 }
 
 /// Returns whether a call was not done because its session has ended.

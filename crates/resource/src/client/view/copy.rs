@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use atomix_protocol::{Index, limits};
+use atomix_session::{Subscription, marks};
+use bytes::Bytes;
 use imbl::OrdMap;
 use tokio::sync::watch;
 
 use super::{Content, Fact, ViewChange};
+use crate::client::handle::Handle;
 use crate::client::stream::Feed;
 use crate::error::ResourceError;
+use crate::state::resource::Resource;
 
 /// Most bytes that the changes of one clearing or one read count for in a stream. So they alone never make it
 /// lag.
@@ -148,8 +152,8 @@ impl<R: Content> LocalCopy<R> {
         self.status.send_modify(|status| status.freshness = freshness);
     }
 
-    /// Handles an event of the watch with this number. `bytes` is its length.
-    fn event(&mut self, number: u64, index: Index, event: Result<R::Event, ResourceError>, bytes: usize) {
+    /// Handles an event of the watch with this number.
+    fn event(&mut self, number: u64, (index, event, bytes): Received<R>) {
         match event.map(R::told) {
             Ok(Fact::Is(key, value)) => match self.reading.get_mut(&number) {
                 Some(reported) => {
@@ -227,15 +231,57 @@ fn bytes_of<R: Content>(change: &ViewChange<R::Key, R::Value>) -> usize {
     change.before.iter().chain(&change.now).map(|value| R::bytes(&change.key, value)).sum()
 }
 
+/// An event with its index and its length.
+type Received<R> = (Index, Result<<R as Resource>::Event, ResourceError>, usize);
+
 /// Receives the events of one watch. It is dropped when its session has ended.
 pub(super) struct Sink<R: Content> {
-    pub(super) copy: Arc<Mutex<LocalCopy<R>>>,
-    pub(super) number: u64,
+    copy: Arc<Mutex<LocalCopy<R>>>,
+    number: u64,
+    /// The events of a log entry that has several, until the last one has arrived.
+    entry: Mutex<Option<Vec<Received<R>>>>,
 }
 
 impl<R: Content> Sink<R> {
-    pub(super) fn receive(&self, index: Index, event: Result<R::Event, ResourceError>, bytes: usize) {
-        locked(&self.copy).event(self.number, index, event, bytes);
+    /// Passes the events of a handle to the watch with this number.
+    pub(super) fn subscribe(handle: &Handle<R>, copy: Arc<Mutex<LocalCopy<R>>>, number: u64) -> Subscription {
+        let sink = Arc::new(Sink { copy, number, entry: Mutex::default() });
+        // Only the events keep the sink, so it goes if their decoding panics.
+        let of_marks = Arc::downgrade(&sink);
+        let receive_mark = move |_: Index, mark: &Bytes| {
+            if let Some(sink) = of_marks.upgrade() {
+                sink.receive_mark(mark);
+            }
+        };
+        let instance = handle.open_instance();
+        let marks = instance.session.events(marks::address(instance.id), Box::new(receive_mark));
+        let events = handle.sized_events(move |index, event, bytes| sink.receive((index, event, bytes)));
+        Subscription::new(move || drop((events, marks)))
+    }
+
+    fn receive(&self, received: Received<R>) {
+        match &mut *self.entry.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(events) => events.push(received),
+            None => locked(&self.copy).event(self.number, received),
+        }
+    }
+
+    /// Applies the events of an entry under one lock, so that no reader sees a part of a transaction.
+    fn receive_mark(&self, mark: &Bytes) {
+        let mut entry = self.entry.lock().unwrap_or_else(PoisonError::into_inner);
+        if mark == marks::BEGIN {
+            *entry = Some(Vec::new());
+            return;
+        }
+        let mut events = entry.take().unwrap_or_default();
+        if events.iter().any(|(_, event, _)| event.is_err()) {
+            // The entry is incomplete.
+            events.retain(|(_, event, _)| event.is_err());
+        }
+        let mut copy = locked(&self.copy);
+        for received in events {
+            copy.event(self.number, received);
+        }
     }
 }
 

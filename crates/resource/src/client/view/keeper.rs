@@ -139,8 +139,7 @@ impl<R: Content> Keeper<R> {
     /// Reads the content. The copy is exact afterwards, unless events were missing meanwhile.
     async fn read_once(&self, handle: &Handle<R>) -> Result<(), ResourceError> {
         let number = self.copy().begin_read();
-        let sink = Sink { copy: self.copy.clone(), number };
-        let events = handle.sized_events(move |index, event, bytes| sink.receive(index, event, bytes));
+        let events = Sink::subscribe(handle, self.copy.clone(), number);
         let (registered, call) = Watch::begin::<R, _, R::Unwatch>(handle, &R::watch(), events);
         let (since, _) = call.await?;
         self.copy().registered(number, since);

@@ -94,6 +94,18 @@ impl<K: TableKind> Resource for Table<K> {
     ];
     const IS_REMOVED_UNWRITTEN: bool = true;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
+    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[
+        Write::NUMBER,
+        WriteKeeping::NUMBER,
+        Clear::NUMBER,
+        Get::NUMBER,
+        Contains::NUMBER,
+        Len::NUMBER,
+        Range::NUMBER,
+        Write::FENCED_NUMBER,
+        WriteKeeping::FENCED_NUMBER,
+        Clear::FENCED_NUMBER,
+    ];
     type Operations = TableOperations;
     type Configuration = ();
     type Event = MapEvent;

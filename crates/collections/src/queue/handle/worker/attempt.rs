@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::{Handle, Index, Joinable, Sequence};
+use atomix_resource::{Handle, Index, Joinable, Sequence, Transaction};
 use tokio::sync::watch;
 
 use crate::queue::error::QueueError;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
+use crate::queue::handle::within::{Completion, TakenWithin};
 use crate::queue::op::{Extend, Ticket};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
@@ -44,6 +45,7 @@ pub(super) struct Inner {
     pub(super) ticket: Ticket,
     /// `None` if no [`Worker`](super::Worker) runs the attempt.
     pub(super) phase: Option<watch::Receiver<Phase>>,
+    pub(super) completion: Completion,
 }
 
 /// How far a worker is on its way to a stop.
@@ -105,6 +107,27 @@ impl Attempt {
     /// *not done*; *unknown*.
     pub fn extend(&self, by: Duration) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
         self.0.queue.reserved().command(&Extend { request: self.0.request, by_ms: milliseconds(by) }).reply()
+    }
+
+    /// Returns this attempt as a part of a [transaction](atomix_resource::transaction), which can complete the
+    /// task. So a handler records its result exactly once.
+    ///
+    /// ```
+    /// # use atomix_collections::queue::{Attempt, Failure};
+    /// # use atomix_collections::DistributedMap;
+    /// # use atomix_resource::Transaction;
+    /// async fn square(n: u64, attempt: Attempt, squares: &DistributedMap<u64, u64>) -> Result<(), Failure> {
+    ///     let txn = Transaction::new();
+    ///     squares.within(&txn).put(&n, &(n * n));
+    ///     attempt.within(&txn).done();
+    ///     txn.commit().await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TakenWithin<'a> {
+        let Inner { queue, request, completion, .. } = &*self.0;
+        TakenWithin { transaction, queue: Ok(queue.clone()), request: *request, completion }
     }
 
     /// Returns whether the worker was asked to [stop](crate::queue::Worker::run_until).

@@ -1,6 +1,7 @@
 //! A worker's right to one task: requesting it, running a handler under it, and reporting the result.
 
 use std::any::type_name;
+use std::future::ready;
 use std::panic::{Location, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use super::calling::unless_panic;
 use super::failure::Failure;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
+use crate::queue::handle::within::Completion;
 use crate::queue::op::{Claim, Done, Fail, Given, Leave, Reader, Retry, Returned};
 use crate::queue::state::Queue;
 
@@ -63,8 +65,14 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             if !Arc::ptr_eq(present.session(), hold.session()) {
                 return Err(queue.handle().session_ended().into());
             }
-            let inner =
-                Inner { queue: present, request: hold.request(), number: item.attempts, ticket, phase };
+            let inner = Inner {
+                queue: present,
+                request: hold.request(),
+                number: item.attempts,
+                ticket,
+                phase,
+                completion: Completion::default(),
+            };
             Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)) })
         }
     }
@@ -163,7 +171,11 @@ impl TaskClaim {
 
     /// Immediately reports a result.
     pub(super) fn report(self, result: Result<(), Failure>) -> Report {
-        let Inner { queue, request, .. } = &*self.attempt.0;
+        let Inner { queue, request, completion, .. } = &*self.attempt.0;
+        if completion.is_done() {
+            self.hold.ended();
+            return Box::pin(ready(Ok(true)));
+        }
         let call = match result {
             Ok(()) => queue.reserved().command(&Done { request: *request }),
             Err(failure) => queue.reserved().command(&self.failing(failure)),

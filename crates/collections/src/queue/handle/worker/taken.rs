@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::{Denied, Lost, Refusal, Wait};
-use atomix_resource::{Joinable, LocalTime};
+use atomix_resource::{Joinable, LocalTime, Transaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,6 +16,7 @@ use super::claim::{Claimant, TaskClaim};
 use super::failure::Failure;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
+use crate::queue::handle::within::TakenWithin;
 use crate::queue::settings::milliseconds;
 
 /// A task that this program has [taken](DistributedTaskQueue::take). It dereferences to the task.
@@ -42,7 +43,10 @@ impl ClaimGuard {
 
 impl Drop for ClaimGuard {
     fn drop(&mut self) {
-        if let Some(claimed) = self.0.take() {
+        let Some(claimed) = self.0.take() else { return };
+        if claimed.attempt.0.completion.is_done() {
+            claimed.hold.ended();
+        } else {
             let fail = claimed.failing(Failure::new("the program has dropped the task without a result"));
             claimed.attempt.0.queue.command_detached(&fail);
         }
@@ -132,6 +136,13 @@ impl<T> TakenTask<T> {
     #[must_use]
     pub fn attempt(&self) -> &Attempt {
         &self.claim.get().attempt
+    }
+
+    /// Returns this task as a part of a [transaction](atomix_resource::transaction), which can complete it. Keep
+    /// the task until the commit has returned.
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TakenWithin<'a> {
+        self.attempt().within(transaction)
     }
 
     /// Removes the task from the queue. Returns `false` if this client had lost it. The report takes effect

@@ -1,0 +1,375 @@
+//! A map as a part of a transaction.
+
+mod backend;
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use atomix_resource::encoding::{decode_value, encode_value};
+use atomix_resource::{Index, Lifetime, ResourceError, Transaction, TransactionError, Version, Versioned};
+use bytes::Bytes;
+use futures_util::future::Either;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::backend::{Backend, Overlay};
+use super::range::{KeyRange, Read};
+use super::read::read_pair;
+use super::{DistributedMap, example};
+use crate::map::error::read_entry;
+use crate::map::table::op::{Entry, Write};
+use crate::map::table::{Span, When};
+
+impl<K, V> DistributedMap<K, V> {
+    /// Returns this map as a part of a [transaction](atomix_resource::transaction). Its writes have the time to
+    /// live of this handle. If the handle is fenced, they require that the guard is held.
+    ///
+    #[doc = example!(r#"
+# use atomix_resource::Transaction;
+// A builder needs one round trip.
+let txn = Transaction::new();
+map.within(&txn).require_absent("ada").put("ada", &100);
+txn.commit().await?;
+
+// A closure reads, decides and writes. It runs again after a conflict.
+Transaction::run(async |txn| {
+    let map = map.within(&txn);
+    let ada = map.get("ada").await?.unwrap_or(0);
+    let bob = map.get("bob").await?.unwrap_or(0);
+    if ada >= 30 {
+        map.put("ada", &(ada - 30)).put("bob", &(bob + 30));
+    }
+    Ok(())
+})
+.await?;
+assert_eq!(map.get("bob").await?, Some(30));
+"#)]
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> MapWithin<'a, K, V> {
+        MapWithin { map: self, backend: Backend::new(&self.backend, transaction) }
+    }
+}
+
+/// A map as a part of a [transaction](atomix_resource::transaction). [`DistributedMap::within`] returns it.
+///
+/// Reads see the earlier writes of their transaction. Conditions are about the map before the transaction. If
+/// a condition or a write fails, the commit returns the error.
+pub struct MapWithin<'a, K, V> {
+    map: &'a DistributedMap<K, V>,
+    backend: Backend<'a>,
+}
+
+/// Reads. Each fails as [`Transaction::commit`] does, or if an entry does not decode.
+impl<'a, K, V> MapWithin<'a, K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Returns the value of a key.
+    pub fn get<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<Option<V>, TransactionError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let entry = self.entry("get", key, true);
+        async move { Ok(entry.await?.map(|entry| entry.value)) }
+    }
+
+    /// Returns the value that a key had before the transaction, with its version.
+    pub fn get_versioned<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<Option<Versioned<V>>, TransactionError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.entry("get_versioned", key, false)
+    }
+
+    /// Returns whether a key is present. A change of only its value is no conflict.
+    pub fn contains_key<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<bool, TransactionError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.contains("contains_key", self.map.backend.encoding().key(key))
+    }
+
+    /// Returns the number of keys.
+    pub fn len(&self) -> impl Future<Output = Result<u64, TransactionError>> + Send + use<K, V> {
+        let Overlay { is_cleared, writes } = self.backend.overlay(|overlay| overlay.clone());
+        let now = writes.values().flatten().count() as u64;
+        let before = (!is_cleared).then(|| {
+            let written: Vec<_> = writes.into_keys().map(|key| self.backend.contains("len", key)).collect();
+            (self.backend.len(), written)
+        });
+        async move {
+            let Some((len, written)) = before else { return Ok(now) };
+            let mut len = len.await? + now;
+            for was_present in written {
+                len -= u64::from(was_present.await?);
+            }
+            Ok(len)
+        }
+    }
+
+    /// Returns whether the map has no keys.
+    pub fn is_empty(&self) -> impl Future<Output = Result<bool, TransactionError>> + Send + use<K, V> {
+        let len = self.len();
+        async move { Ok(len.await? == 0) }
+    }
+
+    /// Returns all entries, in the order of their keys.
+    pub fn entries(
+        &self,
+    ) -> impl Future<Output = Result<Vec<(K, V)>, TransactionError>> + Send + use<'a, K, V> {
+        self.of_span("entries", Ok(Span::default()), read_pair)
+    }
+
+    /// Returns the entries of a range, in the order of their keys. Each change within the range is a conflict,
+    /// also a new key.
+    pub fn range<R: KeyRange>(
+        &self,
+        keys: R,
+    ) -> impl Future<Output = Result<Vec<(K, V)>, TransactionError>> + Send + use<'a, K, V, R> {
+        self.of_span("range", keys.span(), read_pair)
+    }
+
+    fn entry<Q: Serialize + ?Sized>(
+        &self,
+        method: &'static str,
+        key: &Q,
+        sees_writes: bool,
+    ) -> impl Future<Output = Result<Option<Versioned<V>>, TransactionError>> + Send + use<K, V, Q> {
+        let encoding = self.map.backend.encoding();
+        let source = encoding.key(key).map_err(|error| self.backend.fail(method, error)).map(|key| {
+            let source = match self.backend.overlay(|overlay| overlay.get(&key)).filter(|_| sees_writes) {
+                Some(written) => Either::Left(written.map(unwritten)),
+                None => Either::Right(self.backend.get(method, key.clone())),
+            };
+            (key, source)
+        });
+        async move {
+            let (key, source) = source?;
+            let decode = move |entry: Option<Entry>| {
+                let Some(entry) = entry else { return Ok(None) };
+                let value = read_entry(encoding, &key, &entry);
+                value.map(|value| Some(Versioned { value, version: entry.version.into() }))
+            };
+            match source {
+                Either::Left(written) => Ok(decode(written).map_err(declined)?),
+                Either::Right(read) => read.and_then(decode).await,
+            }
+        }
+    }
+
+    pub(crate) fn contains(
+        &self,
+        method: &'static str,
+        key: Result<Bytes, ResourceError>,
+    ) -> impl Future<Output = Result<bool, TransactionError>> + Send + use<K, V> {
+        let source = key.map_err(|error| self.backend.fail(method, error)).map(|key| {
+            match self.backend.overlay(|overlay| overlay.get(&key)) {
+                Some(written) => Either::Left(written.is_some()),
+                None => Either::Right(self.backend.contains(method, key)),
+            }
+        });
+        async move {
+            match source? {
+                Either::Left(is_present) => Ok(is_present),
+                Either::Right(read) => read.await,
+            }
+        }
+    }
+
+    /// Returns what `read` makes of the entries of a range.
+    pub(crate) fn of_span<T>(
+        &self,
+        method: &'static str,
+        span: Result<Span, ResourceError>,
+        read: Read<T>,
+    ) -> impl Future<Output = Result<Vec<T>, TransactionError>> + Send + use<'a, K, V, T> {
+        let backend = self.backend.clone();
+        let encoding = self.map.backend.encoding();
+        let Overlay { is_cleared, writes } = backend.overlay(|overlay| overlay.clone());
+        let first = span.map_err(|error| backend.fail(method, error)).and_then(|span| {
+            let page = if is_cleared { None } else { Some(backend.page(method, &span, None)?) };
+            Ok((span, page))
+        });
+        async move {
+            let (span, mut next) = first?;
+            let mut entries = BTreeMap::new();
+            while let Some(page) = next.take() {
+                let page = page.await?;
+                entries.extend(page.entries);
+                if page.more {
+                    next = Some(backend.page(method, &span, entries.keys().next_back())?);
+                }
+            }
+            for (key, value) in writes.into_iter().filter(|(key, _)| span.contains(key)) {
+                match value {
+                    Some(value) => entries.insert(key, unwritten(value)),
+                    None => entries.remove(&key),
+                };
+            }
+            let all: Result<_, _> = entries.iter().map(|(key, entry)| read(encoding, key, entry)).collect();
+            Ok(all.map_err(declined)?)
+        }
+    }
+}
+
+/// Conditions and writes.
+impl<K, V> MapWithin<'_, K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Requires that a key is absent.
+    pub fn require_absent<Q>(&self, key: &Q) -> &Self
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.require_presence("require_absent", key, false)
+    }
+
+    /// Requires that a key is present.
+    pub fn require_present<Q>(&self, key: &Q) -> &Self
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.require_presence("require_present", key, true)
+    }
+
+    /// Requires that the entry of a key has this version.
+    pub fn require_version<Q>(&self, key: &Q, version: Version) -> &Self
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let key = self.map.backend.encoding().key(key);
+        self.add("require_version", key, |key| self.backend.require_version(key, version.index()))
+    }
+
+    /// Requires that a key has this value.
+    pub fn require_value<Q, W>(&self, key: &Q, value: &W) -> &Self
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let encoding = self.map.backend.encoding();
+        let entry = encoding.key(key).and_then(|key| Ok((key, encoding.value::<V, W>(value)?)));
+        let reencode = |stored: &[u8]| encode_value(&decode_value::<V>(stored).ok()?).ok();
+        self.add("require_value", entry, |(key, value)| self.backend.require_value(key, value, reencode))
+    }
+
+    /// Sets a key.
+    pub fn put<Q, W>(&self, key: &Q, value: &W) -> &Self
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.set("put", (key, value), When::Always, None)
+    }
+
+    /// Sets a key. The servers remove the entry once `ttl` has passed.
+    pub fn put_for<Q, W>(&self, key: &Q, value: &W, ttl: Duration) -> &Self
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.set("put_for", (key, value), When::Always, Some(ttl))
+    }
+
+    /// Removes a key, if it is present.
+    pub fn remove<Q>(&self, key: &Q) -> &Self
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.unset(key)
+    }
+
+    /// Removes all keys.
+    pub fn clear(&self) -> &Self {
+        self.backend.clear(self.map.fence);
+        self
+    }
+
+    pub(crate) fn require_presence<Q: Serialize + ?Sized>(
+        &self,
+        method: &'static str,
+        key: &Q,
+        is_present: bool,
+    ) -> &Self {
+        let key = self.map.backend.encoding().key(key);
+        self.add(method, key, |key| self.backend.require_presence(method, key, is_present))
+    }
+
+    /// Sets a key, for `ttl` or with the handle's time to live.
+    pub(crate) fn set<Q, W>(
+        &self,
+        method: &'static str,
+        (key, value): (&Q, &W),
+        when: When,
+        ttl: Option<Duration>,
+    ) -> &Self
+    where
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let encoding = self.map.backend.encoding();
+        let Lifetime { keep_ms, keeps_deadline } = ttl.map_or(self.map.lifetime, Lifetime::of);
+        let write = encoding
+            .new_key::<K, Q>(key)
+            .and_then(|key| Ok(Write { key, value: Some(encoding.value::<V, W>(value)?), when, keep_ms }));
+        self.add(method, write, |write| self.backend.write(method, self.map.fence, write, keeps_deadline))
+    }
+
+    pub(crate) fn unset<Q: Serialize + ?Sized>(&self, key: &Q) -> &Self {
+        self.add("remove", self.map.backend.encoding().key(key), |key| {
+            let write = Write { key, value: None, when: When::Always, keep_ms: None };
+            self.backend.write("remove", self.map.fence, write, false);
+        })
+    }
+
+    /// Adds a part, or the error of its encoding.
+    fn add<T>(&self, method: &'static str, encoded: Result<T, ResourceError>, add: impl FnOnce(T)) -> &Self {
+        match encoded {
+            Ok(encoded) => add(encoded),
+            Err(error) => drop(self.backend.fail(method, error)),
+        }
+        self
+    }
+}
+
+/// Returns the entry of a value that only the transaction has. It has no version yet.
+fn unwritten(value: Bytes) -> Entry {
+    Entry { value, version: Index::ZERO }
+}
+
+fn declined(error: impl fmt::Display) -> ResourceError {
+    ResourceError::Declined(format!("not done: {error}"))
+}
+
+impl<K, V> fmt::Debug for MapWithin<'_, K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("MapWithin").field(&self.backend).finish()
+    }
+}

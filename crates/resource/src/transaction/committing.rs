@@ -1,0 +1,158 @@
+//! Runs on clients: submits a draft, and interprets the decision of the servers.
+
+use atomix_protocol::Index;
+use atomix_session::{Completion, Growth};
+use bytes::Bytes;
+
+use super::draft::{Draft, DraftCondition, DraftEffect};
+use super::error::{Part, Refusal, TransactionError};
+use super::failures::{decision_in, error_of_cause};
+use super::targets::Request;
+use super::wire::{Call, Cause, Commit, Condition, Effect, Expectation, Failure, Reading, entry_in};
+use crate::client::call::own_reply;
+use crate::client::handle::delivered;
+use crate::error::ResourceError;
+
+/// Most requests of one commit that follow a value which has other bytes, but is equal for the program.
+const MOST_COMPARISONS: usize = 64;
+
+impl Draft {
+    /// Submits the draft immediately. `None` if there is nothing to ask: the reads were of one state.
+    pub(super) fn submit(&self) -> Result<Option<Completion>, TransactionError> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
+        if self.effects.is_empty() && self.conditions.is_empty() {
+            return Ok(None);
+        }
+        if self.targets.session().is_none() {
+            let reason = "not done: a transaction needs a resource beside its guards";
+            return Err(ResourceError::Declined(reason.into()).into());
+        }
+        let reads = self.reads.seen().map(|(read, same)| Condition::Query(read.call.clone(), same.clone()));
+        let conditions = reads.chain(self.conditions.iter().map(|draft| draft.condition.clone())).collect();
+        let effect = |draft: &DraftEffect| Effect {
+            call: draft.call.clone(),
+            expectation: draft.expectation.clone(),
+            wants_reply: draft.result.strong_count() > 0,
+        };
+        let request = if self.effects.is_empty() {
+            Request::Reading(Reading { conditions, reads: Vec::new() })
+        } else {
+            Request::Commit(Commit { conditions, effects: self.effects.iter().map(effect).collect() })
+        };
+        Ok(Some(self.targets.submit(request, self.bytes)))
+    }
+
+    /// Waits for the outcome of [`Draft::submit`].
+    pub(super) async fn finish(
+        &mut self,
+        mut submitted: Option<Completion>,
+    ) -> Result<Index, TransactionError> {
+        let mut comparisons = 0;
+        while let Some(completion) = submitted {
+            let outcome = completion.await;
+            let storing = if outcome.is_err() { self.first_storing() } else { None };
+            let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), storing)?;
+            match decision {
+                Ok(replies) => return self.complete(index, replies).await,
+                Err(failure) if comparisons < MOST_COMPARISONS && self.accept_equal_value(&failure) => {
+                    comparisons += 1;
+                    submitted = self.submit()?;
+                }
+                Err(failure) => {
+                    self.reads.index = index;
+                    self.reads.is_old = true;
+                    return Err(self.error_of(failure));
+                }
+            }
+        }
+        Ok(self.reads.index)
+    }
+
+    /// Passes the results on, and waits for other clients if an effect has asked for that.
+    async fn complete(
+        &mut self,
+        index: Index,
+        replies: Vec<Option<Bytes>>,
+    ) -> Result<Index, TransactionError> {
+        for (effect, reply) in self.effects.iter().zip(replies) {
+            if let Some((slot, reply)) = effect.result.upgrade().zip(reply) {
+                let reply = self.own_reply(&effect.call, &reply).unwrap_or_default();
+                slot.get_or_init(|| reply);
+            }
+        }
+        if self.awaits_delivery
+            && let Some(session) = self.targets.session()
+        {
+            delivered(&*session, self.targets.client(), index).await?;
+        }
+        Ok(index)
+    }
+
+    /// Returns the parts in the order of the request.
+    fn all_parts(&self) -> impl Iterator<Item = &Part> {
+        let reads = self.reads.seen().map(|(read, _)| &read.part);
+        let conditions = self.conditions.iter().map(|condition| &condition.part);
+        reads.chain(conditions).chain(self.effects.iter().map(|effect| &effect.part))
+    }
+
+    fn first_storing(&self) -> Option<&Part> {
+        let stores = |effect: &&DraftEffect| {
+            (effect.growth)(effect.call.operation.number, &effect.call.body) == Growth::Stores
+        };
+        self.effects.iter().find(stores).map(|effect| &effect.part)
+    }
+
+    fn own_reply(&self, call: &Call, reply: &Bytes) -> Result<Bytes, ResourceError> {
+        own_reply(reply, self.targets.of(call).kind, call.operation.number)
+    }
+
+    /// Another release of the program may have stored an equal value with other bytes, for example without a
+    /// field that has a default. Then this makes the condition expect those bytes, and returns `true`.
+    fn accept_equal_value(&mut self, Failure { position, cause }: &Failure) -> bool {
+        let position = position.checked_sub(self.reads.seen().count());
+        if let Some(DraftCondition {
+            condition: Condition::Query(_, Expectation::Value(expected)),
+            reencode: Some(reencode),
+            ..
+        }) = position.and_then(|position| self.conditions.get_mut(position))
+            && let Cause::Reply(reply) = cause
+            && let Some((stored, _)) = entry_in(reply)
+            && reencode(stored).is_some_and(|stored| Some(stored) == reencode(expected))
+        {
+            *expected = Bytes::copy_from_slice(stored);
+            return true;
+        }
+        false
+    }
+
+    fn error_of(&self, Failure { position, cause }: Failure) -> TransactionError {
+        let part = self.all_parts().nth(position);
+        let (Some(part), Cause::Unmet | Cause::Reply(_)) = (part.cloned(), &cause) else {
+            return error_of_cause(part, &cause);
+        };
+        let Some(position) = position.checked_sub(self.reads.seen().count()) else {
+            return TransactionError::Conflict(part);
+        };
+        let effect =
+            position.checked_sub(self.conditions.len()).and_then(|position| self.effects.get(position));
+        let call = match (effect, self.conditions.get(position)) {
+            (Some(effect), _) => Some(&effect.call),
+            (_, Some(DraftCondition { condition: Condition::Query(query, _), .. })) => Some(query),
+            _ => None,
+        };
+        let reply = match (call, &cause) {
+            (Some(call), Cause::Reply(reply)) => self.own_reply(call, reply),
+            _ => Ok(Bytes::new()),
+        };
+        match (reply, effect) {
+            (Err(error), _) => TransactionError::Failed(part, error),
+            (Ok(_), None) => TransactionError::Unmet(part),
+            (Ok(reply), Some(effect)) => TransactionError::Refused(
+                part,
+                Refusal::new((effect.explain)(&reply), effect.encoding, reply),
+            ),
+        }
+    }
+}

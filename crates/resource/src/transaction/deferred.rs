@@ -1,0 +1,65 @@
+//! The result of an effect, which exists only after the commit.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::error::TransactionError;
+use crate::encoding::EncodingError;
+use crate::error::ResourceError;
+
+/// Where the commit puts the reply of an effect.
+pub(super) type Slot = OnceLock<Bytes>;
+
+type Decode<T> = Box<dyn Fn(&[u8]) -> Result<T, EncodingError> + Send + Sync>;
+
+/// The result of an effect, such as the sum after an addition. It exists once the transaction has committed.
+///
+/// If the program drops this before the commit, the servers do not send the result.
+pub struct Deferred<T> {
+    pub(super) slot: Arc<Slot>,
+    decode: Decode<T>,
+}
+
+impl<T: 'static> Deferred<T> {
+    pub(super) fn new(decode: impl Fn(&[u8]) -> Result<T, EncodingError> + Send + Sync + 'static) -> Self {
+        Deferred { slot: Arc::default(), decode: Box::new(decode) }
+    }
+
+    /// Converts the result. Handles use this to decode the values of users.
+    pub fn and_then<U: 'static>(
+        self,
+        convert: impl Fn(T) -> Result<U, EncodingError> + Send + Sync + 'static,
+    ) -> Deferred<U> {
+        let Deferred { slot, decode } = self;
+        Deferred { slot, decode: Box::new(move |reply| decode(reply).and_then(&convert)) }
+    }
+}
+
+impl<T> Deferred<T> {
+    /// Returns the result.
+    ///
+    /// # Errors
+    /// If no commit has returned the result, or if the result does not decode.
+    pub fn get(&self) -> Result<T, TransactionError> {
+        let Some(reply) = self.slot.get() else {
+            let reason = "an effect has its result only after the commit of its transaction has succeeded";
+            return Err(ResourceError::Declined(reason.into()).into());
+        };
+        let unreadable = |error| ResourceError::Done(format!("done, but the result can't be read: {error}"));
+        Ok((self.decode)(reply).map_err(unreadable)?)
+    }
+
+    /// Returns whether the commit has returned the result.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.slot.get().is_some()
+    }
+}
+
+impl<T> fmt::Debug for Deferred<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Deferred").field("is_ready", &self.is_ready()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,198 @@
+//! Why a transaction has no result, and which of its parts is the cause.
+
+use std::fmt;
+use std::sync::Arc;
+
+use atomix_protocol::text::brief;
+use atomix_protocol::{Effect, HasEffect};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+use crate::encoding::{Any, Encoding, decode_key, decode_postcard, decode_value};
+use crate::error::ResourceError;
+
+/// Why a transaction, or one of its reads, has no result.
+///
+/// After each variant but [`TransactionError::Resource`], the transaction has changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TransactionError {
+    /// A condition does not hold.
+    #[error("not done: {0} does not hold")]
+    Unmet(Part),
+    /// A resource has refused an effect. For example, a queue is full, or the task in hand is lost.
+    #[error("not done: {0} was refused: {1}")]
+    Refused(Part, Refusal),
+    /// Another client has changed what the transaction has read. [`Transaction::run`](super::Transaction::run)
+    /// returns this only after 30 s of such conflicts.
+    #[error("not done: the result of {0} has changed since the transaction has read it")]
+    Conflict(Part),
+    /// A part can't be carried out. For example, the client lacks a right, or the resource was deleted.
+    #[error("not done: {0}: {reason}", reason = without_effect(.1))]
+    Failed(Part, ResourceError),
+    /// The transaction as a whole was not done, or its outcome is unknown.
+    #[error(transparent)]
+    Resource(#[from] ResourceError),
+}
+
+fn without_effect(error: &ResourceError) -> String {
+    let text = error.to_string();
+    text.strip_prefix("not done: ").unwrap_or(&text).into()
+}
+
+impl TransactionError {
+    /// Returns the part that has failed, if the error is about one.
+    #[must_use]
+    pub fn part(&self) -> Option<&Part> {
+        match self {
+            TransactionError::Unmet(part)
+            | TransactionError::Refused(part, _)
+            | TransactionError::Conflict(part)
+            | TransactionError::Failed(part, _) => Some(part),
+            TransactionError::Resource(_) => None,
+        }
+    }
+
+    /// Returns whether the transaction certainly was not done, and never will be.
+    #[must_use]
+    pub fn is_not_done(&self) -> bool {
+        self.effect() == Effect::NotDone
+    }
+
+    /// Returns whether it is unknown if the transaction was done, or may yet be.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.effect() == Effect::Unknown
+    }
+
+    /// Returns the error of a part that fails for a reason without a variant.
+    pub(super) fn declined(part: Part, reason: impl fmt::Display) -> Self {
+        TransactionError::Failed(part, ResourceError::Declined(reason.to_string()))
+    }
+}
+
+impl HasEffect for TransactionError {
+    fn effect(&self) -> Effect {
+        match self {
+            TransactionError::Resource(error) => error.effect(),
+            _ => Effect::NotDone,
+        }
+    }
+}
+
+/// How errors name a part: by the method that has added it, and by its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Label {
+    method: &'static str,
+    key: Option<Bytes>,
+}
+
+impl Label {
+    /// Names a part that is about one key. The key has the form of [`encode_key`](crate::encoding::encode_key).
+    #[must_use]
+    pub fn with_key(method: &'static str, key: Bytes) -> Self {
+        Label { method, key: Some(key) }
+    }
+}
+
+impl From<&'static str> for Label {
+    fn from(method: &'static str) -> Self {
+        Label { method, key: None }
+    }
+}
+
+/// A read, a condition or an effect of a transaction.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Part(Arc<Name>);
+
+#[derive(PartialEq, Eq)]
+struct Name {
+    number: usize,
+    label: Label,
+    path: Option<Arc<str>>,
+}
+
+impl Part {
+    pub(super) fn new(number: usize, label: Label, path: Option<Arc<str>>) -> Self {
+        Part(Arc::new(Name { number, label, path }))
+    }
+
+    /// Returns the number of the part. The parts of a transaction count from 1, in the order of the calls.
+    #[must_use]
+    pub fn number(&self) -> usize {
+        self.0.number
+    }
+
+    /// Returns the name of the method that has added the part, such as `require_absent`.
+    #[must_use]
+    pub fn method(&self) -> &'static str {
+        self.0.label.method
+    }
+
+    /// Returns the path of the part's resource. The condition of a guard has none.
+    #[must_use]
+    pub fn path(&self) -> Option<&str> {
+        self.0.path.as_deref()
+    }
+
+    /// Returns the part's key as JSON, if it has one.
+    #[must_use]
+    pub fn key(&self) -> Option<String> {
+        decode_key::<Any>(self.0.label.key.as_ref()?).ok().map(|key| key.to_string())
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "part {} (`{}`", self.0.number, self.0.label.method)?;
+        if let Some(key) = self.key() {
+            write!(f, " of {}", brief(key))?;
+        }
+        if let Some(path) = &self.0.path {
+            write!(f, " at {}", path.escape_debug())?;
+        }
+        f.write_str(")")
+    }
+}
+
+impl fmt::Debug for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The reason for which a resource has refused an effect.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Refusal(Box<(String, Encoding, Bytes)>);
+
+impl Refusal {
+    /// `reply` is what the command has replied.
+    pub(super) fn new(text: String, encoding: Encoding, reply: Bytes) -> Self {
+        Refusal(Box::new((text, encoding, reply)))
+    }
+
+    /// Returns the error that the command has returned. `None` if it does not decode as an `E`.
+    #[must_use]
+    pub fn error<E: DeserializeOwned>(&self) -> Option<E> {
+        let (_, encoding, reply) = &*self.0;
+        let reply: Result<(), E> = match encoding {
+            Encoding::Postcard => decode_postcard(reply).ok()?,
+            Encoding::SelfDescribing => decode_value(reply).ok()?,
+        };
+        reply.err()
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = &self.0.0;
+        f.write_str(&brief(text.strip_prefix("not done: ").unwrap_or(text)))
+    }
+}
+
+impl fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

@@ -1,0 +1,70 @@
+//! Runs on clients: finds the part that a refusal of the servers is about.
+
+use atomix_protocol::Index;
+use atomix_session::{NotDone, Outcome, SessionError};
+
+use super::error::{Part, TransactionError};
+use super::targets::Targets;
+use super::wire::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
+use crate::client::call::own_reply;
+use crate::error::ResourceError;
+
+/// The reason why a cluster refuses all transactions.
+const EARLIER_SERVERS: &str =
+    "not done: a server has an earlier version without transactions; upgrade all servers";
+
+/// Returns the index and the decision in the outcome of a request. `storing` is its first part that may add
+/// data.
+pub(super) fn decision_in<'a>(
+    outcome: Result<Outcome, SessionError>,
+    targets: &Targets,
+    mut parts: impl Iterator<Item = &'a Part>,
+    storing: Option<&'a Part>,
+) -> Result<(Index, Decision), TransactionError> {
+    let mut at = |path: &str| parts.find(|part| part.path() == Some(path));
+    let earlier_servers = || ResourceError::Declined(EARLIER_SERVERS.into());
+    let (part, error) = match outcome {
+        Ok(Outcome { index, body }) if let Some(decision) = decode_decision(&body) => {
+            return Ok((index, decision));
+        }
+        Ok(_) if let Some(path) = targets.absent() => (at(&path), ResourceError::Deleted),
+        Ok(Outcome { body, .. }) => match own_reply(&body, "", 0) {
+            Err(error @ ResourceError::ReplyTooLarge { .. }) => (None, error),
+            _ => (None, earlier_servers()),
+        },
+        Err(SessionError::NotDone(NotDone::UnknownKind)) => (None, earlier_servers()),
+        Err(error @ SessionError::NotDone(NotDone::Forbidden)) => {
+            let missing = targets.session().and_then(|session| session.missing_right());
+            let path = targets.absent().or_else(|| Some(missing?.path().into()));
+            (path.and_then(|path| at(&path)), error.into())
+        }
+        Err(error @ SessionError::NotDone(NotDone::OverQuota | NotDone::Full)) => (storing, error.into()),
+        Err(error) => (None, error.into()),
+    };
+    Err(match part {
+        Some(part) => TransactionError::Failed(part.clone(), error),
+        None => error.into(),
+    })
+}
+
+/// Returns the error for a cause that any part can have.
+pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionError {
+    let Some(part) = part.cloned() else {
+        return ResourceError::Declined("not done: the servers have refused an unknown part".into()).into();
+    };
+    let reason = match cause {
+        Cause::Unmet | Cause::Reply(_) => return TransactionError::Unmet(part),
+        Cause::NotAllowed => "this operation can't be part of a transaction".into(),
+        Cause::ReadTooMuch => format!("a transaction reads at most {} MiB; split it", READ_BYTES >> 20),
+        Cause::ResultsTooLarge => {
+            format!(
+                "the results of one request have at most {} MiB; ask for less at once",
+                RESULT_BYTES >> 20
+            )
+        }
+        Cause::EventsTooLarge => {
+            "its events are more than a client can get at once; split the transaction".into()
+        }
+    };
+    TransactionError::declined(part, reason)
+}

@@ -1,0 +1,210 @@
+//! Runs on clients: the reads of a transaction, which all show one point in time (M8).
+//!
+//! Each request has the new reads, and repeats all earlier ones with the replies that the client knows. The
+//! answer has the replies that differ. So after each answer, the client has all replies of one state. If the
+//! program has seen a reply that has changed, the attempt has a conflict. The next attempt begins with the
+//! new replies, and so needs no request for them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Wake, Waker, ready};
+
+use atomix_protocol::Index;
+use atomix_session::Completion;
+use bytes::Bytes;
+
+use super::draft::{Draft, SharedDraft};
+use super::error::{Part, TransactionError};
+use super::failures::{decision_in, error_of_cause};
+use super::targets::Request;
+use super::wire::{Call, Expectation, Failure, Reading};
+use crate::client::call::own_reply;
+use crate::encoding::EncodingError;
+
+/// Identifies a read: the path, and the number and the arguments of the query.
+pub(super) type Key = (Arc<str>, u16, Bytes);
+
+/// A read that the program has asked for, in this attempt or in the last one.
+pub(super) struct Known {
+    pub(super) part: Part,
+    pub(super) call: Call,
+    /// The reply, with the expectation that it stays the same.
+    reply: Option<(Bytes, Expectation)>,
+    /// Whether this attempt has asked for the read.
+    is_wanted: bool,
+    /// Whether this attempt has given the reply to the program.
+    is_seen: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Reads {
+    /// Invariant: all replies are of one state.
+    known: BTreeMap<Key, Known>,
+    /// Index of that state.
+    pub(super) index: Index,
+    /// Whether that state is known to be out of date. The next read then asks for all replies again.
+    pub(super) is_old: bool,
+    /// The request that is under way, with its reads in order.
+    request: Option<(Completion, Vec<Key>)>,
+    /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no other.
+    waiters: Arc<Waiters>,
+}
+
+#[derive(Default)]
+struct Waiters(Mutex<Vec<Waker>>);
+
+impl Wake for Waiters {
+    fn wake(self: Arc<Self>) {
+        let wakers = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        wakers.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Reads {
+    pub(super) fn len(&self) -> usize {
+        self.known.len()
+    }
+
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.known.contains_key(key)
+    }
+
+    /// Notes that the program asks for a read. The next request has it.
+    pub(super) fn want(&mut self, key: Key, part: Part, call: Call) {
+        let new = || Known { part: part.clone(), call, reply: None, is_wanted: true, is_seen: false };
+        let known = self.known.entry(key).or_insert_with(new);
+        if !std::mem::replace(&mut known.is_wanted, true) {
+            known.part = part;
+        }
+    }
+
+    /// Returns the reads that the program has seen, each with the expectation that its reply stays.
+    pub(super) fn seen(&self) -> impl Iterator<Item = (&Known, &Expectation)> {
+        let seen = self.known.values().filter(|known| known.is_seen);
+        seen.filter_map(|known| Some((known, &known.reply.as_ref()?.1)))
+    }
+
+    /// Forgets the reads that only the last attempt has asked for.
+    pub(super) fn forget_unwanted(&mut self) {
+        self.known.retain(|_, known| known.is_wanted);
+    }
+
+    /// Keeps the reads that this attempt has asked for, because the next one will probably do the same.
+    pub(super) fn for_next_attempt(mut self) -> Self {
+        self.known.retain(|_, known| {
+            known.is_seen = false;
+            std::mem::take(&mut known.is_wanted)
+        });
+        Reads { request: None, waiters: Arc::default(), ..self }
+    }
+}
+
+impl Draft {
+    /// Returns the reply of a read that was asked for. Requests it, if no earlier answer has had it.
+    fn poll_reply(&mut self, key: &Key, cx: &mut Context<'_>) -> Poll<Result<Bytes, TransactionError>> {
+        loop {
+            match (&self.error, &self.runner) {
+                // The runner drops the closure's future, so the program never has to handle a conflict.
+                (Some(TransactionError::Conflict(_)), Some(runner)) => {
+                    runner.wake_by_ref();
+                    return Poll::Pending;
+                }
+                (Some(error), _) => return Poll::Ready(Err(error.clone())),
+                (None, _) => {}
+            }
+            if !self.reads.is_old
+                && let Some(Known { call, reply: Some((reply, _)), is_seen, part, .. }) =
+                    self.reads.known.get_mut(key)
+            {
+                *is_seen = true;
+                let reply = own_reply(reply, self.targets.of(call).kind, call.operation.number);
+                return Poll::Ready(reply.map_err(|error| TransactionError::Failed(part.clone(), error)));
+            }
+            if let Err(error) = ready!(self.poll_answer(cx)) {
+                self.fail(error);
+            }
+        }
+    }
+
+    /// Waits for the next answer, and takes its replies.
+    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransactionError>> {
+        let Reads { known, request, waiters, .. } = &mut self.reads;
+        let (completion, _) = request.get_or_insert_with(|| {
+            let read =
+                |known: &Known| (known.call.clone(), known.reply.as_ref().map(|(_, same)| same.clone()));
+            let reading = Reading { conditions: Vec::new(), reads: known.values().map(read).collect() };
+            (self.targets.submit(Request::Reading(reading), self.bytes), known.keys().cloned().collect())
+        });
+        let mut wakers = waiters.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !wakers.last().is_some_and(|last| last.will_wake(cx.waker())) {
+            wakers.push(cx.waker().clone());
+        }
+        drop(wakers);
+        let all = Waker::from(waiters.clone());
+        let outcome = ready!(Pin::new(completion).poll(&mut Context::from_waker(&all)));
+        // The answer may have arrived before the other tasks were woken.
+        all.wake();
+        let keys = request.take().map(|(_, keys)| keys).unwrap_or_default();
+
+        let parts = keys.iter().filter_map(|key| known.get(key)).map(|known| &known.part);
+        let (index, decision) = decision_in(outcome, &self.targets, parts.clone(), None)?;
+        let replies = decision
+            .map_err(|Failure { position, cause }| error_of_cause(parts.clone().nth(position), &cause))?;
+        let mut conflict = None;
+        for (key, reply) in keys.iter().zip(replies) {
+            if let Some((known, reply)) = known.get_mut(key).zip(reply) {
+                known.reply = Some((reply.clone(), Expectation::same(&reply)));
+                if known.is_seen {
+                    conflict.get_or_insert_with(|| known.part.clone());
+                }
+            }
+        }
+        self.reads.index = index;
+        self.reads.is_old = false;
+        Poll::Ready(conflict.map_or(Ok(()), |part| Err(TransactionError::Conflict(part))))
+    }
+}
+
+/// A read of a transaction. All reads that were begun before one of them is polled share one request.
+#[must_use = "a read counts only when it is awaited"]
+pub struct Read<T> {
+    pub(super) draft: SharedDraft,
+    pub(super) part: Part,
+    pub(super) key: Result<Key, TransactionError>,
+    pub(super) decode: fn(&[u8]) -> Result<T, EncodingError>,
+}
+
+impl<T> Read<T> {
+    /// Waits for the reply, and converts it. An error of `convert` names this part.
+    ///
+    /// # Errors
+    /// As awaiting the read, and those of `convert`.
+    pub async fn and_then<U, E: fmt::Display>(
+        self,
+        convert: impl FnOnce(T) -> Result<U, E>,
+    ) -> Result<U, TransactionError> {
+        let part = self.part.clone();
+        convert(self.await?).map_err(|error| TransactionError::declined(part, error))
+    }
+}
+
+impl<T> Future for Read<T> {
+    type Output = Result<T, TransactionError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let key = self.key.as_ref().map_err(Clone::clone)?;
+        let reply = ready!(self.draft.lock().poll_reply(key, cx))?;
+        let unreadable = |error| {
+            TransactionError::declined(self.part.clone(), format!("its reply can't be read: {error}"))
+        };
+        Poll::Ready((self.decode)(&reply).map_err(unreadable))
+    }
+}
+
+impl<T> fmt::Debug for Read<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Read").field(&self.part).finish()
+    }
+}

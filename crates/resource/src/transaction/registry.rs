@@ -1,0 +1,240 @@
+//! Runs on servers: checks the conditions of a transaction, and applies all its effects or none (M7).
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::SessionId;
+use atomix_protocol::envelope::{OpenResource, OperationStatus};
+use atomix_session::{Context as EntryContext, Growth, QueryContext as EntryQueryContext};
+use bytes::Bytes;
+
+use super::wire::{
+    Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES, RESULT_BYTES,
+    Reading, encode_decision,
+};
+use crate::fencing::wire::token_in;
+use crate::fencing::{FencingToken, TokenCheck};
+use crate::path::is_valid_path;
+use crate::registry::Registry;
+use crate::registry::digest::has_digests;
+use crate::registry::state::Slot;
+use crate::state::operation::Reply;
+
+/// Bytes that a transaction may still use.
+struct Budget {
+    left: usize,
+    cause: Cause,
+}
+
+impl Budget {
+    fn of_reads() -> Self {
+        Budget { left: READ_BYTES, cause: Cause::ReadTooMuch }
+    }
+
+    fn of_results() -> Self {
+        Budget { left: RESULT_BYTES, cause: Cause::ResultsTooLarge }
+    }
+
+    fn spend(&mut self, reply: Bytes) -> Result<Bytes, Cause> {
+        self.left = self.left.checked_sub(reply.len()).ok_or_else(|| self.cause.clone())?;
+        Ok(reply)
+    }
+}
+
+/// Returns the cause for a reply that is not the expected one.
+fn unexpected(reply: Bytes) -> Cause {
+    if reply.len() <= RESULT_BYTES { Cause::Reply(reply) } else { Cause::Unmet }
+}
+
+impl Registry {
+    /// Returns whether an opening is a transaction. An earlier server stops at exactly these openings.
+    pub(crate) fn is_transaction(&self, cx: &EntryContext<'_>, open: &OpenResource) -> bool {
+        open.kind == LEVEL && self.has_transactions() && cx.level(LEVEL) > 0 && is_valid_path(&open.path)
+    }
+
+    /// Applies an encoded [`Commit`].
+    pub(crate) fn apply_transaction(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        commit: &[u8],
+    ) -> Bytes {
+        let Some(commit) = Commit::decode(commit) else {
+            return Reply::refused(OperationStatus::Malformed).into_bytes();
+        };
+        let checked = self.check(&cx.for_query(session), &commit.conditions, &mut Budget::of_reads());
+        self.trace_conditions(cx, session, &commit, checked.as_ref().err());
+        encode_decision(&checked.and_then(|()| self.apply_all_or_none(cx, session, &commit)))
+    }
+
+    /// Answers the reads of a transaction, all from the present state.
+    pub(crate) fn answer_reading(&self, cx: &EntryQueryContext<'_>, reading: &Reading) -> Bytes {
+        if !self.has_transactions() || cx.level(LEVEL) == 0 {
+            return Reply::refused(OperationStatus::Malformed).into_bytes();
+        }
+        let mut reads = Budget::of_reads();
+        let mut results = Budget::of_results();
+        let decision = self.check(cx, &reading.conditions, &mut reads).and_then(|()| {
+            let mut read = |query, known: &Option<Expectation>| {
+                let reply = self.evaluate(cx, query, &mut reads)?;
+                let is_known = known.as_ref().is_some_and(|known| known.is_met_by(&reply));
+                if is_known { Ok(None) } else { results.spend(reply).map(Some) }
+            };
+            let all = (reading.conditions.len()..).zip(&reading.reads);
+            all.map(|(position, (query, known))| {
+                read(query, known).map_err(|cause| Failure { position, cause })
+            })
+            .collect()
+        });
+        encode_decision(&decision)
+    }
+
+    /// Returns whether a leader may log an encoded [`Commit`].
+    pub(crate) fn admits_transaction(&self, session: SessionId, commit: &[u8]) -> bool {
+        let admits = |command: &Call| {
+            let kind = self.slot_of(session, command).and_then(|slot| self.kinds.get(slot.kind));
+            kind.is_none_or(|kind| (kind.admits)(Some(command.operation.number), &command.body))
+        };
+        Commit::decode(commit).is_some_and(|commit| commit.commands().all(admits))
+    }
+
+    /// Returns the most that an effect of an encoded [`Commit`] can do to the size of the state.
+    pub(crate) fn growth_by_transaction(&self, session: SessionId, commit: &[u8]) -> Growth {
+        let Some(commit) = Commit::decode(commit) else { return Growth::Stores };
+        let growth = |command: &Call| {
+            self.growth_by_operation(session, command.operation, command.body.clone())
+                .unwrap_or(Growth::Stores)
+        };
+        let rank = |growth: &Growth| match growth {
+            Growth::Frees => 0,
+            Growth::Reads => 1,
+            Growth::Passing => 2,
+            _ => 3,
+        };
+        commit.commands().map(growth).max_by_key(rank).unwrap_or(Growth::Reads)
+    }
+
+    fn slot_of(&self, session: SessionId, call: &Call) -> Option<&Slot> {
+        self.state.resources.get(&self.state.instance_of(session, call.operation.instance)?)
+    }
+
+    /// Refuses an operation that no transaction may have. One that finds no resource gets its usual reply.
+    fn allow(&self, session: SessionId, call: &Call) -> Result<(), Cause> {
+        let kind = self.slot_of(session, call).and_then(|slot| self.kinds.get(slot.kind));
+        let is_allowed = kind.is_none_or(|kind| kind.is_for_transactions(call.operation.number));
+        if is_allowed { Ok(()) } else { Err(Cause::NotAllowed) }
+    }
+
+    fn evaluate(&self, cx: &EntryQueryContext<'_>, query: &Call, reads: &mut Budget) -> Result<Bytes, Cause> {
+        self.allow(cx.session, query)?;
+        reads.spend(self.answer(cx, query.operation, &query.body).into_bytes())
+    }
+
+    fn check(
+        &self,
+        cx: &EntryQueryContext<'_>,
+        conditions: &[Condition],
+        reads: &mut Budget,
+    ) -> Result<(), Failure> {
+        let mut check = |condition: &Condition| match condition {
+            Condition::Held(token) if self.state.is_held(*token) => Ok(()),
+            Condition::Held(_) => Err(Cause::Unmet),
+            Condition::Query(query, expectation) => {
+                let reply = self.evaluate(cx, query, reads)?;
+                // The client needs a value to compare it as its own type, and a status to report it.
+                let is_needed = matches!(expectation, Expectation::Value(_))
+                    || reply.first() != Some(&(OperationStatus::Ok as u8));
+                match expectation.is_met_by(&reply) {
+                    true => Ok(()),
+                    false if is_needed => Err(unexpected(reply)),
+                    false => Err(Cause::Unmet),
+                }
+            }
+        };
+        let mut all = conditions.iter().enumerate();
+        all.try_for_each(|(position, condition)| {
+            check(condition).map_err(|cause| Failure { position, cause })
+        })
+    }
+
+    /// Adds the result of the conditions to the digests of the program's own resources that have answered. If
+    /// such an answer differs between servers, all resources of the transaction may differ (M6).
+    fn trace_conditions(
+        &mut self,
+        cx: &EntryContext<'_>,
+        session: SessionId,
+        commit: &Commit,
+        failure: Option<&Failure>,
+    ) {
+        let result = failure.map_or(u64::MAX, |failure| failure.position as u64).to_le_bytes();
+        for condition in &commit.conditions {
+            let resource = match condition {
+                Condition::Query(query, _) => self.state.instance_of(session, query.operation.instance),
+                Condition::Held(token) => Some(token.lock),
+            };
+            if let Some(resource) = resource
+                && self.state.resources.get(&resource).is_some_and(|slot| has_digests(cx, slot.kind))
+            {
+                self.state.digester.note_effects(cx.index(), resource, &result);
+            }
+        }
+    }
+
+    fn apply_all_or_none(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        commit: &Commit,
+    ) -> Decision {
+        let held = commit.conditions.iter().filter_map(|condition| match condition {
+            Condition::Held(token) => Some(*token),
+            Condition::Query(..) => None,
+        });
+        let held: Vec<_> = held.collect();
+        let savepoint = cx.savepoint();
+        let timers = self.state.timers.clone();
+        let tokens = self.state.tokens.clone();
+        let mut marks = BTreeMap::new();
+        let mut results = Budget::of_results();
+        let apply = |(position, effect): (usize, &Effect)| {
+            if let Some(resource) = self.state.instance_of(session, effect.call.operation.instance) {
+                marks.entry(resource).or_insert_with(|| self.state.mark(resource));
+            }
+            self.apply_effect(cx, session, effect, &held, &mut results)
+                .map_err(|cause| Failure { position, cause })
+        };
+        let decision: Decision = (commit.conditions.len()..).zip(&commit.effects).map(apply).collect();
+        if decision.is_err() {
+            for mark in marks.into_values().flatten() {
+                self.state.return_to(mark);
+            }
+            self.state.timers = timers;
+            self.state.tokens = tokens;
+            cx.undo(savepoint);
+        }
+        decision
+    }
+
+    /// Applies one effect. `held` are the tokens that the conditions have checked.
+    fn apply_effect(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        Effect { call, expectation, wants_reply }: &Effect,
+        held: &[FencingToken],
+        results: &mut Budget,
+    ) -> Result<Option<Bytes>, Cause> {
+        self.allow(session, call)?;
+        // A fenced operation records its token, for clients of earlier versions.
+        let slot = if held.is_empty() { None } else { self.slot_of(session, call) };
+        let token = slot.and_then(|slot| token_in(slot.machine.encoding(), &call.body));
+        let checked = token.filter(|token| held.contains(token)).map(TokenCheck::passed);
+        let reply = self.command(cx, session, call.operation, &call.body, checked).into_bytes();
+        if !expectation.is_met_by(&reply) {
+            return Err(unexpected(reply));
+        }
+        if cx.exceeds_a_frame() {
+            return Err(Cause::EventsTooLarge);
+        }
+        if *wants_reply { results.spend(reply).map(Some) } else { Ok(None) }
+    }
+}

@@ -1,0 +1,404 @@
+//! Runs on clients: how a handle adds reads, conditions and effects to a transaction.
+
+use std::any::Any;
+use std::fmt::{self, Display};
+use std::sync::Arc;
+
+use atomix_protocol::Index;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Transaction;
+use super::deferred::Deferred;
+use super::draft::{Draft, DraftCondition, DraftEffect, Explain, Reencode};
+use super::error::{Label, Part, TransactionError};
+use super::reads::{Key, Read};
+use super::targets::Target;
+use super::wire::{Condition, Expectation};
+use crate::client::handle::Handle;
+use crate::encoding::{self, Encoding, EncodingError};
+use crate::error::ResourceError;
+use crate::fencing::{FenceRefusal, Fenceable, Fenced, FencingToken};
+use crate::registry::machine::growth;
+use crate::registry::stopped::is_guarded;
+use crate::state::operation::{Answer, Apply, Operation, Operations};
+use crate::state::resource::{CodecOf, Resource};
+
+/// The error of a read that would miss an effect.
+const READ_AFTER_EFFECT: &str =
+    "this read can't see the transaction's earlier effects on the resource; read first, and then write";
+/// The error of a second command that is not repeatable.
+const SECOND_COMMAND: &str = "the transaction has a command for this resource already, and both would have the \
+    same index and caller; if this command uses neither as an id, mark it as repeatable";
+
+/// The number of an operation, and its encoded arguments.
+type Encoded = (u16, Result<Bytes, EncodingError>);
+
+type Decode<T> = fn(&[u8]) -> Result<T, EncodingError>;
+
+/// A handle that can take part in transactions. [`#[resource]`](crate::resource) implements this trait.
+pub trait Within {
+    /// The methods of the handle for transactions.
+    type Scope<'a>
+    where
+        Self: 'a;
+
+    /// Returns this resource as a part of a transaction.
+    fn within<'a>(&'a self, transaction: &'a Transaction) -> Self::Scope<'a>;
+}
+
+/// An open resource as a part of a transaction. Typed handles wrap it, as they wrap a [`Handle`].
+///
+/// A method that adds a condition or an effect returns no error. If it fails, the commit returns the error.
+pub struct Scope<'a, R> {
+    transaction: &'a Transaction,
+    target: Target,
+    handle: &'a Handle<R>,
+}
+
+impl<R: Resource> Handle<R> {
+    /// Returns this resource as a part of a transaction. If the handle is [fenced](Handle::fenced), its effects
+    /// require that the guard is held.
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> Scope<'a, R> {
+        Scope { transaction, target: self.target(), handle: self }
+    }
+}
+
+/// Reads and conditions.
+impl<R: Resource> Scope<'_, R> {
+    /// Reads with a query. The transaction commits only if the query still has the same reply then.
+    ///
+    /// The read fails if the transaction has an effect on this resource already, which the reply would lack.
+    pub fn read<O: Operation>(&self, label: impl Into<Label>, query: &O) -> Read<O::Reply>
+    where
+        R: Answer<O>,
+    {
+        let (part, key) = self.begin_read(label.into(), self.encode(query), false);
+        Read { draft: self.transaction.draft.clone(), part, key, decode: CodecOf::<R>::decode }
+    }
+
+    /// As [`Scope::read`], but also after an effect. The reply shows the state before the transaction, so the
+    /// handle must add what it has noted with [`Scope::local`].
+    pub fn read_before<O: Operation>(&self, label: impl Into<Label>, query: &O) -> Read<O::Reply>
+    where
+        R: Answer<O>,
+    {
+        let (part, key) = self.begin_read(label.into(), self.encode(query), true);
+        Read { draft: self.transaction.draft.clone(), part, key, decode: CodecOf::<R>::decode }
+    }
+
+    /// Calls `access` with a value that all handles of this resource share in this attempt. `access` must not
+    /// use the transaction.
+    pub fn local<L: Any + Default + Send, T>(&self, access: impl FnOnce(&mut L) -> T) -> T {
+        let mut draft = self.transaction.draft.lock();
+        let local = &mut draft.changes.entry(self.target.path.clone()).or_default().local;
+        match local.get_or_insert_with(|| Box::new(L::default())).downcast_mut() {
+            Some(local) => access(local),
+            // The path has had resources of two kinds. One was deleted, so the commit fails.
+            None => access(&mut L::default()),
+        }
+    }
+
+    /// Requires that a query has this reply before the first effect. The servers compare the encoded bytes.
+    pub fn require<O: Operation>(&self, label: impl Into<Label>, query: &O, reply: &O::Reply)
+    where
+        R: Answer<O>,
+    {
+        match encoding_of::<R>().encode(reply, false) {
+            Ok(reply) => {
+                self.add_condition(label.into(), self.encode(query), Expectation::done(&reply), None)
+            }
+            Err(error) => drop(self.fail(label, error.not_sent())),
+        }
+    }
+
+    /// Requires that a query returns an entry of this version. An entry is a value's bytes and its index.
+    #[doc(hidden)]
+    pub fn require_version<O: Operation>(&self, label: impl Into<Label>, query: &O, version: Index)
+    where
+        R: Answer<O>,
+    {
+        self.add_condition(label.into(), self.encode(query), Expectation::Version(version), None);
+    }
+
+    /// Requires that a query returns an entry with this value. `reencode` decodes a value as the program's
+    /// type, and encodes it again.
+    #[doc(hidden)]
+    pub fn require_value<O: Operation>(
+        &self,
+        label: impl Into<Label>,
+        query: &O,
+        value: Bytes,
+        reencode: Reencode,
+    ) where
+        R: Answer<O>,
+    {
+        self.add_condition(label.into(), self.encode(query), Expectation::Value(value), Some(reencode));
+    }
+
+    /// Adds a part that has failed at the client, for example because its value can't be encoded. Returns the
+    /// error that the commit will return too.
+    pub fn fail(&self, label: impl Into<Label>, error: ResourceError) -> TransactionError {
+        let mut draft = self.transaction.draft.lock();
+        let part = self.part(&mut draft, label.into());
+        draft.fail(TransactionError::Failed(part, error))
+    }
+
+    /// As [`Scope::fail`], for an effect that has a result.
+    pub fn fail_effect<T: 'static>(&self, label: impl Into<Label>, error: ResourceError) -> Deferred<T> {
+        self.fail(label, error);
+        Deferred::new(|_| Err(EncodingError::new("the effect has failed")))
+    }
+
+    fn encode<O: Operation>(&self, operation: &O) -> Encoded {
+        (O::NUMBER, CodecOf::<R>::encode_request(&[], operation, self.handle.encoder().most))
+    }
+
+    fn part(&self, draft: &mut Draft, label: Label) -> Part {
+        draft.part(label, Some(self.target.path.clone()))
+    }
+
+    fn begin_read(
+        &self,
+        label: Label,
+        query: Encoded,
+        may_follow: bool,
+    ) -> (Part, Result<Key, TransactionError>) {
+        let mut draft = self.transaction.draft.lock();
+        let part = self.part(&mut draft, label);
+        let path = &self.target.path;
+        let key = draft.call(&part, &self.target, query).and_then(|call| {
+            if !may_follow && draft.changes.get(path).is_some_and(|changes| changes.has_effects) {
+                return Err(TransactionError::declined(part.clone(), READ_AFTER_EFFECT));
+            }
+            let key = (path.clone(), call.operation.number, call.body.clone());
+            if !draft.reads.has(&key) {
+                draft.count(&part, call.body.len(), self.handle.encoder().most)?;
+            }
+            draft.reads.want(key.clone(), part.clone(), call);
+            Ok(key)
+        });
+        (part, key.map_err(|error| draft.fail(error)))
+    }
+
+    fn add_condition(
+        &self,
+        label: Label,
+        query: Encoded,
+        expectation: Expectation,
+        reencode: Option<Reencode>,
+    ) {
+        let mut draft = self.transaction.draft.lock();
+        let part = self.part(&mut draft, label);
+        let added = draft.call(&part, &self.target, query).and_then(|call| {
+            let value = if let Expectation::Value(value) = &expectation { value.len() } else { 0 };
+            draft.count(&part, call.body.len() + value, self.handle.encoder().most)?;
+            draft.conditions.push(DraftCondition {
+                part,
+                condition: Condition::Query(call, expectation),
+                reencode,
+            });
+            Ok(())
+        });
+        if let Err(error) = added {
+            draft.fail(error);
+        }
+    }
+}
+
+/// Effects.
+impl<R: Resource> Scope<'_, R> {
+    /// Adds a command that the resource never refuses.
+    pub fn effect<O: Operation<Reply: 'static>>(
+        &self,
+        label: impl Into<Label>,
+        command: &O,
+    ) -> Deferred<O::Reply>
+    where
+        R: Apply<O>,
+    {
+        let result = Deferred::new(CodecOf::<R>::decode as Decode<O::Reply>);
+        self.add_effect(label.into(), self.encode(command), None, (Vec::new(), no_reason()), &result);
+        result
+    }
+
+    /// Adds a command that returns a `Result`. An `Err` refuses the transaction, and `explain` makes its text.
+    /// [`describe`] does so for an error without `Display`.
+    pub fn try_effect<O, T, E>(
+        &self,
+        label: impl Into<Label>,
+        command: &O,
+        explain: fn(E) -> String,
+    ) -> Deferred<T>
+    where
+        R: Apply<O>,
+        O: Operation<Reply = Result<T, E>>,
+        T: DeserializeOwned + 'static,
+        E: DeserializeOwned + 'static,
+    {
+        let decode: Decode<Result<T, E>> = CodecOf::<R>::decode;
+        let result =
+            Deferred::new(move |reply| decode(reply)?.map_err(|_| EncodingError::new("it is an error")));
+        let explain =
+            move |reply: &[u8]| decode(reply).ok().and_then(Result::err).map_or_else(unreadable, explain);
+        self.add_effect(label.into(), self.encode(command), None, (oks::<R>(1), Box::new(explain)), &result);
+        result
+    }
+
+    /// Adds a command that replies whether it was done. If it was not, `reason` refuses the transaction.
+    pub fn sure_effect<O>(&self, label: impl Into<Label>, command: &O, reason: &'static str) -> Deferred<bool>
+    where
+        R: Apply<O>,
+        O: Operation<Reply = bool>,
+    {
+        let result = Deferred::new(CodecOf::<R>::decode as Decode<bool>);
+        let done = encoding_of::<R>().encode(&true, false).expect("a bool can be encoded").to_vec();
+        self.add_effect(
+            label.into(),
+            self.encode(command),
+            None,
+            (done, Box::new(|_| reason.into())),
+            &result,
+        );
+        result
+    }
+
+    /// As [`Scope::effect`], for a kind in postcard whose commands have a [`Fenced`] form.
+    #[doc(hidden)]
+    pub fn write<O: Fenceable>(&self, label: impl Into<Label>, fence: Option<FencingToken>, command: O)
+    where
+        R: Apply<O> + Apply<Fenced<O>>,
+    {
+        self.add_write(label.into(), fence, command, None);
+    }
+
+    /// As [`Scope::write`], for a command that returns a `Result`.
+    #[doc(hidden)]
+    pub fn try_write<O, T, E>(&self, label: impl Into<Label>, fence: Option<FencingToken>, command: O)
+    where
+        R: Apply<O> + Apply<Fenced<O>>,
+        O: Fenceable<Reply = Result<T, E>>,
+        E: DeserializeOwned + Display,
+    {
+        self.add_write(label.into(), fence, command, Some(error_in::<E>));
+    }
+
+    /// Lets the commit wait until all live clients have the events of the transaction. See
+    /// [`Handle::command_delivered`].
+    pub fn await_delivery(&self) {
+        self.transaction.draft.lock().awaits_delivery = true;
+    }
+
+    /// `error` returns the text of the command's `Err`, if it can return one.
+    fn add_write<O: Fenceable>(
+        &self,
+        label: Label,
+        fence: Option<FencingToken>,
+        operation: O,
+        error: Option<fn(&[u8]) -> String>,
+    ) {
+        let command = match fence {
+            Some(token) => self.encode(&Fenced { token, operation }),
+            None => self.encode(&operation),
+        };
+        let is_fenced = fence.is_some();
+        let explain = move |reply: &[u8]| match (is_fenced, reply.strip_prefix(&[0]), error) {
+            (true, None, _) => error_in::<FenceRefusal>(reply),
+            (true, Some(reply), Some(error)) => error(reply),
+            (false, _, Some(error)) => error(reply),
+            (_, _, None) => unreadable(),
+        };
+        let success = oks::<R>(usize::from(is_fenced) + usize::from(error.is_some()));
+        self.add_effect(label, command, fence, (success, Box::new(explain)), &Deferred::new(|_| Ok(())));
+    }
+
+    /// Adds an effect whose reply must begin with `success`.
+    fn add_effect<T>(
+        &self,
+        label: Label,
+        command: Encoded,
+        fence: Option<FencingToken>,
+        (success, explain): (Vec<u8>, Explain),
+        result: &Deferred<T>,
+    ) {
+        let mut draft = self.transaction.draft.lock();
+        let part = self.part(&mut draft, label);
+        if let Some(token) = fence.or(self.handle.fence()) {
+            draft.require_held(
+                Part::new(part.number(), "fenced".into(), Some(self.target.path.clone())),
+                token,
+            );
+        }
+        let is_single = is_guarded(R::KIND) && !R::REPEATABLE_COMMANDS.contains(&command.0);
+        let added = draft.call(&part, &self.target, command).and_then(|call| {
+            draft.count(&part, call.body.len(), self.handle.encoder().most)?;
+            let changes = draft.changes.entry(self.target.path.clone()).or_default();
+            changes.has_effects = true;
+            if is_single && std::mem::replace(&mut changes.has_single_command, true) {
+                return Err(TransactionError::declined(part, SECOND_COMMAND));
+            }
+            draft.effects.push(DraftEffect {
+                part,
+                call,
+                expectation: Expectation::done(&success),
+                encoding: encoding_of::<R>(),
+                explain,
+                growth: growth::<R>,
+                result: Arc::downgrade(&result.slot),
+            });
+            Ok(())
+        });
+        if let Err(error) = added {
+            draft.fail(error);
+        }
+    }
+}
+
+fn encoding_of<R: Resource>() -> Encoding {
+    <R::Operations as Operations<R>>::ENCODING
+}
+
+/// Returns the bytes with which a reply begins that has this number of `Ok` inside each other.
+fn oks<R: Resource>(count: usize) -> Vec<u8> {
+    let ok: &[u8] = match encoding_of::<R>() {
+        Encoding::Postcard => &[0],
+        // A map with the one key `Ok`.
+        Encoding::SelfDescribing => b"\x81\xa2Ok",
+    };
+    ok.repeat(count)
+}
+
+/// Returns the text of the `Err` in a reply in postcard.
+fn error_in<E: DeserializeOwned + Display>(reply: &[u8]) -> String {
+    let error = encoding::decode_postcard::<Result<(), E>>(reply).ok().and_then(Result::err);
+    error.map_or_else(unreadable, |error| error.to_string())
+}
+
+fn unreadable() -> String {
+    "its reason can't be read".into()
+}
+
+fn no_reason() -> Explain {
+    Box::new(|_| unreadable())
+}
+
+/// Returns an error as JSON, for [`Scope::try_effect`].
+pub fn describe<E: Serialize>(error: E) -> String {
+    let any =
+        encoding::encode_value(&error).and_then(|bytes| encoding::decode_value::<encoding::Any>(&bytes));
+    any.map_or_else(|_| unreadable(), |any| any.to_string())
+}
+
+impl<R> Clone for Scope<'_, R> {
+    fn clone(&self) -> Self {
+        Scope { target: self.target.clone(), ..*self }
+    }
+}
+
+impl<R> fmt::Debug for Scope<'_, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Scope").field(&self.target.path).finish()
+    }
+}

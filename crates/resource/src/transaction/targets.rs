@@ -1,0 +1,136 @@
+//! The resources of a transaction, and how its requests get to their session.
+
+use std::sync::Arc;
+
+use atomix_protocol::InstanceId;
+use atomix_protocol::client::Consistency;
+use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session, SessionError};
+
+use super::wire::{Call, Commit, Condition, Reading};
+use crate::client::handle::refusal;
+use crate::client::instance::InstanceRef;
+
+/// What a transaction keeps of a handle.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) instance: InstanceRef,
+    /// The client, if the handle goes on in its later sessions.
+    pub(crate) client: Option<Arc<RecoveringSession>>,
+    /// Whether calls of the handle wait for the next session.
+    pub(crate) is_patient: bool,
+    pub(crate) path: Arc<str>,
+    pub(crate) kind: &'static str,
+}
+
+/// A request whose calls name the position of their target in place of an instance. A later session has
+/// other instances, so they are filled in only when the request is submitted.
+#[derive(Clone)]
+pub(super) enum Request {
+    Commit(Commit),
+    Reading(Reading),
+}
+
+/// The handles that a transaction has used.
+#[derive(Clone, Default)]
+pub(super) struct Targets(Vec<Target>);
+
+impl Targets {
+    /// Adds a target, and returns what its calls name as their instance. `None` if it belongs to another
+    /// client than the others.
+    pub(super) fn add(&mut self, target: &Target) -> Option<InstanceId> {
+        let known = self.0.iter().position(|known| known.instance.is(&target.instance));
+        if known.is_none() {
+            if let Some(first) = self.0.first() {
+                let sessions = [first, target].map(|target| target.instance.current().session.clone());
+                // A client has one session at a time.
+                let are_open = || sessions.iter().all(|session| !session.state().is_final());
+                if !Arc::ptr_eq(&sessions[0], &sessions[1]) && are_open() {
+                    return None;
+                }
+            }
+            self.0.push(target.clone());
+        }
+        Some(InstanceId(known.unwrap_or(self.0.len() - 1) as u64))
+    }
+
+    pub(super) fn of(&self, call: &Call) -> &Target {
+        &self.0[call.operation.instance.0 as usize]
+    }
+
+    /// Returns the present session. `None` if the transaction has used no handle.
+    pub(super) fn session(&self) -> Option<Arc<dyn Session>> {
+        Some(self.0.first()?.instance.current().session.clone())
+    }
+
+    /// Returns what the handles know as their session. If the client recovers, its clock outlasts a session.
+    pub(super) fn clock(&self) -> Option<Arc<dyn Session>> {
+        Some(self.0.first()?.instance.session().clone())
+    }
+
+    /// Returns the client, if all handles go on in its later sessions.
+    pub(super) fn client(&self) -> Option<Arc<RecoveringSession>> {
+        self.0.first()?.client.clone().filter(|_| self.0.iter().all(|target| target.client.is_some()))
+    }
+
+    /// Returns the path of a resource that the present session could not open.
+    pub(super) fn absent(&self) -> Option<Arc<str>> {
+        let absent = self.0.iter().find(|target| target.instance.current().absence.is_some());
+        absent.map(|target| target.path.clone())
+    }
+
+    /// Submits a request immediately. There must be a target.
+    pub(super) fn submit(&self, request: Request, bytes: usize) -> Completion {
+        let client = self.client();
+        let completion = match &client {
+            Some(client) if self.0.iter().all(|target| target.is_patient) => {
+                let kind = match request {
+                    Request::Commit(_) => CallKind::Command,
+                    Request::Reading(_) => CallKind::Query,
+                };
+                let targets = self.clone();
+                client.submit_across_sessions(kind, bytes, move || targets.submit_now(request.clone()))
+            }
+            _ => self.submit_now(request),
+        };
+        completion.of(client)
+    }
+
+    fn submit_now(&self, mut request: Request) -> Completion {
+        let instances: Vec<_> = self.0.iter().map(|target| target.instance.current()).collect();
+        let session = &instances[0].session;
+        if instances.iter().any(|instance| !Arc::ptr_eq(&instance.session, session)) {
+            // A handle belongs to a session that has ended.
+            return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
+        }
+        if let Some(refusal) = instances.iter().find_map(|instance| refusal(instance)) {
+            return refusal;
+        }
+        request.for_each_call(|call| {
+            call.operation.instance = instances[call.operation.instance.0 as usize].id;
+        });
+        match &request {
+            Request::Commit(commit) => session.submit(commit.encode(&self.0[0].path), &mut |_| ()),
+            Request::Reading(reading) => session.query(reading.encode(), Consistency::Linearizable),
+        }
+    }
+}
+
+impl Request {
+    fn for_each_call(&mut self, mut change: impl FnMut(&mut Call)) {
+        let conditions = match self {
+            Request::Commit(Commit { conditions, effects }) => {
+                effects.iter_mut().for_each(|effect| change(&mut effect.call));
+                conditions
+            }
+            Request::Reading(Reading { conditions, reads }) => {
+                reads.iter_mut().for_each(|(query, _)| change(query));
+                conditions
+            }
+        };
+        for condition in conditions {
+            if let Condition::Query(query, _) = condition {
+                change(query);
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! A number as a part of a transaction.
+
+use atomix_resource::transaction::{Deferred, Scope};
+use atomix_resource::{ResourceError, Transaction, TransactionError};
+
+use super::DistributedLong;
+use super::op::{Add, Get, Overflow, Set};
+use super::state::Long;
+
+impl DistributedLong {
+    /// Returns this number as a part of a [transaction](atomix_resource::transaction). If the handle is fenced,
+    /// its writes require that the guard is held.
+    ///
+    #[doc = example!(r#"
+let orders = DistributedLong::open(&session, "/orders").await?;
+let txn = atomix_resource::Transaction::new();
+let sum = orders.within(&txn).add(5);
+txn.commit().await?;
+assert_eq!(sum.get()?, 5);
+"#)]
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> LongWithin<'a> {
+        LongWithin(self.writer.within(transaction))
+    }
+}
+
+/// A number as a part of a [transaction](atomix_resource::transaction). [`DistributedLong::within`] returns it.
+///
+/// Reads see the earlier writes of their transaction. Conditions are about the number before the transaction.
+#[derive(Debug)]
+pub struct LongWithin<'a>(Scope<'a, Long>);
+
+/// What the effects of a transaction have done to a number so far.
+#[derive(Clone, Copy, Default)]
+struct Overlay {
+    /// The last number that was set.
+    base: Option<i64>,
+    /// The sum of the additions since.
+    delta: i128,
+}
+
+impl LongWithin<'_> {
+    /// Returns the number.
+    pub fn get(&self) -> impl Future<Output = Result<i64, TransactionError>> + Send + use<> {
+        let Overlay { base, delta } = self.0.local(|overlay: &mut Overlay| *overlay);
+        let sum = move |base: i64| i64::try_from(i128::from(base) + delta).map_err(|_| Overflow);
+        let stored = base.is_none().then(|| self.0.read_before("get", &Get {}));
+        async move {
+            match stored {
+                Some(stored) => stored.and_then(sum).await,
+                None => Ok(sum(base.unwrap_or(0)).map_err(|error| ResourceError::with_effect_of(&error))?),
+            }
+        }
+    }
+
+    /// Requires that the number is this one.
+    pub fn require_value(&self, value: i64) -> &Self {
+        self.0.require("require_value", &Get {}, &value);
+        self
+    }
+
+    /// Sets the number.
+    pub fn set(&self, value: i64) -> &Self {
+        self.0.local(|overlay| *overlay = Overlay { base: Some(value), delta: 0 });
+        self.0.effect("set", &Set { value, when: None });
+        self
+    }
+
+    /// Adds to the number. The result is the sum. An overflow refuses the transaction.
+    ///
+    /// An addition reads nothing, so it never causes a conflict for its own transaction.
+    pub fn add(&self, delta: i64) -> Deferred<i64> {
+        self.0.local(|overlay: &mut Overlay| overlay.delta += i128::from(delta));
+        self.0.try_effect("add", &Add { delta }, |overflow| overflow.to_string())
+    }
+}

@@ -1,0 +1,154 @@
+//! A value as a part of a transaction.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::time::Duration;
+
+use atomix_resource::encoding::{decode_value, encode_value};
+use atomix_resource::transaction::Scope;
+use atomix_resource::{Bytes, Lifetime, ResourceError, Transaction, TransactionError, Version, Versioned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{DistributedValue, encoded, read};
+use crate::value::op::{Get, Set, SetKeeping, When};
+use crate::value::state::Value;
+
+impl<T> DistributedValue<T> {
+    /// Returns this value as a part of a [transaction](atomix_resource::transaction). Its writes have the time
+    /// to live of this handle. If the handle is fenced, they require that the guard is held.
+    ///
+    #[doc = example!(r#"
+let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
+let changes = DistributedLong::open(&session, "/changes").await?;
+let txn = atomix_resource::Transaction::new();
+owner.within(&txn).require_absent().set("ada");
+changes.within(&txn).add(1);
+txn.commit().await?;
+assert_eq!(changes.get().await?, 1);
+"#)]
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> ValueWithin<'a, T> {
+        ValueWithin { value: self, scope: self.handle.within(transaction) }
+    }
+}
+
+/// A value as a part of a [transaction](atomix_resource::transaction). [`DistributedValue::within`] returns it.
+///
+/// Reads see the earlier writes of their transaction. Conditions are about the value before the transaction.
+/// If a condition or a write fails, the commit returns the error.
+pub struct ValueWithin<'a, T> {
+    value: &'a DistributedValue<T>,
+    scope: Scope<'a, Value>,
+}
+
+/// The last write of a transaction, if it has one. The inner `None` has cleared the value.
+#[derive(Default)]
+struct LastWrite(Option<Option<Bytes>>);
+
+impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
+    /// Returns the value.
+    pub fn get(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
+        let written = self.scope.local(|LastWrite(last)| last.clone());
+        let stored = written.is_none().then(|| self.scope.read_before("get", &Get {}));
+        async move {
+            match stored {
+                Some(stored) => stored.and_then(|held| read(held.as_ref().map(|held| &held.value))).await,
+                None => Ok(read(written.flatten().as_ref())
+                    .map_err(|error| ResourceError::with_effect_of(&error))?),
+            }
+        }
+    }
+
+    /// Returns the value before the transaction, with its version.
+    pub fn get_versioned(
+        &self,
+    ) -> impl Future<Output = Result<Option<Versioned<T>>, TransactionError>> + Send + use<T> {
+        self.scope.read_before("get_versioned", &Get {}).and_then(|held| {
+            let Some(held) = held else { return Ok(None) };
+            read(Some(&held.value))
+                .map(|value| value.map(|value| Versioned { value, version: held.version.into() }))
+        })
+    }
+
+    /// Requires that there is no value.
+    pub fn require_absent(&self) -> &Self {
+        self.scope.require("require_absent", &Get {}, &None);
+        self
+    }
+
+    /// Requires that the value has this version.
+    pub fn require_version(&self, version: Version) -> &Self {
+        self.scope.require_version("require_version", &Get {}, version.index());
+        self
+    }
+
+    /// Requires that the value is this one.
+    pub fn require_value<Q>(&self, value: &Q) -> &Self
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let reencode = |stored: &[u8]| encode_value(&decode_value::<T>(stored).ok()?).ok();
+        match encoded::<T, Q>(&self.value.handle, value) {
+            Ok(value) => {
+                self.scope.require_value("require_value", &Get {}, value.unwrap_or_default(), reencode)
+            }
+            Err(error) => drop(self.scope.fail("require_value", error)),
+        }
+        self
+    }
+
+    /// Sets the value.
+    pub fn set<Q>(&self, value: &Q) -> &Self
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.write("set", encoded::<T, Q>(&self.value.handle, value), self.value.lifetime)
+    }
+
+    /// Sets the value. The servers remove it once `ttl` has passed.
+    pub fn set_for<Q>(&self, value: &Q, ttl: Duration) -> &Self
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.write("set_for", encoded::<T, Q>(&self.value.handle, value), Lifetime::of(ttl))
+    }
+
+    /// Removes the value.
+    pub fn clear(&self) -> &Self {
+        self.write("clear", Ok(None), Lifetime::default())
+    }
+
+    fn write(
+        &self,
+        method: &'static str,
+        value: Result<Option<Bytes>, ResourceError>,
+        lifetime: Lifetime,
+    ) -> &Self {
+        let value = match value {
+            Ok(value) => value,
+            Err(error) => {
+                self.scope.fail(method, error);
+                return self;
+            }
+        };
+        self.scope.local(|LastWrite(last)| *last = Some(value.clone()));
+        let Lifetime { keep_ms, keeps_deadline } = lifetime;
+        let when = When::Always;
+        if keeps_deadline {
+            self.scope.write(method, self.value.fence, SetKeeping { value, when, keep_ms });
+        } else {
+            self.scope.write(method, self.value.fence, Set { value, when, keep_ms });
+        }
+        self
+    }
+}
+
+impl<T> fmt::Debug for ValueWithin<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ValueWithin").field(&self.scope).finish()
+    }
+}
