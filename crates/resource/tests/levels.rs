@@ -6,7 +6,9 @@ mod desk;
 use atomix_protocol::envelope::{self, Envelope, OpenReply, OpenResource, OperationStatus, Sharing};
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
 use atomix_resource::{Registry, Resource};
-use atomix_session::{Context, KindLevel, Levels, Published, QueryContext, StateMachine, Timers};
+use atomix_session::{
+    Context, KindLevel, Levels, Published, QueryContext, StateMachine, TRANSACTIONS, Timers,
+};
 use bytes::Bytes;
 use desk::Desk;
 
@@ -135,4 +137,44 @@ fn a_binary_that_lacks_a_committed_operation_stops() {
 #[should_panic(expected = "index 1: a client opens a test/desk of level 5, but this binary lacks the kind")]
 fn a_binary_that_lacks_a_committed_kind_stops() {
     Replica::new(0, 5).open();
+}
+
+fn opening(kind: &str, path: &str, configuration: &'static [u8]) -> Bytes {
+    let configuration = Bytes::from_static(configuration);
+    let open = OpenResource { path: path.into(), kind: kind.into(), configuration, sharing: Sharing::Shared };
+    Envelope::Open(open).encode()
+}
+
+#[test]
+fn m2_a_leader_logs_no_opening_that_stops_all_replicas() {
+    let registry = Registry::new().with::<Desk>();
+    let mut levels = registry.further_levels();
+    levels.push(KindLevel { kind: atomix_session::LEADERSHIPS.into(), level: 1 });
+    let mut replica = Replica { registry, levels: levels.iter().cloned().collect(), ..Replica::new(1, 1) };
+    let commands =
+        levels.iter().flat_map(|level| [&b""[..], &[0, 0]].map(|body| opening(&level.kind, "/a", body)));
+    let admitted: Vec<_> = commands.filter(|command| replica.registry.admits(SESSION, command)).collect();
+    assert!(!admitted.is_empty() && admitted.len() < 2 * levels.len());
+    for command in admitted {
+        replica.apply(&command);
+    }
+}
+
+#[test]
+fn m7_an_earlier_replica_refuses_a_transaction_alike_or_stops() {
+    let replica = |is_earlier: bool, level| {
+        let registry = Registry::new().with::<Desk>().as_of(TRANSACTIONS, u16::from(!is_earlier));
+        let levels = [KindLevel { kind: TRANSACTIONS.into(), level }].into_iter().collect();
+        Replica { registry, levels, ..Replica::new(1, 1) }
+    };
+    // Without conditions and effects.
+    let transaction = |path| opening(TRANSACTIONS, path, &[0, 0]);
+    for (level, path) in [(0, "/a"), (1, "no path")] {
+        assert_eq!(
+            replica(true, level).apply(&transaction(path)),
+            replica(false, level).apply(&transaction(path))
+        );
+    }
+    assert_eq!(replica(false, 1).apply(&transaction("/a"))[..], [61, 0, 0]);
+    assert!(std::panic::catch_unwind(|| replica(true, 1).apply(&transaction("/a"))).is_err());
 }

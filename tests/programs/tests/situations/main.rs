@@ -11,4 +11,5 @@ mod maps;
 mod queues;
 mod streams;
 mod tasks;
+mod transactions;
 mod vocabulary;

@@ -1,0 +1,181 @@
+//! Closures that read, decide and write.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use atomix::{Error, Transaction, TransactionError};
+use atomix_sim::Result;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{Numbers, refusal, two_handles};
+
+async fn set_both(map: &Numbers, number: i64) -> std::result::Result<(), TransactionError> {
+    let txn = Transaction::new();
+    map.within(&txn).put("a", &number).put("b", &number);
+    txn.commit().await.map(drop)
+}
+
+#[tokio::test]
+async fn m8_a_closure_never_sees_two_states() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    set_both(&other, 1).await?;
+    let seen = RefCell::new(Vec::new());
+    let attempts = Cell::new(0);
+    Transaction::run(async |txn| {
+        let a = own.within(&txn).get("a").await?;
+        if attempts.replace(attempts.get() + 1) == 0 {
+            set_both(&other, 2).await?;
+        }
+        // Not even an error shows the conflict.
+        let b = own.within(&txn).get("b").await;
+        seen.borrow_mut().push((a, b));
+        Ok(())
+    })
+    .await?;
+    assert_eq!((attempts.get(), seen.take()), (2, vec![(Some(2), Ok(Some(2)))]));
+    Ok(())
+}
+
+#[tokio::test]
+async fn m8_each_kind_of_read_is_checked_at_the_commit() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    for kind in 0..5 {
+        other.clear().await?;
+        let txn = Transaction::new();
+        let map = own.within(&txn);
+        match kind {
+            0 => _ = map.get("k").await?,
+            1 => _ = map.contains_key("k").await?,
+            2 => _ = map.len().await?,
+            3 => _ = map.range("j".."l").await?,
+            _ => _ = map.entries().await?,
+        }
+        map.put("written", &1);
+        other.put("k", &1).await?;
+        assert!(
+            matches!(txn.commit().await, Err(TransactionError::Conflict(part)) if part.number() == 1),
+            "{kind}"
+        );
+        assert!(!other.contains_key("written").await?);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_change_of_another_key_is_no_conflict() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    let txn = Transaction::new();
+    own.within(&txn).range("a".."c").await?;
+    own.within(&txn).put("a", &1);
+    other.put("c", &1).await?;
+    txn.commit().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn many_tasks_on_one_key_all_get_through() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    let mut tasks = JoinSet::new();
+    for map in [&own, &other].into_iter().cycle().take(40).cloned() {
+        // The closure borrows, and its future can be spawned all the same.
+        tasks.spawn(async move {
+            Transaction::run(async |txn| {
+                let map = map.within(&txn);
+                let all = map.entries().await?;
+                map.put("count", &(all.first().map_or(0, |(_, count)| *count) + 1));
+                Ok(())
+            })
+            .await
+        });
+    }
+    tasks.join_all().await.into_iter().collect::<std::result::Result<(), _>>()?;
+    assert_eq!(own.get("count").await?, Some(40));
+    Ok(())
+}
+
+#[tokio::test]
+async fn reads_one_by_one_end_beside_a_writer_that_never_rests() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    let attempts = Cell::new(0);
+    Transaction::run(async |txn| {
+        attempts.set(attempts.get() + 1);
+        for key in 0..20 {
+            own.within(&txn).get(&key.to_string()).await?;
+            other.put("0", &key).await.expect("it succeeds");
+        }
+        Ok(())
+    })
+    .await?;
+    // Each attempt begins with the replies of the last one, and so gets one key further.
+    assert_eq!(attempts.get(), 20);
+    Ok(())
+}
+
+#[tokio::test]
+async fn endless_conflicts_end_as_not_done_and_name_the_read() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    let run = Transaction::run(async |txn| {
+        own.within(&txn).get("hot").await?;
+        own.within(&txn).put("written", &1);
+        sleep(Duration::from_secs(5)).await;
+        other.put("hot", &1).await.expect("it succeeds");
+        Ok(())
+    });
+    assert_eq!(
+        refusal(run.await),
+        "not done: the result of part 1 (`get` of \"hot\" at /map) has changed since the transaction has read it"
+    );
+    assert!(!own.contains_key("written").await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_error_of_the_closure_abandons_its_effects() -> Result {
+    let map = atomix_sim::atomix().await.map::<u8, u8>("/map").await?;
+    let run = Transaction::try_run(async |txn| {
+        map.within(&txn).put(&1, &1);
+        Err::<(), _>(Error::Refused("no".into()))
+    });
+    assert_eq!(run.await, Err(Error::Refused("no".into())));
+    let run = Transaction::run(async |txn| {
+        map.within(&txn).put(&1, &1);
+        let _ = txn.commit().await;
+        Ok(())
+    });
+    assert!(refusal(run.await).contains("commits by itself"));
+    assert!(map.is_empty().await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_read_that_is_not_polled_again_delays_no_other() -> Result {
+    let map = atomix_sim::atomix().await.map::<u8, u8>("/map").await?;
+    let txn = Transaction::new();
+    let mut first = std::pin::pin!(map.within(&txn).get(&1));
+    let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(first.as_mut().poll(&mut cx).is_pending());
+    assert_eq!(map.within(&txn).get(&2).await?, None);
+    assert_eq!(first.await?, None);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_read_of_a_queue_after_its_effect_is_refused() -> Result {
+    let queue = atomix_sim::atomix().await.queue::<u8>("/queue").await?;
+    queue.push(&1).await?;
+    let run = Transaction::run(async |txn| {
+        queue.within(&txn).pop();
+        queue.within(&txn).peek().await
+    });
+    assert!(refusal(run.await).ends_with("read first, and then write"));
+    let popped = Transaction::run(async |txn| Ok([(); 2].map(|()| queue.within(&txn).pop()))).await?;
+    assert_eq!([popped[0].get()?, popped[1].get()?], [Some(1), None]);
+    Ok(())
+}
