@@ -266,6 +266,17 @@ pub enum Notice {
         servers: Vec<ServerId>,
         /// Whether the resource stops.
         stopped: bool,
+        /// Whether an upgrade is the probable cause.
+        is_upgrade: bool,
+    },
+    /// A follower with another executable has applied an entry with other replies, events or timers.
+    ReleasesDiffer {
+        /// The path of the resource.
+        path: String,
+        /// The entry.
+        index: Index,
+        /// The follower.
+        follower: ServerId,
     },
     /// The code of a program's own resource has panicked, and the resource has stopped.
     Stopped {
@@ -324,6 +335,9 @@ pub enum StopReason {
     /// The log is damaged, and the lost entries exist nowhere else, since this server is the only voter.
     #[error("{0}")]
     Damaged(String),
+    /// The cluster has agreed on a later revision of a kind than this server's program has.
+    #[error("{0}")]
+    Outdated(String),
 }
 
 impl fmt::Debug for Output {

@@ -18,6 +18,7 @@ pub(crate) struct Definition {
     pub(crate) timer_fired: Option<Ident>,
     pub(crate) session_ended: Option<Ident>,
     pub(crate) participants: Option<Ident>,
+    pub(crate) held_tokens: Option<Ident>,
     pub(crate) create: Option<Create>,
 }
 
@@ -51,6 +52,7 @@ impl Definition {
         let mut timer_fired = None;
         let mut session_ended = None;
         let mut participants = None;
+        let mut held_tokens = None;
         let mut create = None;
         let next = next_number(&block);
         for item in &mut block.items {
@@ -65,6 +67,7 @@ impl Definition {
                 Role::TimerFired(name) => timer_fired.replace(name).is_none(),
                 Role::SessionEnded(name) => session_ended.replace(name).is_none(),
                 Role::Participants(name) => participants.replace(name).is_none(),
+                Role::HeldTokens(name) => held_tokens.replace(name).is_none(),
                 Role::Create(constructor) => create.replace(constructor).is_none(),
             };
             if !is_first {
@@ -82,6 +85,7 @@ impl Definition {
                 timer_fired,
                 session_ended,
                 participants,
+                held_tokens,
                 create,
             }),
             (problems, _) => Err(problems.unwrap_or_else(|| Error::new_spanned(&block, "invalid arguments"))),
@@ -109,8 +113,7 @@ fn next_number(block: &ItemImpl) -> u16 {
     let mut taken: Vec<u16> = Vec::new();
     for item in &block.items {
         let ImplItem::Fn(method) = item else { continue };
-        let numbers = method.attrs.iter().filter_map(|attribute| attribute.parse_args::<syn::LitInt>().ok());
-        taken.extend(numbers.filter_map(|number| number.base10_parse::<u16>().ok()));
+        taken.extend(method.attrs.iter().filter_map(method::written_number));
     }
     (1..=u16::MAX).find(|number| !taken.contains(number)).unwrap_or(u16::MAX)
 }

@@ -20,8 +20,9 @@ pub(crate) fn all(definition: &Definition) -> Result<TokenStream> {
     let operations = writer.operations();
     let state = writer.state();
     let handle = writer.handle();
+    let within = writer.within();
     let block = &definition.block;
-    Ok(quote! { #block #operations #state #handle })
+    Ok(quote! { #block #operations #state #handle #within })
 }
 
 /// The place of a part that the author wrote. The compiler reports errors of the written code there.
@@ -29,14 +30,14 @@ fn at(part: &impl Spanned) -> Span {
     Span::call_site().located_at(part.span())
 }
 
-struct Writer<'a> {
-    definition: &'a Definition,
+pub(crate) struct Writer<'a> {
+    pub(crate) definition: &'a Definition,
     /// Path of the crate `atomix-resource`.
-    atomix: TokenStream,
+    pub(crate) atomix: TokenStream,
 }
 
 impl Writer<'_> {
-    fn state_type(&self) -> &Type {
+    pub(crate) fn state_type(&self) -> &Type {
         &self.definition.block.self_ty
     }
 
@@ -172,6 +173,7 @@ impl Writer<'_> {
             }
         });
         let participants = self.participants();
+        let held_tokens = self.held_tokens();
         quote! {
             impl #atomix::Resource for #state {
                 const KIND: &'static str = #kind;
@@ -190,6 +192,7 @@ impl Writer<'_> {
                 #timer_fired
                 #session_ended
                 #participants
+                #held_tokens
             }
         }
     }
@@ -207,7 +210,8 @@ impl Writer<'_> {
         let frees =
             arguments.frees.as_ref().map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = &#all;));
         let revision = arguments.revision.as_ref().map(|revision| quote!(const REVISION: u16 = #revision;));
-        quote!(#revision #right #readers #frees)
+        let repeatable = self.repeatable_commands();
+        quote!(#revision #right #readers #frees #repeatable)
     }
 
     fn participants(&self) -> Option<TokenStream> {
@@ -216,6 +220,17 @@ impl Writer<'_> {
         let call = quote_spanned!(at(method)=> Self::#method(self, list));
         Some(quote! {
             fn participants(&self, list: &mut #atomix::Participants) {
+                #call
+            }
+        })
+    }
+
+    fn held_tokens(&self) -> Option<TokenStream> {
+        let atomix = &self.atomix;
+        let method = self.definition.held_tokens.as_ref()?;
+        let call = quote_spanned!(at(method)=> ::core::option::Option::Some(Self::#method(self)));
+        Some(quote! {
+            fn held_tokens(&self) -> ::core::option::Option<::std::vec::Vec<#atomix::Index>> {
                 #call
             }
         })
@@ -395,11 +410,22 @@ impl Writer<'_> {
         }
     }
 
+    /// An expression that builds an operation from the parameters of the client's method.
+    pub(crate) fn value(&self, operation: &Operation) -> TokenStream {
+        let atomix = &self.atomix;
+        let hidden = self.hidden(&operation.name);
+        let fields = operation.arguments.iter().map(|argument| {
+            let name = &argument.name;
+            let value = argument.opaque.as_ref().map(|_| quote!(: #atomix::Opaque::new(&#name)?));
+            quote!(#name #value)
+        });
+        quote!(#hidden { #(#fields),* })
+    }
+
     /// The client's method for an operation.
     fn method(&self, operation: &Operation) -> TokenStream {
         let atomix = &self.atomix;
         let name = &operation.name;
-        let hidden = self.hidden(&operation.name);
         let attributes = &operation.attributes;
         let has_docs = attributes.iter().any(|attribute| attribute.path().is_ident("doc"));
         let docs = (!has_docs).then(|| {
@@ -407,17 +433,9 @@ impl Writer<'_> {
             let text = format!("Submits the {role} `{}`.", name.unraw());
             quote!(#[doc = #text])
         });
-        let arguments = operation.arguments.iter().map(|argument| {
-            let name = &argument.name;
-            let written = argument.opaque.as_ref().unwrap_or(&argument.written);
-            quote!(#name: #written)
-        });
-        let fields = operation.arguments.iter().map(|argument| {
-            let name = &argument.name;
-            let value = argument.opaque.as_ref().map(|_| quote!(: #atomix::Opaque::new(&#name)?));
-            quote!(#name #value)
-        });
-        let submitted = quote!(&#hidden { #(#fields),* });
+        let parameters = operation.parameters();
+        let value = self.value(operation);
+        let submitted = quote!(&#value);
         let submitted = if operation.is_command {
             quote!(self.handle.command(#submitted))
         } else {
@@ -436,8 +454,7 @@ impl Writer<'_> {
                 )
             }
         };
-        let is_encoded = operation.arguments.iter().any(|argument| argument.opaque.is_some());
-        let call = if is_encoded {
+        let call = if operation.has_opaque() {
             quote!((|| ::core::result::Result::Ok(#submitted))())
         } else {
             quote!(::core::result::Result::Ok(#submitted))
@@ -447,7 +464,7 @@ impl Writer<'_> {
             #(#attributes)*
             pub fn #name(
                 &self,
-                #(#arguments),*
+                #parameters
             ) -> impl ::core::future::Future<Output = #output> + Send + use<> {
                 let __call = #call;
                 #waiting

@@ -2,7 +2,8 @@
 //!
 //! Programs use it as `atomix::resource::prelude::resource` or `atomix_resource::prelude::resource`.
 
-// `arguments` and `method` parse the input into a `definition`, from which `generate` writes the code.
+// `arguments` and `method` parse the input into a `definition`, from which `generate` and `within` write the
+// code.
 
 #![forbid(unsafe_code)]
 
@@ -14,6 +15,7 @@ mod list;
 mod method;
 #[cfg(test)]
 mod tests;
+mod within;
 
 use proc_macro::TokenStream;
 
@@ -26,7 +28,7 @@ use crate::definition::Definition;
 /// | `kind = "theatre/hall"` | name of the kind, unique in the cluster; it never changes |
 /// | `handle = DistributedHall` | name of the client's type; a visibility such as `pub(crate)` may stand before it |
 /// | `event = Expired` | type of the events; without it, there are none |
-/// | `revision = 2` | revision of the code, 1 by default: raise it when you have mended the cause of a panic |
+/// | `revision = 2` | revision of the code, 1 by default: raise it for a change behind `cx.revision()`, or when you have mended the cause of a panic |
 /// | `right = Own` | the right that creates the resource and sends its commands, `Write` by default |
 /// | `readers = [3, 4]` | numbers of the commands that need only the right to read, such as those that begin a watch |
 /// | `frees = [5]` | numbers of the commands that only remove data or release something; they pass above the quota and on a full disk |
@@ -34,14 +36,19 @@ use crate::definition::Definition;
 /// | method | called |
 /// |---|---|
 /// | `#[command(1)]` | on every server, for a call that may change the state |
+/// | `#[command(1, repeatable)]` | the same; one transaction may have this command several times |
 /// | `#[query(2)]` | on one server, for a call that only reads |
 /// | `#[timer_fired]` | when a timer of this resource fires |
 /// | `#[session_ended]` | when a session has ended that had the resource open |
 /// | `#[participants]` | on the leader, when an operator asks which sessions hold, wait for or watch the resource |
+/// | `#[held_tokens]` | for a fenced command elsewhere, if this resource is a lock with several holders at once |
 /// | `#[create]` | when the resource is created; without it, the type needs `Default` |
 ///
 /// Commands and queries share one sequence of numbers, from 1 without gaps. All other methods stay what they
 /// are.
+///
+/// The handle implements `Within`, so `handle.within(&transaction)` has the same methods as parts of a
+/// transaction.
 ///
 /// If `#[create]` takes a configuration, the handle's `open` takes it as its third argument. `Atomix::get`
 /// creates the resource with the configuration's `Default`. If it has none, `Atomix::get` opens only a

@@ -1,15 +1,17 @@
 //! One marked method: what it must look like, and what the client gets.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
-use quote::ToTokens;
+use quote::{ToTokens, quote};
+use syn::parse::ParseStream;
 use syn::spanned::Spanned;
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Ident, ImplItemFn, LitInt, Meta, Pat, PathArguments, Result,
-    ReturnType, Safety, Signature, Type,
+    ReturnType, Safety, Signature, Token, Type,
 };
 
 /// The attributes that mark a method.
-const MARKERS: [&str; 6] = ["command", "query", "timer_fired", "session_ended", "participants", "create"];
+const MARKERS: [&str; 7] =
+    ["command", "query", "timer_fired", "session_ended", "participants", "held_tokens", "create"];
 /// Methods that every handle has.
 const OF_THE_HANDLE: [&str; 7] =
     ["operations", "open", "path", "events", "with_consistency", "clone", "from_handle"];
@@ -21,6 +23,7 @@ pub(crate) enum Role {
     TimerFired(Ident),
     SessionEnded(Ident),
     Participants(Ident),
+    HeldTokens(Ident),
     Create(Create),
 }
 
@@ -30,6 +33,8 @@ pub(crate) struct Operation {
     /// Where the number is written.
     pub(crate) number_span: Span,
     pub(crate) is_command: bool,
+    /// Whether one transaction may have this command several times.
+    pub(crate) is_repeatable: bool,
     pub(crate) name: Ident,
     /// Attributes for the method of the handle.
     pub(crate) attributes: Vec<Attribute>,
@@ -92,6 +97,13 @@ impl Role {
             }
             return Ok(Role::Participants(name));
         }
+        if is("held_tokens") {
+            if !takes_self(signature, false) || signature.inputs.len() != 1 {
+                let form = "fn tokens(&self) -> Vec<Index>";
+                return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+            }
+            return Ok(Role::HeldTokens(name));
+        }
         let form = if is("timer_fired") {
             "fn expire(&mut self, cx: &mut Context<'_>, timer: TimerId)"
         } else {
@@ -132,9 +144,23 @@ fn takes_self(signature: &Signature, mutable: bool) -> bool {
 }
 
 impl Operation {
+    /// The parameters of the client's method, each with a comma.
+    pub(crate) fn parameters(&self) -> TokenStream {
+        let parameter = |Argument { name, written, opaque }: &Argument| {
+            let written = opaque.as_ref().unwrap_or(written);
+            quote!(#name: #written,)
+        };
+        self.arguments.iter().map(parameter).collect()
+    }
+
+    pub(crate) fn has_opaque(&self) -> bool {
+        self.arguments.iter().any(|argument| argument.opaque.is_some())
+    }
+
     fn parse(marker: &Attribute, is_command: bool, method: &ImplItemFn, next: u16) -> Result<Self> {
         let signature = &method.sig;
         let (number, number_span) = parse_number(marker, next)?;
+        let is_repeatable = parse_repeatable(marker, is_command)?;
         check_receiver(signature, is_command)?;
         let name = signature.ident.clone();
         if OF_THE_HANDLE.iter().any(|taken| name == taken) {
@@ -165,6 +191,7 @@ impl Operation {
             number,
             number_span,
             is_command,
+            is_repeatable,
             name,
             attributes,
             takes_context,
@@ -173,6 +200,33 @@ impl Operation {
             result,
         })
     }
+}
+
+/// Splits the arguments of a marker into the number, and what follows its comma.
+fn split_marker(marker: &Attribute) -> Result<(LitInt, TokenStream)> {
+    marker.parse_args_with(|input: ParseStream<'_>| {
+        let number = input.parse()?;
+        if !input.is_empty() {
+            input.parse::<Token![,]>()?;
+        }
+        Ok((number, input.parse()?))
+    })
+}
+
+/// The number in a marker, if it has a valid one.
+pub(crate) fn written_number(marker: &Attribute) -> Option<u16> {
+    split_marker(marker).ok()?.0.base10_parse().ok()
+}
+
+fn parse_repeatable(marker: &Attribute, is_command: bool) -> Result<bool> {
+    let (_, rest) = split_marker(marker)?;
+    let problem = match rest.to_string().as_str() {
+        "" => return Ok(false),
+        "repeatable" if is_command => return Ok(true),
+        "repeatable" => "a transaction may have any number of queries; remove `repeatable`",
+        _ => "only `repeatable` may follow the number, as in `#[command(1, repeatable)]`",
+    };
+    Err(Error::new_spanned(rest, problem))
 }
 
 fn parse_number(marker: &Attribute, next: u16) -> Result<(u16, Span)> {
@@ -184,9 +238,8 @@ fn parse_number(marker: &Attribute, next: u16) -> Result<(u16, Span)> {
             return Err(Error::new_spanned(marker, problem));
         }
     };
-    let number = written.parse_args::<LitInt>().ok().and_then(|number| number.base10_parse::<u16>().ok());
-    let span = written.tokens.span();
-    match number {
+    let span = written.tokens.clone().into_iter().next().span();
+    match written_number(marker) {
         Some(0) => Err(Error::new(span, format!("numbers begin at 1; the next free number is {next}"))),
         Some(number) => Ok((number, span)),
         None => {

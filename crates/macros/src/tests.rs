@@ -87,6 +87,17 @@ fn mistakes_in_the_numbers() {
         "`a` has number 1 already; the next free number is 2",
     );
     refuses(&format!("{one} #[query(4)] fn b(&self) {{}}"), "4", "Use 2 here");
+    refuses(
+        &format!("{one} #[query(2, repeatable)] fn b(&self) {{}}"),
+        "repeatable",
+        "any number of queries",
+    );
+    refuses("#[command(1, often)] fn a(&mut self) {}", "often", "only `repeatable`");
+    refuses(
+        "#[command(1, repeatable)] fn a(&mut self) {} #[query] fn b(&self) {}",
+        "#[query]",
+        "`#[query(2)]`",
+    );
     refuses("fn a(&mut self) {}", "Hall", "no operations");
 }
 
@@ -132,6 +143,7 @@ fn mistakes_in_the_other_roles() {
             "-> Slice",
         ),
         ("#[timer_fired(2)] fn b(&mut self, cx: C, t: T) {}", "#[timer_fired(2)]", "takes no argument"),
+        ("#[held_tokens] fn b(&mut self) -> V {}", "fn b(&mut self) -> V", "-> Vec<Index>"),
         ("#[create] fn b(&self) -> Self {}", "fn b(&self) -> Self", "fn new("),
         ("#[create] fn b() {}", "fn b()", "fn new("),
         ("#[create] fn b() -> Self {} #[create] fn c() -> Self {}", "#[create]", "has this role already"),

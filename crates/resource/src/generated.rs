@@ -1,5 +1,9 @@
 //! Names for the code that `#[resource]` writes. Programs do not use them.
 
+use std::fmt::Display;
+use std::marker::PhantomData;
+
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use serde;
@@ -8,6 +12,7 @@ use crate::client::call::Call;
 pub use crate::encoding::outline::Outline;
 use crate::error::{CallError, ResourceError};
 pub use crate::state::required::{Form, HasDefault, LacksDefault, Probe, Required};
+use crate::transaction::{Read, TransactionError, describe};
 
 /// Waits for a reply.
 pub async fn reply<T: DeserializeOwned>(call: Result<Call<T>, ResourceError>) -> Result<T, ResourceError> {
@@ -20,3 +25,26 @@ pub async fn refusable<T: DeserializeOwned, E: DeserializeOwned>(
 ) -> Result<T, CallError<E>> {
     call?.reply::<ResourceError>().await?.map_err(CallError::Refused)
 }
+
+/// Waits for a read of a transaction.
+pub async fn read<T>(read: Result<Read<T>, TransactionError>) -> Result<T, TransactionError> {
+    read?.await
+}
+
+/// Chooses the text for a command's error of the concrete type `E`. The inherent constant hides that of
+/// [`LacksDisplay`] where it applies.
+#[derive(Debug)]
+pub struct Explanation<E>(PhantomData<E>);
+
+impl<E: Display> Explanation<E> {
+    /// Returns the error's own text.
+    pub const TEXT: fn(E) -> String = |error| error.to_string();
+}
+
+/// The [`Explanation`] of all other types.
+pub trait LacksDisplay<E: Serialize> {
+    /// Returns the error as JSON.
+    const TEXT: fn(E) -> String = describe;
+}
+
+impl<E: Serialize> LacksDisplay<E> for Explanation<E> {}

@@ -161,6 +161,8 @@ pub use crate::opaque::Opaque;
 pub use crate::path::full_path;
 pub use crate::path::is_valid_path;
 pub use crate::registry::Registry;
+#[doc(hidden)]
+pub use crate::registry::releases::RELEASES;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};

@@ -1,6 +1,9 @@
 //! What `#[resource]` makes of configurations, refusals, opaque values, and types that a later release has
 //! changed.
 
+mod capable;
+mod releases;
+
 use std::collections::BTreeMap;
 
 use atomix_resource::encoding::{EncodingError, encode_value};

@@ -1,5 +1,7 @@
 //! A resource whose code panics stops, and changes nothing else.
 
+mod journal;
+
 use atomix_resource::management::{Resumed, delete, resume};
 use atomix_resource::prelude::*;
 use atomix_testkit::loopback::{Loopback, ready};

@@ -69,28 +69,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
                 debug!(server, term = term.0, role = role.as_str(), leader, "role changed");
             }
         }
-        Notice::Differs { path, index, servers, stopped } => {
-            let servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-            let index = index.0;
-            if *stopped {
-                warn!(
-                    server,
-                    term,
-                    path,
-                    index,
-                    "servers have different copies of this resource, so the resource stops"
-                );
-            } else {
-                warn!(
-                    server,
-                    term,
-                    path,
-                    index,
-                    servers,
-                    "servers have different copies of this resource; the servers named here replace theirs with the majority's copy"
-                );
-            }
-        }
+        Notice::Differs { .. } | Notice::ReleasesDiffer { .. } => log_difference(server, term, notice),
         Notice::Stopped { path, reason } => warn!(server, term, path, "{}", brief(reason)),
         Notice::Odd => {
             warn!(
@@ -157,6 +136,38 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
             )
         }
         other => log_disk(server, term, other),
+    }
+}
+
+/// Logs that servers differ in a program's own resource.
+fn log_difference(server: u64, term: u64, notice: &Notice) {
+    match notice {
+        Notice::Differs { path, index, servers, stopped, is_upgrade } => {
+            let servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let index = index.0;
+            let copies = if *is_upgrade {
+                "servers have different copies of this resource since an upgrade, probably from a change \
+                 that is not behind `cx.revision()`"
+            } else {
+                "servers have different copies of this resource"
+            };
+            if *stopped {
+                warn!(server, term, path, index, "{copies}, so the resource stops");
+            } else {
+                let remedy = "the servers named here replace theirs with the majority's copy";
+                warn!(server, term, path, index, servers, "{copies}; {remedy}");
+            }
+        }
+        Notice::ReleasesDiffer { path, index, follower } => warn!(
+            server,
+            term,
+            path,
+            index = index.0,
+            follower = follower.0,
+            "a follower with another executable gives other replies, events or timers for this resource; \
+             roll the upgrade back, and put the change behind `cx.revision()`"
+        ),
+        _ => {}
     }
 }
 

@@ -5,7 +5,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`conformance`] | suites for storages and transports |
-//! | [`loopback`] | a session without a cluster, for tests of resources |
+//! | [`loopback`] | a session without a cluster, for tests of resources and of their upgrades |
 //! | `sim` (feature) | whole clusters with clients, on a simulated clock, network and disk |
 
 #![forbid(unsafe_code)]

@@ -149,7 +149,7 @@ impl Connections {
         if dialed {
             node.peers.outgoing.insert(server, id);
             node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
-            node.send(id, &node.levels.announcement());
+            node.send(id, &node.levels.announcement(node.options.program));
             node.levels.changed();
             node.consensus(atomix_raft::Input::LinkOpened { to: server });
             return;
@@ -310,6 +310,5 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
     if crowded || long {
         return node.reject(id, "too many levels of resource kinds, or too long names".into());
     }
-    node.levels.others.insert(from, (id, kinds.into_iter().collect()));
-    node.levels.changed();
+    node.levels.hear(from, id, kinds, node.options.program);
 }

@@ -28,6 +28,9 @@ impl Engine {
             }
             for output in outputs {
                 self.carry_out(output);
+                if self.node.stopped {
+                    return;
+                }
             }
             self.reads.serve_all(&mut self.node, self.leader.as_mut());
             self.snapshots.begin(&mut self.node, self.leader.as_mut());
@@ -85,6 +88,10 @@ impl Engine {
     fn apply(&mut self, entries: &[Entry]) {
         for entry in entries {
             let mut effects = self.node.table.apply(entry, self.node.machine.as_mut());
+            // A command raises no level.
+            if !matches!(effects.last(), Some(Effect::Reply { .. })) && self.node.stop_if_outdated() {
+                return;
+            }
             if !self.node.table.interventions().is_empty() {
                 crate::interventions::report(&mut self.node, entry.id.index);
             }

@@ -24,6 +24,8 @@ pub(crate) struct DivergenceDetector {
     found: Option<LocalTime>,
     /// When copies of each resource were replaced.
     replacements: BTreeMap<ResourceId, Vec<LocalTime>>,
+    /// Resources for which [`DivergenceDetector::compare_releases`] has returned a difference.
+    reported: BTreeSet<ResourceId>,
 }
 
 /// What a leader knows of a follower's copies.
@@ -131,6 +133,37 @@ impl DivergenceDetector {
         let first = keys.iter().copied().find(|first| first.resource == key.resource)?;
         self.found = None;
         Some(Divergence { key: first, remedy: self.note_remedy(now, first.resource, remedy) })
+    }
+
+    /// Compares the replies, events and timers of followers that run another program. Their states may have
+    /// other fields, and are not compared. Returns the first difference of each resource, once.
+    ///
+    /// No copy is replaced, because the leader can't tell which release is right.
+    pub(crate) fn compare_releases(
+        &mut self,
+        hashes: &DigestMap,
+        program: u64,
+        applied: Index,
+    ) -> Vec<(ServerId, DigestKey)> {
+        let mut differences = Vec::new();
+        for (server, follower) in self.others.iter_mut().filter(|(_, follower)| follower.program != program) {
+            follower.new.retain(|key| key.part == Part::Effects);
+            follower.compare(hashes, applied);
+            let differ = core::mem::take(&mut follower.differ).into_iter();
+            differences
+                .extend(differ.filter(|key| self.reported.insert(key.resource)).map(|key| (*server, key)));
+        }
+        differences
+    }
+
+    /// Returns whether a follower that differs at `key` was never seen to have the leader's state of that
+    /// resource. Then the difference is older than the processes that were compared.
+    pub(crate) fn is_inherited(&self, hashes: &DigestMap, key: &DigestKey) -> bool {
+        let is_state = |earlier: &DigestKey| earlier.resource == key.resource && earlier.part == Part::State;
+        self.others.values().filter(|follower| follower.differ.contains(key)).any(|follower| {
+            let mut earlier = follower.traces.range(..key);
+            !earlier.any(|(earlier, hash)| is_state(earlier) && hashes.get(earlier) == Some(hash))
+        })
     }
 
     /// Chooses the servers of a majority that have no other wrong copy. A server with one would transfer
@@ -385,6 +418,30 @@ mod tests {
             let stops = matches!(judge(&mut detector), Some(Remedy::Stop(_)));
             assert_eq!(stops, round > REPLACEMENTS, "{round}");
         }
+    }
+
+    #[test]
+    fn m10_other_replies_of_another_program_are_reported_once() {
+        let effects = |index| DigestKey { part: Part::Effects, ..key(index) };
+        let own = [(key(5), 1), (effects(6), 1), (effects(7), 1), (effects(8), 1)].into();
+        let mut detector = DivergenceDetector::default();
+        let mut hear = |traces| {
+            detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, traces, ..report(8, 0) });
+            detector.compare_releases(&own, PROGRAM, Index(8))
+        };
+        assert_eq!(hear(vec![(key(5), 9), (effects(6), 1)]), [], "a state may have a new field");
+        assert_eq!(hear(vec![(effects(7), 9)]), [(VOTERS[1], effects(7))]);
+        assert_eq!(hear(vec![(effects(8), 9)]), []);
+    }
+
+    #[test]
+    fn m10_copies_that_were_equal_have_not_inherited_their_difference() {
+        let (mut detector, _) = judge([Some(8), Some(9)], REPORT_TIMEOUT);
+        assert!(!detector.is_inherited(&own(), &key(6)));
+        let restarted = DigestReport { since: Index(5), traces: vec![(key(6), 9)], ..report(6, 0) };
+        detector.hear(VOTERS[2], LinkId(4), restarted);
+        detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
+        assert!(detector.is_inherited(&own(), &key(6)));
     }
 
     #[test]

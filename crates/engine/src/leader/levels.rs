@@ -38,7 +38,7 @@ impl Leader {
         let doubtful: Vec<LinkId> = doubtful.map(|(link, _)| *link).collect();
         let holds = |member: &&Member| member.kind != MemberKind::Reserve && !is_gone(member);
         let holders = || members.iter().filter(holds).map(|member| member.id);
-        let raised: Vec<RaiseLevel> = node
+        let mut raised: Vec<RaiseLevel> = node
             .levels
             .own
             .iter()
@@ -49,6 +49,8 @@ impl Leader {
             })
             .filter(|raise| raise.level > node.table.levels().of(&raise.kind))
             .collect();
+        // A new operation must find the revision of its release, also if this leader fails in between.
+        raised.sort_by_key(|raise| !node.levels.is_revision(&raise.kind));
         for raise in raised {
             self.propose_in_term(node, &SessionEntry::RaiseLevel(raise))?;
         }

@@ -25,6 +25,7 @@ impl Leader {
             digests.next = later;
             return self.leave_to_right_state(node);
         }
+        self.compare_releases(node, digests);
         let divergence = self.find_divergence(node, digests);
         if self.divergence.is_undecided() || self.divergence.diverged().next().is_some() {
             digests.next = later;
@@ -36,9 +37,21 @@ impl Leader {
             self.replace_diverged(node, can_snapshot);
         }
         if let Some(divergence) = divergence {
-            let is_done = self.carry_out_remedy(node, divergence);
+            let is_upgrade =
+                node.levels.knows_of_upgrade() && self.divergence.is_inherited(&digests.own, &divergence.key);
+            let is_done = self.carry_out_remedy(node, divergence, is_upgrade);
             // Further differences may wait behind the first one.
             digests.next = if is_done { Some(node.now) } else { later };
+        }
+    }
+
+    /// Warns if followers with another program have other results. An operator can then still roll back.
+    fn compare_releases(&mut self, node: &mut Node, digests: &OwnDigests) {
+        let Some(applied) = node.raft.as_ref().map(Raft::applied_index) else { return };
+        for (follower, key) in self.divergence.compare_releases(&digests.own, node.options.program, applied) {
+            let path =
+                node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
+            node.notice(Notice::ReleasesDiffer { path, index: key.index, follower });
         }
     }
 
@@ -68,7 +81,8 @@ impl Leader {
     }
 
     /// Returns false if the remedy is not possible now.
-    fn carry_out_remedy(&mut self, node: &mut Node, Divergence { key, remedy }: Divergence) -> bool {
+    fn carry_out_remedy(&mut self, node: &mut Node, divergence: Divergence, is_upgrade: bool) -> bool {
+        let Divergence { key, remedy } = divergence;
         let path = node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
         let DigestKey { index, resource, .. } = key;
         let mut stopped = false;
@@ -84,7 +98,8 @@ impl Leader {
                 vec![raft.server()]
             }
             Remedy::Stop(diverged) => {
-                let stop = Stop { resource, since: None, reason: reason(key), decided_in: self.term };
+                let stop =
+                    Stop { resource, since: None, reason: reason(key, is_upgrade), decided_in: self.term };
                 // If the entry can't be logged now, the leader acts on the next difference.
                 stopped =
                     may_log_stops(node) && self.propose_in_term(node, &SessionEntry::Stop(stop)).is_ok();
@@ -92,7 +107,7 @@ impl Leader {
                 diverged
             }
         };
-        node.notice(Notice::Differs { path, index, servers, stopped });
+        node.notice(Notice::Differs { path, index, servers, stopped, is_upgrade });
         true
     }
 
@@ -161,13 +176,22 @@ fn may_log_stops(node: &Node) -> bool {
 }
 
 /// Returns the text that clients of a stopped resource receive.
-fn reason(DigestKey { index, part, .. }: DigestKey) -> String {
+fn reason(DigestKey { index, part, .. }: DigestKey, is_upgrade: bool) -> String {
     let what = match part {
         Part::Effects => "replies, events or timers",
         Part::State => "state",
     };
+    if is_upgrade {
+        return format!(
+            "the resource has stopped: servers have different copies of it since an upgrade: its {what} \
+             differed at entry {index}. The new release has probably changed what an existing operation \
+             does, and each server has switched at another entry. Put the change behind `cx.revision()`, \
+             raise `revision`, start all servers with that release, and run `atomix resume`"
+        );
+    }
     format!(
-        "the resource has stopped: servers have different copies of it: its {what} differed at entry {index}. Its code must depend on nothing but its state and its \
-         arguments, not on the order of a HashMap, a clock or a random number"
+        "the resource has stopped: servers have different copies of it: its {what} differed at entry \
+         {index}. Its code must depend on nothing but its state and its arguments, not on the order of a \
+         HashMap, a clock or a random number"
     )
 }

@@ -8,8 +8,14 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::stop::revision_of;
 use atomix_protocol::{LinkId, ServerId, limits};
 use atomix_session::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, TRANSACTIONS};
+
+/// Name under which a server announces 16 bits of the hash of its executable. It is never logged.
+const PROGRAM: &str = "(program)";
+/// Name under which a server announces that it has met another program since its start. It is never logged.
+const UPGRADE: &str = "(upgrade)";
 
 /// The levels of the members' programs.
 #[derive(Debug, Default)]
@@ -23,6 +29,13 @@ pub(crate) struct Levels {
     /// Number of times that a member, or its program, may have changed. A leader compares the levels again
     /// after each.
     pub(crate) changes: u64,
+    /// The kinds of `own` that have a revision, each with the name of that level.
+    revisions: Vec<(String, String)>,
+    /// Whether a server with another program has connected since this one started.
+    has_met_other_program: bool,
+    /// Whether another server has reported the same of itself. The last server of an upgrade meets no other
+    /// program.
+    has_heard_of_upgrade: bool,
 }
 
 impl Levels {
@@ -38,12 +51,65 @@ impl Levels {
         if (1..limits::KINDS).contains(&own.len()) {
             own.insert(LEADERSHIPS.into(), 1);
         }
-        Levels { own, others: BTreeMap::new(), changes: 0 }
+        let names = own.keys().map(|kind| (kind.clone(), revision_of(kind)));
+        let revisions = names.filter(|(_, name)| own.contains_key(name)).collect();
+        Levels { own, revisions, ..Levels::default() }
     }
 
     /// Returns the levels of this server's program, for the first frame on a link that it dialled.
-    pub(crate) fn announcement(&self) -> Frame {
-        Frame::Kinds(self.own.iter().map(|(kind, level)| (kind.clone(), *level)).collect())
+    pub(crate) fn announcement(&self, program: u64) -> Frame {
+        let mut levels = self.of_program(program);
+        if self.has_met_other_program && levels.contains_key(PROGRAM) {
+            levels.insert(UPGRADE.into(), 1);
+        }
+        Frame::Kinds(levels.into_iter().collect())
+    }
+
+    /// Returns what each server with this executable and these kinds announces.
+    fn of_program(&self, program: u64) -> BTreeMap<String, u16> {
+        let mut levels = self.own.clone();
+        if !self.revisions.is_empty() && levels.len() + 2 <= limits::KINDS {
+            levels.insert(PROGRAM.into(), program as u16);
+        }
+        levels
+    }
+
+    /// Takes the levels that another server has announced.
+    pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, levels: Vec<(String, u16)>, program: u64) {
+        let mut levels: BTreeMap<_, _> = levels.into_iter().collect();
+        self.has_heard_of_upgrade |= levels.remove(UPGRADE).is_some();
+        self.has_met_other_program |= levels != self.of_program(program);
+        self.others.insert(from, (link, levels));
+        self.changed();
+    }
+
+    /// Returns whether servers have run different programs since this one started, or shortly before.
+    pub(crate) fn knows_of_upgrade(&self) -> bool {
+        self.has_met_other_program || self.has_heard_of_upgrade
+    }
+
+    /// Returns whether a level is the revision of one of this program's kinds.
+    pub(crate) fn is_revision(&self, level: &str) -> bool {
+        self.revisions.iter().any(|(_, name)| name == level)
+    }
+
+    /// Checks that this program has the revisions on which the cluster has agreed. Otherwise it would apply
+    /// entries in the old way (M10).
+    ///
+    /// # Errors
+    /// The cause and the remedy.
+    pub(crate) fn check_revisions(&self, agreed: &atomix_session::Levels) -> Result<(), String> {
+        for (kind, name) in &self.revisions {
+            let used = agreed.of(name);
+            let known = self.own.get(name).copied().unwrap_or(0);
+            if used > known {
+                return Err(format!(
+                    "the cluster uses revision {used} of {kind}, but this binary has revision {known}; start \
+                     this server with the later release"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Notes that a member, or its program, may have changed.

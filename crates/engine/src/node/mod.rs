@@ -140,6 +140,15 @@ impl Node {
         self.stopped = true;
     }
 
+    /// Stops this server if the cluster has agreed on a revision that its program lacks. Returns whether it
+    /// has stopped. The server does not wait until the kind is used, so that a rollback fails at its first
+    /// server.
+    pub(crate) fn stop_if_outdated(&mut self) -> bool {
+        let Err(reason) = self.levels.check_revisions(self.table.levels()) else { return false };
+        self.stop(StopReason::Outdated(reason));
+        true
+    }
+
     /// Returns the configuration in use, once there is one.
     pub(crate) fn configuration(&self) -> Option<&Configuration> {
         match (&self.raft, &self.membership) {

@@ -257,6 +257,9 @@ impl Snapshots {
             node.stop(StopReason::Restore(error.to_string()));
             return false;
         }
+        if node.stop_if_outdated() {
+            return false;
+        }
         self.work = Work::Nothing;
         let size = meta.size;
         self.newest = Some(meta);

@@ -39,6 +39,18 @@ pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Resu
     Ok(value)
 }
 
+/// Encodes a state again as a `T`, which drops the fields that `T` lacks.
+pub(crate) fn without_unknown_fields<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
+    encode_state(&decode_state::<T>(bytes).ok()?).ok().map(Bytes::from)
+}
+
+/// Returns the path to the first part in which two encoded states differ.
+pub(crate) fn first_difference(a: &[u8], b: &[u8]) -> Option<String> {
+    let a = decode_state(a).ok()?;
+    let b = decode_state(b).ok()?;
+    lost(&a, &b).or_else(|| lost(&b, &a))
+}
+
 /// Path to the first part of `held` that `read` lacks.
 fn lost(held: &Any, read: &Any) -> Option<String> {
     match (held, read) {

@@ -92,6 +92,11 @@ impl Digester {
         }
     }
 
+    /// Returns the size of a state at its last hash. Zero if it was small.
+    pub(crate) fn size(&self, resource: ResourceId) -> u64 {
+        self.large.get(&resource).copied().unwrap_or(0)
+    }
+
     pub(crate) fn forget(&mut self, resource: ResourceId) {
         self.used.remove(&resource);
         self.large.remove(&resource);
@@ -100,7 +105,9 @@ impl Digester {
 
 impl Traced for Registry {
     fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool) {
-        let State { digester, resources, .. } = &mut self.state;
+        let State { digester, resources, journals, .. } = &mut self.state;
+        // This is the only call that reaches the registry while no entry arrives.
+        let has_journals = journals.drop_idle(time);
         let used: Vec<_> = digester.used.keys().copied().collect();
         for id in used {
             match resources.get(&id) {
@@ -108,7 +115,7 @@ impl Traced for Registry {
                 None => digester.forget(id),
             }
         }
-        (std::mem::take(&mut digester.made).into_iter().collect(), !digester.used.is_empty())
+        (std::mem::take(&mut digester.made).into_iter().collect(), has_journals || !digester.used.is_empty())
     }
 
     fn path_of(&self, resource: ResourceId) -> Option<String> {

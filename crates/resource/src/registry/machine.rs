@@ -10,10 +10,11 @@ use atomix_protocol::access::Right;
 use atomix_session::{Growth, Participants, RestoreError, Slice};
 use bytes::Bytes;
 
+use super::releases::Release;
 use super::stopped::{Notification, guarded, is_guarded};
 use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
-use crate::encoding::{Encoding, exceeds_limits};
+use crate::encoding::{Encoding, exceeds_limits, without_unknown_fields};
 use crate::fencing::FenceRefusal;
 use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 use crate::state::operation::{Operations, Reply};
@@ -31,6 +32,11 @@ pub(crate) struct AnyMachine(
 impl AnyMachine {
     fn new(machine: impl Machine) -> Self {
         AnyMachine(Some(Arc::new(machine)))
+    }
+
+    /// Returns whether both share one state.
+    pub(crate) fn is_same(&self, other: &AnyMachine) -> bool {
+        std::ptr::addr_eq(&**self, &**other)
     }
 }
 
@@ -74,6 +80,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn session_closes(&mut self, session: SessionId);
     fn dead_tasks(&self) -> u64;
     fn version(&self) -> u16;
+    fn release(&self) -> Release;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
     fn counted_size(&self) -> Option<StateSize>;
@@ -151,6 +158,10 @@ impl<R: Resource> Machine for R {
         R::VERSION
     }
 
+    fn release(&self) -> Release {
+        Release { revision: R::REVISION, level: R::Operations::LEVEL.max(1) }
+    }
+
     fn encoding(&self) -> Encoding {
         <R::Operations as Operations<R>>::ENCODING
     }
@@ -197,6 +208,8 @@ pub(crate) struct Kind {
     pub(crate) right: Right,
     for_readers: &'static [u16],
     in_transactions: &'static [u16],
+    /// Numbers and names of the commands and queries.
+    pub(crate) names: &'static [(u16, &'static str)],
     pub(crate) is_removed_unused: bool,
     pub(crate) is_removed_unwritten: bool,
     pub(crate) keeps_configuration: bool,
@@ -210,6 +223,8 @@ pub(crate) struct Kind {
     pub(crate) growth: fn(u16, &Bytes) -> Growth,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
+    /// Encodes a state again, without the fields that this binary does not know.
+    pub(crate) without_new_fields: fn(&Bytes) -> Option<Bytes>,
 }
 
 impl Kind {
@@ -245,6 +260,7 @@ impl Kind {
             right,
             for_readers,
             in_transactions: R::OPERATIONS_IN_TRANSACTIONS,
+            names: R::Operations::NAMES,
             is_removed_unused,
             is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
             keeps_configuration: R::KEEPS_CONFIGURATION,
@@ -255,6 +271,7 @@ impl Kind {
             growth: growth::<R>,
             create,
             restore,
+            without_new_fields: without_new_fields::<R>,
         }
     }
 }
@@ -295,6 +312,11 @@ fn read_configuration<R: Resource>(configuration: &Bytes) -> Result<R::Configura
         return Ok(R::Configuration::default());
     }
     CodecOf::<R>::decode_request(configuration, Bounds::STORED).map_err(|_| BadConfiguration)
+}
+
+fn without_new_fields<R: Resource>(state: &Bytes) -> Option<Bytes> {
+    // Postcard has no names of fields.
+    if CodecOf::<R>::IS_POSTCARD { None } else { run::<R, _>(|| without_unknown_fields::<R>(state)) }
 }
 
 fn restore<R: Resource>(version: u16, state: &Bytes) -> Result<AnyMachine, RestoreError> {

@@ -2,10 +2,14 @@
 //! session opens a resource, it gets an instance, which its operations name.
 
 mod access;
+mod calls;
+mod comparison;
 pub(crate) mod digest;
+mod journal;
 pub(crate) mod machine;
 mod participants;
 mod reconfiguration;
+pub(crate) mod releases;
 mod sizes;
 mod snapshot;
 pub(crate) mod state;
@@ -37,13 +41,14 @@ use atomix_session::{
 use bytes::Bytes;
 
 use self::digest::has_digests;
+use self::journal::Command;
 use self::machine::{Kind, unshared};
 use self::state::{Instance, Slot, State};
 use self::stopped::{CallOutcome, Notification, guarded, is_guarded};
 use crate::fencing::{TokenCheck, wire};
 use crate::path::is_valid_path;
 use crate::revocation::Progress;
-use crate::state::context::{Caller, CommandContext, QueryContext};
+use crate::state::context::{Caller, QueryContext, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, kind_name};
 use crate::state::size::StateSize;
@@ -180,6 +185,9 @@ impl Registry {
         if let Some(found) = self.state.resources.get(&resource).filter(|found| found.kind != kind.name) {
             return OpenReply::WrongKind(found.kind.into());
         }
+        if let Some(slot) = self.state.resources.get(&resource).filter(|_| kind.revision.is_some()) {
+            self.state.releases.note(cx, slot);
+        }
         if open.sharing == Sharing::Shared
             && let Some(instance) = self.state.shared.get(&(session, resource)).copied()
         {
@@ -238,11 +246,8 @@ impl Registry {
             }
         }
         let caller = Caller { session, instance, sequence: cx.sequence() };
-        let reply = self.state.change(cx, resource, |machine, mut context| {
-            context.checked = checked;
-            machine.command(&mut CommandContext { context, caller }, number, body)
-        });
-        let reply = match reply {
+        let command = Command { caller, number, body: body.clone(), checked };
+        let reply = match self.state.apply_command(cx, resource, &command) {
             CallOutcome::Done(reply) => reply,
             CallOutcome::Stopped(reason) => Reply::stopped(&reason),
             CallOutcome::Missing => return Reply::refused(OperationStatus::Deleted),
@@ -282,13 +287,13 @@ impl Registry {
         if let Some(stopped) = self.state.stopped.get(&resource) {
             return Reply::stopped(&stopped.reason);
         }
-        let cx = QueryContext { index, time, session, instance };
-        let answer = || slot.machine.query(&cx, number, body);
+        let answer = || slot.machine.query(&QueryContext { index, time, session, instance }, number, body);
         if !is_guarded(slot.kind) {
             return answer();
         }
+        let revision = slot.agreed_revision(index, |name| cx.level(name));
         // A query changes nothing, so the resource goes on.
-        guarded(answer).unwrap_or_else(|message| {
+        with_query_revision(revision, || guarded(answer)).unwrap_or_else(|message| {
             Reply::stopped(&format!(
                 "the resource can't answer this, but goes on: its code panicked: {message}"
             ))
@@ -339,6 +344,7 @@ impl Registry {
                 && let Some(slot) = self.state.resources.get_mut(resource)
             {
                 unshared(&mut slot.machine).session_closes(session);
+                self.state.journals.forget(*resource);
             }
         }
     }
@@ -480,6 +486,7 @@ impl StateMachine for Registry {
             (CLIENTS, !self.is_before_clients && !self.kinds.is_empty()),
             (DIGESTS, has_revisions),
             (OVERSIZE, has_revisions),
+            (releases::RELEASES, has_revisions),
             (wire::LEVEL, self.can_ask_locks()),
             (unwritten::LEVEL, self.can_remove_unwritten()),
             (REVOCATIONS, self.can_revoke()),

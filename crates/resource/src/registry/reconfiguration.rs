@@ -26,6 +26,7 @@ impl Registry {
         }
         if let Some(slot) = self.state.resources.get_mut(resource).filter(|slot| slot.kind == open.kind) {
             unshared(&mut slot.machine).opened_unused(&open.configuration);
+            self.state.journals.forget(*resource);
         }
     }
 }

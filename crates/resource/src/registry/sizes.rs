@@ -97,6 +97,11 @@ impl Totals {
         }
     }
 
+    /// Returns the bytes of the commands that the size of a resource does not show yet.
+    pub(crate) fn unmeasured(&self, resource: ResourceId) -> u64 {
+        [&self.changed, &self.measuring].iter().filter_map(|changes| changes.resources.get(&resource)).sum()
+    }
+
     fn resize(&mut self, slot: &mut Slot, size: StateSize) {
         self.bytes = self.bytes - mem::replace(&mut slot.size, size).bytes + size.bytes;
     }

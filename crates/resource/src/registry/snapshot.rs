@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::machine::Kind;
+use super::releases::Origins;
 use super::state::{Instance, Slot, State};
 use super::stopped::{guarded, is_guarded};
 use crate::fencing::Tokens;
@@ -27,6 +28,8 @@ use crate::unwritten::Unwritten;
 const INSTANCES: &str = "instances";
 const TIMERS: &str = "timers";
 const ENDING: &str = "ending";
+// Absent if it would be empty, as the last parts are.
+const RELEASES: &str = "releases";
 const RESOURCES: &str = "resources";
 const RESOURCE: &str = "resource";
 // The last parts. Each is absent if it would be empty, so that the first release can read the snapshot.
@@ -52,6 +55,10 @@ impl SnapshotSource for State {
         write_one(INSTANCES, &Ordered(self.instances.clone()), out)?;
         write_one(TIMERS, &Ordered(self.timers.clone()), out)?;
         write_one(ENDING, &Ordered(self.ending.clone()), out)?;
+        let origins = self.origins();
+        if !origins.is_empty() {
+            write_one(RELEASES, &origins, out)?;
+        }
         write_one(RESOURCES, &(self.resources.len() as u64), out)?;
         for (id, slot) in &self.resources {
             let header = ResourceHeader { id: *id, path: slot.path.to_string(), kind: slot.kind.into() };
@@ -95,10 +102,12 @@ impl State {
         let Ordered(timers) = read_one(TIMERS, &mut bytes)?;
         let Ordered(ending) = read_one(ENDING, &mut bytes)?;
         let mut state = State { timers, ending, ..State::default() };
+        let origins =
+            if has_next(RELEASES, &bytes) { read_one(RELEASES, &mut bytes)? } else { Origins::new() };
         let count: u64 = read_one(RESOURCES, &mut bytes)?;
         for _ in 0..count {
             let (version, body) = read_part(RESOURCE, &mut bytes)?;
-            state.read_resource(kinds, version, &body)?;
+            state.read_resource(kinds, &origins, version, &body)?;
         }
         if has_next(OPENINGS, &bytes) {
             Ordered(state.openings) = read_one(OPENINGS, &mut bytes)?;
@@ -135,6 +144,7 @@ impl State {
     fn read_resource(
         &mut self,
         kinds: &BTreeMap<&'static str, Kind>,
+        origins: &Origins,
         version: u16,
         body: &Bytes,
     ) -> Result<(), RestoreError> {
@@ -148,7 +158,7 @@ impl State {
         if !ascends || !is_valid_path(&path) || self.paths.contains_key(path.as_str()) {
             return Err(RestoreError(format!("resource {id:?} is out of order, or can't be at {path:?}")));
         }
-        let machine = (kind.restore)(version, &state)?;
+        let machine = self.read_machine(kind, origins, version, &state)?;
         let size = StateSize::new(0, state.len());
         self.add_resource(id, Slot { path: path.into(), kind: kind.name, machine, size });
         Ok(())

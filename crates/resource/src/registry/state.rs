@@ -4,22 +4,22 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use atomix_protocol::envelope::Sharing;
-use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::question::{List, Listed};
 use atomix_protocol::{InstanceId, ResourceId, SessionId};
-use atomix_session::{Context as EntryContext, TimerId};
+use atomix_session::TimerId;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::digest::{Digester, has_digests};
-use super::machine::{AnyMachine, Machine, unshared};
+use super::digest::Digester;
+use super::journal::Journals;
+use super::machine::AnyMachine;
+use super::releases::Releases;
 use super::sizes::Totals;
-use super::stopped::{CallOutcome, StopRecord, guarded, is_guarded, reason};
+use super::stopped::StopRecord;
 use crate::fencing::Tokens;
 use crate::path::counted_prefixes;
 use crate::permissions;
 use crate::revocation::Revocations;
-use crate::state::context::{Context, Work};
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
 use crate::unwritten::Unwritten;
@@ -76,6 +76,10 @@ pub(crate) struct State {
     pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
     /// What operators have revoked, and the sessions that are expelled.
     pub(crate) revocations: Revocations,
+    /// The agreed releases of a program's own kinds.
+    pub(crate) releases: Releases,
+    /// What undoes calls of a program's own resources. Not replicated.
+    pub(crate) journals: Journals,
     /// What servers compare. Not replicated.
     pub(crate) digester: Digester,
     /// The size of all resources. Not replicated.
@@ -153,6 +157,7 @@ impl State {
                 self.deleted_kinds.insert(resource, slot.kind.into());
             }
             self.digester.forget(resource);
+            self.journals.forget(resource);
             self.totals.remove(resource, &slot);
         }
     }
@@ -211,84 +216,6 @@ impl State {
         let first = (session, ResourceId(0), InstanceId(0));
         let (owner, resource, instance) = self.opened.range(first..).next()?;
         (*owner == session).then_some((*resource, *instance))
-    }
-
-    /// Calls `change` with a resource, if it exists. Then removes the resource if it has called
-    /// [`Context::finish_deletion`]. A panic of a program's own resource stops that resource.
-    pub(crate) fn change<T>(
-        &mut self,
-        entry: &mut EntryContext<'_>,
-        resource: ResourceId,
-        change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
-    ) -> CallOutcome<T> {
-        let Some(slot) = self.resources.get_mut(&resource) else { return CallOutcome::Missing };
-        let index = entry.index();
-        let time = entry.time();
-        let is_digested = has_digests(entry, slot.kind);
-        if is_digested {
-            self.digester.begin(index, time, resource, &*slot.machine);
-        }
-        if let Some(stopped) = self.stopped.get(&resource) {
-            return CallOutcome::Stopped(stopped.reason.clone());
-        }
-        // What a panic of a program's own resource returns to.
-        let before = if is_guarded(slot.kind) {
-            Some((slot.machine.clone(), self.timers.clone(), entry.savepoint()))
-        } else {
-            None
-        };
-        let allows_oversize = before.is_some() && entry.level(OVERSIZE) > 0;
-        let mut finished = false;
-        let mut has_granted = false;
-        let context = Context {
-            entry: &mut *entry,
-            encoding: slot.machine.encoding(),
-            allows_oversize,
-            work: Work::default(),
-            resource,
-            alive: &self.alive,
-            timers: &mut self.timers,
-            ending: &self.ending,
-            revocations: &self.revocations,
-            finished: &mut finished,
-            has_granted: &mut has_granted,
-            checked: None,
-        };
-        let machine = &mut slot.machine;
-        let call = || change(unshared(machine), context);
-        let result = match before {
-            None => call(),
-            Some((machine, timers, savepoint)) => match guarded(call) {
-                Ok(result) => {
-                    if allows_oversize {
-                        entry.empty_oversized_events(&savepoint);
-                    }
-                    if is_digested {
-                        self.digester.note_effects(index, resource, &entry.done_since(&savepoint));
-                    }
-                    result
-                }
-                Err(message) => {
-                    slot.machine = machine;
-                    self.timers = timers;
-                    entry.undo(savepoint);
-                    if is_digested {
-                        self.digester.note_effects(index, resource, message.as_bytes());
-                    }
-                    let reason = reason(index, &message);
-                    self.stop(entry, resource, Some(index), false, reason.clone());
-                    return CallOutcome::Stopped(reason);
-                }
-            },
-        };
-        self.totals.update(resource, slot);
-        if has_granted {
-            self.record_token(entry, resource);
-        }
-        if finished {
-            self.remove(resource);
-        }
-        CallOutcome::Done(result)
     }
 }
 

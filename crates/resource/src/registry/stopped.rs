@@ -13,10 +13,16 @@ use atomix_protocol::{Index, ResourceId, SessionId};
 use atomix_session::{Context as EntryContext, Slice, TimerId};
 use serde::{Deserialize, Serialize};
 
+use super::journal::Call;
 use super::state::State;
 
 /// Longest reason, in characters.
 pub(crate) const REASON: usize = 1_000;
+
+/// The end of a reason, if the state could not return to what it was before.
+pub(crate) const NOT_REPEATABLE: &str = "The state may contain changes of this entry, because earlier calls \
+    behaved differently when the server repeated them. Its code must depend on nothing but its state and its \
+    arguments";
 
 /// Why a resource has stopped, and what it needs to resume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,8 +82,12 @@ impl State {
         resource: ResourceId,
         notification: Notification,
     ) -> Slice {
-        let outcome =
-            self.change(entry, resource, |machine, mut context| machine.notify(&mut context, notification));
+        let outcome = self.change_recorded(
+            entry,
+            resource,
+            |machine, mut context| machine.notify(&mut context, notification),
+            |slice| Some(Call::Notification(notification, *slice)),
+        );
         match outcome {
             CallOutcome::Done(slice) => {
                 // The notification may have ended the last state that kept an unused resource.
@@ -107,7 +117,7 @@ impl State {
 }
 
 /// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this
-/// protection, because it costs a clone of the state for each call.
+/// protection, because it costs a second copy of the state, and a journal of calls.
 pub(crate) fn is_guarded(kind: &str) -> bool {
     !kind.starts_with("std/") && kind != "map" && kind != "lock"
 }

@@ -1,35 +1,60 @@
 //! Returns a resource to the state that it had earlier in the same log entry.
 
-use atomix_protocol::ResourceId;
+use std::sync::Arc;
 
+use atomix_protocol::ResourceId;
+use atomix_session::Context as EntryContext;
+
+use super::journal::Journal;
 use super::state::{Slot, State};
+use super::stopped::NOT_REPEATABLE;
+use crate::state::size::StateSize;
 
 /// A resource before the first change that may be undone.
+///
+/// The mark of a resource with a journal is a position in it, and causes no clone (M9). Any other mark shares
+/// the state, so that the next change clones it.
 pub(crate) struct Mark {
     resource: ResourceId,
-    slot: Slot,
+    path: Arc<str>,
+    kind: &'static str,
+    size: StateSize,
+    journal: Journal,
     was_unwritten: bool,
 }
 
 impl State {
     /// Returns a mark for [`State::return_to`]. `None` if there is no such resource.
-    pub(crate) fn mark(&mut self, resource: ResourceId) -> Option<Mark> {
-        let slot = self.resources.get(&resource)?.clone();
-        Some(Mark { resource, slot, was_unwritten: self.unwritten.contains(resource) })
+    pub(crate) fn mark(&self, resource: ResourceId) -> Option<Mark> {
+        let Slot { path, kind, machine, size } = self.resources.get(&resource)?;
+        let journal = self.journals.present(resource, machine);
+        let was_unwritten = self.unwritten.contains(resource);
+        Some(Mark { resource, path: path.clone(), kind, size: *size, journal, was_unwritten })
     }
 
     /// Undoes the changes of a resource since a mark. A resource that has stopped meanwhile stays stopped.
-    pub(crate) fn return_to(&mut self, Mark { resource, slot: before, was_unwritten }: Mark) {
-        match self.resources.get_mut(&resource) {
-            Some(slot) => {
-                slot.machine = before.machine;
-                self.totals.update(resource, slot);
-            }
+    /// One whose calls can't be repeated stops.
+    pub(crate) fn return_to(&mut self, entry: &EntryContext<'_>, mark: Mark) {
+        let Mark { resource, path, kind, size, journal, was_unwritten } = mark;
+        let is_restored = match self.resources.get(&resource) {
+            Some(slot) if self.journals.is_unchanged(resource, &slot.machine, &journal) => true,
+            Some(_) => self.restore(resource, journal),
             // A command has finished the deletion of the resource.
             None => {
+                let replayed = journal.replay(resource);
+                let is_restored = replayed.is_ok();
+                let (Ok(machine) | Err(machine)) = replayed;
                 self.deleted_kinds.remove(&resource);
-                self.add_resource(resource, before);
+                self.add_resource(resource, Slot { path, kind, machine, size });
+                is_restored
             }
+        };
+        if !is_restored && !self.stopped.contains_key(&resource) {
+            let index = entry.index();
+            let reason = format!(
+                "the resource has stopped: entry {index} was refused, and can't be undone. {NOT_REPEATABLE}"
+            );
+            self.stop(entry, resource, Some(index), false, reason);
         }
         if was_unwritten {
             self.unwritten.restore(resource);

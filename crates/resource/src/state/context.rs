@@ -1,6 +1,7 @@
 //! What a resource can read and do while it handles a call. It has no clock, no I/O, and only random numbers
 //! that are the same on every replica.
 
+use std::cell::Cell;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use imbl::{OrdMap, OrdSet};
 use rand::rngs::Xoshiro256PlusPlus;
 use serde::{Deserialize, Serialize};
 
+use super::tape::Tape;
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
@@ -94,6 +96,7 @@ pub(crate) struct Work {
 }
 
 /// What a resource can read and do while its state changes.
+// A replay of a call has empty surroundings. So each answer that depends on them must pass the tape.
 #[derive(Debug)]
 pub struct Context<'a> {
     pub(crate) entry: &'a mut dyn AnyEntryContext,
@@ -101,6 +104,11 @@ pub struct Context<'a> {
     pub(crate) encoding: Encoding,
     /// Whether a reply or an event may be too deep for its client to read.
     pub(crate) allows_oversize: bool,
+    /// The revision of the kind on which all servers have agreed.
+    pub(crate) revision: u16,
+    /// Records the answers of this context, or gives those of the call that is repeated. `None` for Atomix's
+    /// own kinds.
+    pub(crate) tape: Option<&'a Tape>,
     /// What this call of the resource has done so far.
     pub(crate) work: Work,
     pub(crate) resource: ResourceId,
@@ -125,6 +133,24 @@ impl Context<'_> {
     #[must_use]
     pub fn index(&self) -> Index {
         self.entry.index()
+    }
+
+    /// Returns the [revision](crate::Resource::REVISION) of this kind's code that all servers had before this
+    /// entry. It is at least 1, and never decreases.
+    ///
+    /// Put new behaviour of a released operation behind `if cx.revision() >= 2`. All servers then switch at
+    /// the same entry, also when they apply the log again after a restart.
+    #[must_use]
+    pub fn revision(&self) -> u16 {
+        self.revision
+    }
+
+    fn taped(&self, present: u64) -> u64 {
+        self.tape.map_or(present, |tape| tape.number(present))
+    }
+
+    fn taped_flag(&self, present: bool) -> bool {
+        self.taped(present.into()) != 0
     }
 
     /// Returns the fencing token for a grant that this resource makes now: the index of the entry. From then
@@ -152,7 +178,7 @@ impl Context<'_> {
     /// Returns whether a resource with this id exists, and was not deleted.
     #[must_use]
     pub fn exists(&self, resource: ResourceId) -> bool {
-        self.alive.contains(&resource)
+        self.taped_flag(self.alive.contains(&resource))
     }
 
     /// Publishes an event to the instances of these callers. Each instance gets the event once, however often
@@ -185,7 +211,10 @@ impl Context<'_> {
             return to;
         }
         let event = self.encode(event);
-        let left_out = self.entry.publish_optional(to, event);
+        let mut left_out = self.entry.publish_optional(to, event);
+        if let Some(tape) = self.tape {
+            left_out = tape.instances(&left_out);
+        }
         if !left_out.is_empty() {
             self.entry.publish(left_out.clone(), Bytes::new());
         }
@@ -196,7 +225,7 @@ impl Context<'_> {
     /// the log. All replicas agree on them. A resource can hold back large events while this is high.
     #[must_use]
     pub fn backlog_bytes(&self, session: SessionId) -> u64 {
-        self.entry.backlog_bytes(session)
+        self.taped(self.entry.backlog_bytes(session))
     }
 
     /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that further large events
@@ -204,14 +233,15 @@ impl Context<'_> {
     /// version.
     #[must_use]
     pub fn is_congested(&self, session: SessionId) -> bool {
-        self.entry.is_congested(session)
+        self.taped_flag(self.entry.is_congested(session))
     }
 
     /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines).
     /// From the level [`EVENT_ROOM`] on, these include the events of other resources in this entry, because a
     /// client gets them all in one frame.
     pub(crate) fn event_bytes(&mut self) -> usize {
-        let of_entry = usize::try_from(self.entry.entry_event_bytes()).unwrap_or(usize::MAX);
+        let of_entry = self.entry.entry_event_bytes();
+        let of_entry = usize::try_from(self.taped(of_entry)).unwrap_or(usize::MAX);
         self.work.event_bytes.max(of_entry)
     }
 
@@ -233,7 +263,7 @@ impl Context<'_> {
     pub fn set_timer(&mut self, deadline: ClusterTime) -> TimerId {
         let timer = self.entry.timers().set(deadline);
         self.timers.insert(timer, self.resource);
-        timer
+        TimerId(self.taped(timer.0))
     }
 
     /// Sets a timer of this resource that fires once at least `delay` has passed.
@@ -244,17 +274,22 @@ impl Context<'_> {
     /// Cancels a timer of this resource, and returns whether it was still pending. Timers of other resources
     /// are not affected.
     pub fn cancel_timer(&mut self, timer: TimerId) -> bool {
-        if self.timers.get(&timer) != Some(&self.resource) {
-            return false;
+        let mut was_pending = false;
+        if self.timers.get(&timer) == Some(&self.resource) {
+            self.timers.remove(&timer);
+            was_pending = self.entry.timers().cancel(timer);
         }
-        self.timers.remove(&timer);
-        self.entry.timers().cancel(timer)
+        self.taped_flag(was_pending)
     }
 
     /// Returns a random number generator that gives the same numbers on every replica. Its seed is the index
     /// of the entry.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
-        self.entry.random()
+        let random = self.entry.random();
+        if let Some(tape) = self.tape {
+            tape.random(random);
+        }
+        random
     }
 
     /// Returns whether a session has ended and is still being cleaned up. Grant nothing to such a session.
@@ -262,14 +297,14 @@ impl Context<'_> {
     /// the session.
     #[must_use]
     pub fn has_ended(&self, session: SessionId) -> bool {
-        self.ending.contains_key(&session)
+        self.taped_flag(self.ending.contains_key(&session))
     }
 
     /// Returns whether a session is [expelled](crate::revocation), and waits for its end. It keeps what it
     /// holds, but its client learns of nothing new. So it would leave a further grant unused.
     #[must_use]
     pub fn is_expelled(&self, session: SessionId) -> bool {
-        self.revocations.is_expelled(session)
+        self.taped_flag(self.revocations.is_expelled(session))
     }
 }
 
@@ -353,4 +388,25 @@ impl QueryContext {
     pub fn time(&self) -> ClusterTime {
         self.time
     }
+
+    /// Returns the revision on which all servers had agreed at that entry: see [`Context::revision`]. If a
+    /// test has built this context itself, the result is `u16::MAX`, so the newest behaviour applies.
+    #[must_use]
+    pub fn revision(&self) -> u16 {
+        QUERY_REVISION.get()
+    }
+}
+
+thread_local! {
+    /// The revision for the query that this thread answers. It can't be a field of [`QueryContext`], because
+    /// released programs may build that struct from its four fields.
+    static QUERY_REVISION: Cell<u16> = const { Cell::new(u16::MAX) };
+}
+
+/// Answers a query with this revision in its context. `answer` must not panic.
+pub(crate) fn with_query_revision<T>(revision: u16, answer: impl FnOnce() -> T) -> T {
+    let outer = QUERY_REVISION.replace(revision);
+    let result = answer();
+    QUERY_REVISION.set(outer);
+    result
 }

@@ -11,3 +11,4 @@ pub(crate) mod required;
 pub(crate) mod resource;
 pub(crate) mod size;
 pub(crate) mod snapshot;
+pub(crate) mod tape;

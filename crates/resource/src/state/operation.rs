@@ -24,7 +24,8 @@ use crate::encoding::{self, Codec, Encoding};
 /// A command or a query. [`operations!`](crate::operations) implements this trait.
 ///
 /// On the wire, an operation has the [`Encoding`] of its kind. The number, fields and reply of a released
-/// operation never change. To change what an operation does, add a new one with a new number.
+/// operation never change. To change what an operation does, ask for the
+/// [revision](crate::Context::revision), or add a new operation.
 pub trait Operation: Serialize + DeserializeOwned {
     /// Number of the operation, unique among the commands and queries of its resource.
     const NUMBER: u16;
@@ -51,6 +52,10 @@ pub trait Operations<S> {
 
     /// Numbers of the commands and queries.
     const NUMBERS: &'static [u16] = &[];
+
+    /// The same numbers, each with the name of the operation's type.
+    #[doc(hidden)]
+    const NAMES: &'static [(u16, &'static str)] = &[];
 
     /// Number of the operation that closes a handle's instance. Without one, an instance stays until its
     /// session ends.
@@ -293,6 +298,9 @@ macro_rules! operations {
                 $crate::operation::level(&[$($command_number,)* $($query_number,)* $($($fenced_number,)*)? $($close_number)?]);
 
             const NUMBERS: &'static [u16] = &[$($command_number,)* $($query_number,)*];
+
+            const NAMES: &'static [(u16, &'static str)] =
+                &[$(($command_number, stringify!($command)),)* $(($query_number, stringify!($query)),)*];
 
             const CLOSE: Option<u16> = [$(Some($close_number),)? None][0];
 

@@ -23,7 +23,8 @@ use crate::fencing::FenceRefusal;
 /// [`Context::random`] instead. Servers compare their copies, and stop a resource of which no majority has
 /// equal ones.
 ///
-/// A panic stops the resource on all servers, and changes nothing else: the state is cloned before each call.
+/// A panic stops the resource on all servers, and changes nothing else. For that, a server keeps a rare clone
+/// of the state, and repeats the calls since on it. So a clone must share nothing mutable with its original.
 /// See [`Resource::REVISION`].
 ///
 /// [`Resource::Operations`] lists the operations. The state implements [`Apply`](crate::Apply) for each
@@ -43,8 +44,11 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// [`Resource::restore`] to read the earlier forms.
     const VERSION: u16 = 1;
 
-    /// Revision of the code. Raise it when you have mended what stopped the resource. A stopped resource goes
-    /// on when all servers have a later revision than when it stopped, and an operator resumes it.
+    /// Revision of the code. Raise it when a released operation does more than before, and guard the change
+    /// with [`Context::revision`]. Once all servers have had a revision, a server with an earlier one stops.
+    ///
+    /// Also raise it when you have mended what stopped the resource. A stopped resource goes on when all
+    /// servers have a later revision than when it stopped, and an operator resumes it.
     const REVISION: u16 = 1;
 
     /// Whether servers remove an unused resource, because [`Resource::is_idle`] can be true. A client that

@@ -205,7 +205,7 @@ impl Registry {
         let decision: Decision = (commit.conditions.len()..).zip(&commit.effects).map(apply).collect();
         if decision.is_err() {
             for mark in marks.into_values().flatten() {
-                self.state.return_to(mark);
+                self.state.return_to(cx, mark);
             }
             self.state.timers = timers;
             self.state.tokens = tokens;

@@ -37,6 +37,7 @@ mod resource_tests;
 mod session;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,6 +65,8 @@ use tokio::sync::watch;
 use self::client::Client;
 use self::deliveries::Asked;
 use self::session::LoopbackSession;
+use self::upgrade::NewServer;
+pub use self::upgrade::check_upgrade;
 
 /// The only term: there is one leader, and it never changes.
 const TERM: Term = Term(1);
@@ -91,6 +94,8 @@ struct World {
     /// When each expelled session expires.
     expelled: BTreeMap<SessionId, LocalTime>,
     asked: Vec<Asked>,
+    /// The server of a later release, during [`check_upgrade`].
+    beside: Option<NewServer>,
 }
 
 impl Loopback {
@@ -106,6 +111,7 @@ impl Loopback {
             clients: BTreeMap::new(),
             expelled: BTreeMap::new(),
             asked: Vec::new(),
+            beside: None,
         };
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
@@ -220,6 +226,7 @@ impl Loopback {
     /// If the snapshot can't be read, or if the restored state writes another snapshot.
     pub fn snapshot_and_restore(&self, fresh: impl Into<Box<dyn StateMachine>>) -> Bytes {
         let mut world = self.world.lock();
+        assert!(world.beside.is_none(), "`check_upgrade` exchanges snapshots by itself");
         let snapshot = world.snapshot();
         world.machine = fresh.into();
         world.table = empty_table(&*world.machine);
@@ -246,8 +253,10 @@ pub fn ready<F: Future>(future: F) -> F::Output {
 
 /// There is only one server, so its state machine decides which operations are allowed.
 fn levels(machine: &dyn StateMachine) -> Levels {
-    // No operator looks at this session. The times of entries would only make its snapshots grow.
-    let further = machine.further_levels().into_iter().filter(|level| level.kind != atomix_session::CLIENTS);
+    // No operator looks at this session. The times of entries would only make its snapshots grow. Without
+    // the release of their writer, the snapshots of equal states are equal in all releases.
+    let left_out = [atomix_session::CLIENTS, atomix_resource::RELEASES];
+    let further = machine.further_levels().into_iter().filter(|level| !left_out.contains(&&*level.kind));
     machine.kinds().into_iter().chain(further).collect()
 }
 
@@ -277,15 +286,16 @@ impl World {
         self.answer_delivered();
     }
 
-    fn append_one(&mut self, entry: &SessionEntry) -> Vec<Effect> {
+    fn append_one(&mut self, request: &SessionEntry) -> Vec<Effect> {
         let (applied, _) = self.table.applied();
         let entry = Entry {
             id: EntryId::new(TERM, applied.next()),
             time: ClusterTime(self.now().0 / 1_000),
             kind: EntryKind::Session,
-            payload: entry.encode(),
+            payload: request.encode(),
         };
         let effects = self.table.apply(&entry, &mut *self.machine);
+        self.apply_beside(&entry, request, &effects);
         for session in self.table.interventions().iter().filter_map(Intervention::expelled) {
             if let Some(client) = self.clients.get_mut(&session).filter(|client| !client.silent) {
                 client.silent = true;
@@ -395,7 +405,9 @@ impl World {
         self.client(session)?;
         let (index, time) = self.table.applied();
         let cx = QueryContext { index, time, session, levels: self.table.levels() };
-        Ok(Outcome { index, body: ReplyTooLarge::limit(self.machine.query(&cx, query), limits::REPLY_BYTES) })
+        let answer = self.machine.query(&cx, query);
+        self.query_beside(session, query, &answer);
+        Ok(Outcome { index, body: ReplyTooLarge::limit(answer, limits::REPLY_BYTES) })
     }
 
     fn advance_to(&mut self, target: LocalTime) {
@@ -461,10 +473,14 @@ impl World {
     }
 
     fn snapshot(&self) -> Bytes {
-        let mut out = Vec::new();
-        self.table.snapshot(&*self.machine).write_to(&mut out).expect("writing into memory can't fail");
-        Bytes::from(out)
+        snapshot_of(&self.table, &*self.machine)
     }
+}
+
+fn snapshot_of(table: &Table, machine: &dyn StateMachine) -> Bytes {
+    let mut out = Vec::new();
+    table.snapshot(machine).write_to(&mut out).expect("writing into memory can't fail");
+    Bytes::from(out)
 }
 
 fn check_size(body: &Bytes) -> Result<(), SessionError> {

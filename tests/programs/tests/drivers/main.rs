@@ -10,12 +10,14 @@
 //! | `disks` | power cuts, full disks and large snapshots |
 //! | `forming` | a server that is lost just after the cluster has formed |
 //! | `relays` | clients behind a tunnel or a load balancer |
+//! | `upgrades` | releases of a program's own resource side by side |
 
 mod clients;
 mod connections;
 mod disks;
 mod forming;
 mod relays;
+mod upgrades;
 
 use std::time::Duration;
 

@@ -127,7 +127,7 @@ impl<T: Clone> WaitQueue<T> {
     /// a session would keep a grant unused until its timeout has passed.
     pub fn next_holder(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
         while let Some((command, _)) = self.first(cx)
-            && cx.revocations.is_expelled(command.session)
+            && cx.is_expelled(command.session)
         {
             self.leave(cx, command);
         }

@@ -296,6 +296,8 @@ impl Registry {
             deleted_kinds,
             revocations: _,
             totals: _,
+            releases: _,
+            journals: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()

@@ -1,0 +1,156 @@
+//! The code by which a handle takes part in transactions.
+
+use proc_macro2::{Literal, Span, TokenStream};
+use quote::{format_ident, quote};
+use syn::Ident;
+use syn::ext::IdentExt;
+
+use crate::generate::Writer;
+use crate::list;
+use crate::method::Operation;
+
+/// The warning for a command whose `false` is ignored.
+const FALSE_COMMITS: &str =
+    "`false` does not refuse the transaction; add a condition, or use a command that returns a `Result`";
+
+impl Writer<'_> {
+    /// The handle's implementation of `Within`, and the type that it returns.
+    pub(crate) fn within(&self) -> TokenStream {
+        let atomix = &self.atomix;
+        let state = self.state_type();
+        let visibility = &self.definition.arguments.visibility;
+        let handle = &self.definition.arguments.handle;
+        // A released program may have a type of any plain name.
+        let scope = format_ident!("__{}Within", handle.unraw());
+        let docs = format!("A `{}` as a part of a transaction.", handle.unraw());
+        let methods = self.definition.operations.iter().map(|operation| match operation.is_command {
+            true => self.effect(operation),
+            false => {
+                let read = self.read(operation);
+                let condition = self.condition(operation);
+                quote!(#read #condition)
+            }
+        });
+        quote! {
+            #[doc = #docs]
+            #[derive(Clone, Debug)]
+            #[allow(dead_code, unreachable_pub, reason = "a program need not use it")]
+            #visibility struct #scope<'a>(#atomix::transaction::Scope<'a, #state>);
+
+            #[allow(dead_code, unreachable_pub, reason = "a program need not use all of it")]
+            impl #scope<'_> {
+                #(#methods)*
+            }
+
+            impl #atomix::transaction::Within for #handle {
+                type Scope<'a> = #scope<'a>;
+
+                fn within<'a>(&'a self, transaction: &'a #atomix::Transaction) -> #scope<'a> {
+                    #scope(self.handle.within(transaction))
+                }
+            }
+        }
+    }
+
+    /// The constant of `Resource` that lists the repeatable commands.
+    pub(crate) fn repeatable_commands(&self) -> TokenStream {
+        let repeatable = self.definition.operations.iter().filter(|operation| operation.is_repeatable);
+        let numbers = repeatable.map(|command| Literal::u16_unsuffixed(command.number));
+        quote!(const REPEATABLE_COMMANDS: &'static [u16] = &[#(#numbers),*];)
+    }
+
+    /// An expression for the operation with its arguments. It is a `Result`, because the encoding of an
+    /// `Opaque` can fail.
+    fn encoded(&self, operation: &Operation) -> TokenStream {
+        let atomix = &self.atomix;
+        let value = self.value(operation);
+        let result = quote!(::core::result::Result::<_, #atomix::ResourceError>::Ok(#value));
+        if operation.has_opaque() { quote!((|| #result)()) } else { result }
+    }
+
+    fn effect(&self, command: &Operation) -> TokenStream {
+        let atomix = &self.atomix;
+        let Operation { name, attributes, reply, .. } = command;
+        let label = name.unraw().to_string();
+        let parameters = command.parameters();
+        let encoded = self.encoded(command);
+        let (result, added, refusal) = match &command.result {
+            Some((value, error)) => {
+                let explain = quote!({
+                    #[allow(unused_imports, reason = "only a type without `Display` needs it")]
+                    use #atomix::generated::LacksDisplay as _;
+                    #atomix::generated::Explanation::<#error>::TEXT
+                });
+                (
+                    value,
+                    quote!(try_effect(#label, &__command, #explain)),
+                    " An `Err` refuses the transaction.",
+                )
+            }
+            None => (reply, quote!(effect(#label, &__command)), ""),
+        };
+        let docs = format!("Adds the command `{label}` as an effect.{refusal}");
+        let is_bool = list::text(quote!(#reply)) == "bool";
+        let must_use = is_bool.then(|| quote!(#[must_use = #FALSE_COMMITS]));
+        quote! {
+            #[doc = #docs]
+            ///
+            #(#attributes)*
+            #must_use
+            pub fn #name(&self, #parameters) -> #atomix::transaction::Deferred<#result> {
+                match #encoded {
+                    ::core::result::Result::Ok(__command) => self.0.#added,
+                    ::core::result::Result::Err(__error) => self.0.fail_effect(#label, __error),
+                }
+            }
+        }
+    }
+
+    fn read(&self, query: &Operation) -> TokenStream {
+        let atomix = &self.atomix;
+        let Operation { name, attributes, reply, .. } = query;
+        let label = name.unraw().to_string();
+        let parameters = query.parameters();
+        let encoded = self.encoded(query);
+        let docs = format!("Reads with the query `{label}`. The commit checks that its reply is unchanged.");
+        let result = quote!(::core::result::Result);
+        let output = quote!(#result<#reply, #atomix::TransactionError>);
+        quote! {
+            #[doc = #docs]
+            ///
+            #(#attributes)*
+            pub fn #name(&self, #parameters) -> impl ::core::future::Future<Output = #output> + Send + use<> {
+                #atomix::generated::read(match #encoded {
+                    #result::Ok(__query) => #result::Ok(self.0.read(#label, &__query)),
+                    #result::Err(__error) => #result::Err(self.0.fail(#label, __error)),
+                })
+            }
+        }
+    }
+
+    /// The method `require_…` of a query, unless an operation has that name.
+    fn condition(&self, query: &Operation) -> Option<TokenStream> {
+        let name = format_ident!("require_{}", query.name.unraw());
+        if self.definition.operations.iter().any(|operation| operation.name == name) {
+            return None;
+        }
+        let label = name.to_string();
+        let reply = &query.reply;
+        let parameters = query.parameters();
+        let encoded = self.encoded(query);
+        // An argument of the query may have the same name.
+        let expected = Ident::new("expected", Span::mixed_site());
+        let docs = format!("Requires that the query `{}` has this reply at the commit.", query.name.unraw());
+        Some(quote! {
+            #[doc = #docs]
+            #[allow(non_snake_case, clippy::all, reason = "written by `#[resource]`")]
+            pub fn #name(&self, #parameters #expected: &#reply) -> &Self {
+                match #encoded {
+                    ::core::result::Result::Ok(__query) => self.0.require(#label, &__query, #expected),
+                    ::core::result::Result::Err(__error) => ::core::mem::drop(self.0.fail(#label, __error)),
+                }
+                self
+            }
+        })
+    }
+}

@@ -1,0 +1,188 @@
+//! Calls that can change a resource. A panic in a program's own resource changes nothing (M5).
+
+use atomix_protocol::ResourceId;
+use atomix_protocol::oversize::OVERSIZE;
+use atomix_session::Context as EntryContext;
+
+use super::digest::has_digests;
+use super::journal::{Call, Command, Journal, Record};
+use super::machine::{Machine, unshared};
+use super::state::State;
+use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, is_guarded, reason};
+use crate::state::context::{Context, Work};
+use crate::state::operation::Reply;
+use crate::state::tape::Tape;
+
+/// What a call of a program's own resource has in its context beside that of any call.
+struct OwnCall<'a> {
+    revision: u16,
+    allows_oversize: bool,
+    tape: &'a Tape,
+}
+
+/// The result of a call, and what the call has asked the registry to do.
+struct Returned<T> {
+    result: T,
+    has_granted: bool,
+    is_finished: bool,
+}
+
+impl State {
+    /// Applies a command to a resource, as [`State::change`] does.
+    pub(crate) fn apply_command(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        command: &Command,
+    ) -> CallOutcome<Reply> {
+        let record = |reply: &Reply| Some(Call::of_command(command, reply));
+        self.change_recorded(entry, resource, |machine, context| command.apply(machine, context), record)
+    }
+
+    /// Calls `change` with a resource, if it exists. Then removes the resource if it has called
+    /// [`Context::finish_deletion`]. A panic of a program's own resource stops that resource.
+    ///
+    /// A closure can't be repeated, so the next call of a program's own resource costs a clone.
+    pub(crate) fn change<T>(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
+    ) -> CallOutcome<T> {
+        self.change_recorded(entry, resource, change, |_| None)
+    }
+
+    /// As [`State::change`]. `record` describes the call for the journal.
+    pub(super) fn change_recorded<T>(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
+        record: impl FnOnce(&T) -> Option<Call>,
+    ) -> CallOutcome<T> {
+        let Some(slot) = self.resources.get(&resource) else { return CallOutcome::Missing };
+        if has_digests(entry, slot.kind) {
+            self.digester.begin(entry.index(), entry.time(), resource, &*slot.machine);
+        }
+        if let Some(stopped) = self.stopped.get(&resource) {
+            return CallOutcome::Stopped(stopped.reason.clone());
+        }
+        let returned = if is_guarded(slot.kind) {
+            match self.call_guarded(entry, resource, change, record) {
+                Ok(returned) => returned,
+                Err(reason) => return CallOutcome::Stopped(reason),
+            }
+        } else {
+            self.call(entry, resource, None, change)
+        };
+        if returned.has_granted {
+            self.record_token(entry, resource);
+        }
+        if returned.is_finished {
+            self.remove(resource);
+        }
+        CallOutcome::Done(returned.result)
+    }
+
+    fn call<T>(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        own: Option<&OwnCall<'_>>,
+        change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
+    ) -> Returned<T> {
+        let slot = self.resources.get_mut(&resource).expect("the caller has found the resource");
+        let mut is_finished = false;
+        let mut has_granted = false;
+        let context = Context {
+            entry,
+            encoding: slot.machine.encoding(),
+            allows_oversize: own.is_some_and(|own| own.allows_oversize),
+            revision: own.map_or(1, |own| own.revision),
+            tape: own.map(|own| own.tape),
+            work: Work::default(),
+            resource,
+            alive: &self.alive,
+            timers: &mut self.timers,
+            ending: &self.ending,
+            revocations: &self.revocations,
+            finished: &mut is_finished,
+            has_granted: &mut has_granted,
+            checked: None,
+        };
+        let result = change(unshared(&mut slot.machine), context);
+        self.totals.update(resource, slot);
+        Returned { result, has_granted, is_finished }
+    }
+
+    /// Calls a program's own resource. After a panic, undoes the call, stops the resource, and returns the
+    /// reason.
+    fn call_guarded<T>(
+        &mut self,
+        entry: &mut EntryContext<'_>,
+        resource: ResourceId,
+        change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
+        record: impl FnOnce(&T) -> Option<Call>,
+    ) -> Result<Returned<T>, String> {
+        let index = entry.index();
+        let time = entry.time();
+        let slot = self.resources.get(&resource).expect("the caller has found the resource");
+        let is_digested = has_digests(entry, slot.kind);
+        let revision = self.releases.note(entry, slot);
+        let state_bytes =
+            slot.size.bytes.max(self.digester.size(resource)) + self.totals.unmeasured(resource);
+        let journal = self.journals.take(resource, &slot.machine, time);
+        let timers = self.timers.clone();
+        let savepoint = entry.savepoint();
+        let allows_oversize = entry.level(OVERSIZE) > 0;
+        let tape = Tape::default();
+        let own = OwnCall { revision, allows_oversize, tape: &tape };
+        match guarded(|| self.call(entry, resource, Some(&own), change)) {
+            Ok(returned) => {
+                if allows_oversize {
+                    entry.empty_oversized_events(&savepoint);
+                }
+                if is_digested {
+                    self.digester.note_effects(index, resource, &entry.done_since(&savepoint));
+                }
+                self.journals.extend(resource, journal, state_bytes, || {
+                    let call = record(&returned.result)?;
+                    Some(Record {
+                        call,
+                        index,
+                        time,
+                        revision,
+                        allows_oversize,
+                        answers: tape.into_answers(),
+                    })
+                });
+                Ok(returned)
+            }
+            Err(message) => {
+                self.timers = timers;
+                entry.undo(savepoint);
+                if is_digested {
+                    self.digester.note_effects(index, resource, message.as_bytes());
+                }
+                let mut reason = reason(index, &message);
+                if !self.restore(resource, journal) {
+                    reason = format!("{reason}. {NOT_REPEATABLE}");
+                }
+                self.stop(entry, resource, Some(index), false, reason.clone());
+                Err(reason)
+            }
+        }
+    }
+
+    /// Gives a resource the state that a journal describes. Returns false if the replay fails. The resource
+    /// then keeps its state, because the base lacks commands that clients know to be done.
+    pub(super) fn restore(&mut self, resource: ResourceId, journal: Journal) -> bool {
+        self.journals.forget(resource);
+        let Ok(machine) = journal.replay(resource) else { return false };
+        if let Some(slot) = self.resources.get_mut(&resource) {
+            slot.machine = machine;
+            self.totals.update(resource, slot);
+        }
+        true
+    }
+}

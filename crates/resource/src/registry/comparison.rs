@@ -1,0 +1,75 @@
+//! Names operations and differences between two registries, for the check of upgrades in `atomix-testkit`.
+
+use atomix_protocol::SessionId;
+use atomix_protocol::envelope::Envelope;
+use atomix_session::TRANSACTIONS;
+use bytes::Bytes;
+
+use super::Registry;
+use super::machine::Kind;
+use super::state::Slot;
+use crate::encoding::first_difference;
+use crate::fencing::wire;
+
+impl Kind {
+    fn describe(&self, number: u16) -> String {
+        let name = self.names.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
+        match name {
+            Some(name) => {
+                // `#[resource]` puts the name of the handle before that of the method.
+                let method = name.strip_prefix("__").and_then(|name| name.split_once('_'));
+                format!(
+                    "operation {number} (`{}`) of {}",
+                    method.map_or(name, |(_, method)| method),
+                    self.name
+                )
+            }
+            None => format!("operation {number} of {}", self.name),
+        }
+    }
+}
+
+impl Registry {
+    /// Describes all operations of a program's own kinds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn describe_own_operations(&self) -> Vec<String> {
+        let own = self.kinds.values().filter(|kind| kind.revision.is_some());
+        own.flat_map(|kind| kind.names.iter().map(|(number, _)| kind.describe(*number))).collect()
+    }
+
+    /// Describes the operation in a command or query of a session, or the opening of a resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn describe_request(&self, session: SessionId, request: &Bytes) -> Option<String> {
+        match Envelope::decode(request).ok()? {
+            Envelope::Open(open) if open.kind == TRANSACTIONS => Some("a transaction".into()),
+            Envelope::Open(open) => Some(format!("the opening of a {}", open.kind)),
+            Envelope::Operation(operation, body) => {
+                let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
+                Some(self.kinds.get(slot.kind)?.describe(wire::innermost(operation.number, body).0))
+            }
+            Envelope::Delete(_) | Envelope::Exists(_) => None,
+        }
+    }
+
+    /// Names the first resource whose state differs in the other registry, and the field if possible.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn describe_difference(&self, other: &Registry) -> Option<String> {
+        let encoded = |slot: &Slot| {
+            let mut bytes = Vec::new();
+            slot.machine.write(&mut bytes).ok().map(|()| bytes)
+        };
+        self.state.resources.iter().find_map(|(id, slot)| {
+            let ours = encoded(slot)?;
+            let theirs = encoded(other.state.resources.get(id)?)?;
+            (ours != theirs).then(|| {
+                match first_difference(&ours, &theirs).filter(|field| !field.is_empty()) {
+                    Some(field) => format!("`{field}` in the state of {}", slot.path),
+                    None => format!("the state of {}", slot.path),
+                }
+            })
+        })
+    }
+}

@@ -1,0 +1,306 @@
+//! Journals, by which a program's own resource returns to an earlier state (M9).
+//!
+//! A clone before each call would make a command cost as much as the whole state. So a server keeps a rare
+//! clone, the *base*, and the calls since. After a panic or a refused transaction, it repeats these calls on
+//! the base. Journals are not replicated: each server renews its bases at other entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use atomix_protocol::{ClusterTime, Index, ResourceId, Sequence};
+use atomix_session::{Context as EntryContext, Levels, Published, Slice, Timers};
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet, Vector};
+
+use super::machine::{AnyMachine, Machine, unshared};
+use super::stopped::{Notification, guarded};
+use crate::fencing::TokenCheck;
+use crate::revocation::Revocations;
+use crate::state::context::{Caller, CommandContext, Context, Work};
+use crate::state::operation::Reply;
+use crate::state::tape::{Answers, Tape};
+
+/// Up to this size, a state has no journal between calls. Its clone costs less than a record.
+const SMALL: u64 = 1 << 10;
+/// A journal may take this many times the encoded size of its state. A clone takes about as much.
+const BYTES_PER_BYTE: u64 = 2;
+/// Most bytes of one journal.
+const MOST_BYTES: u64 = 64 << 20;
+/// Shortest span of a journal, in milliseconds. See [`span`].
+const SHORTEST_SPAN: u64 = 1_000;
+/// Bytes of state that add one millisecond to the span.
+const BYTES_PER_MILLISECOND: u64 = 4 << 10;
+/// A journal with fewer calls may outlast its span. Otherwise each of a few slow calls would cost a clone.
+const FEW_CALLS: usize = 256;
+/// A journal is dropped after this many spans without a call.
+const IDLE_SPANS: u64 = 10;
+/// Bytes of all bases from which a server wakes up to drop idle ones. Smaller ones wait for the next entry.
+const WORTH_WAKING: u64 = 1 << 20;
+
+/// Returns the milliseconds after which a base is renewed. A replay takes as long as the calls did, and the
+/// server stands still meanwhile. So the span limits this pause, also if calls are slow.
+fn span(state_bytes: u64) -> u64 {
+    SHORTEST_SPAN.max(state_bytes / BYTES_PER_MILLISECOND)
+}
+
+/// A command, as a resource gets it.
+#[derive(Clone)]
+pub(crate) struct Command {
+    pub(crate) caller: Caller,
+    pub(crate) number: u16,
+    pub(crate) body: Bytes,
+    pub(crate) checked: Option<TokenCheck>,
+}
+
+impl Command {
+    pub(super) fn apply(&self, machine: &mut dyn Machine, mut context: Context<'_>) -> Reply {
+        context.checked = self.checked;
+        machine.command(&mut CommandContext { context, caller: self.caller }, self.number, &self.body)
+    }
+}
+
+/// A call that can be repeated, with its result.
+pub(super) enum Call {
+    /// A command, and the hash of its reply.
+    Command(Command, u32),
+    Notification(Notification, Slice),
+}
+
+impl Call {
+    pub(super) fn of_command(command: &Command, reply: &Reply) -> Self {
+        // The body is a part of a larger buffer, which must not stay for its sake.
+        let body = Bytes::copy_from_slice(&command.body);
+        Call::Command(Command { body, ..*command }, crc32c::crc32c(reply.as_bytes()))
+    }
+
+    /// Makes the call again. Returns whether it has the same result.
+    fn repeat(&self, machine: &mut dyn Machine, mut context: Context<'_>) -> bool {
+        match self {
+            Call::Command(command, hash) => {
+                crc32c::crc32c(command.apply(machine, context).as_bytes()) == *hash
+            }
+            Call::Notification(notification, slice) => machine.notify(&mut context, *notification) == *slice,
+        }
+    }
+}
+
+/// A call, and all that it has learned from its context.
+pub(super) struct Record {
+    pub(super) call: Call,
+    pub(super) index: Index,
+    pub(super) time: ClusterTime,
+    pub(super) revision: u16,
+    pub(super) allows_oversize: bool,
+    pub(super) answers: Answers,
+}
+
+impl Record {
+    fn bytes(&self) -> u64 {
+        let body = match &self.call {
+            Call::Command(command, _) => command.body.len(),
+            Call::Notification(..) => 0,
+        };
+        (size_of::<Record>() + body + self.answers.heap_bytes()) as u64
+    }
+
+    /// Repeats the call. Its events and timers go into empty surroundings, which are dropped. Returns whether
+    /// it has behaved as before.
+    fn repeat(&self, resource: ResourceId, machine: &mut dyn Machine) -> bool {
+        let levels = Levels::default();
+        let mut timers = Timers::default();
+        let mut published = Published::default();
+        let mut entry = EntryContext::new(
+            self.index,
+            self.time,
+            None,
+            Sequence::ZERO,
+            &levels,
+            &mut timers,
+            &mut published,
+        );
+        let tape = Tape::playing(self.answers.clone());
+        let context = Context {
+            entry: &mut entry,
+            encoding: machine.encoding(),
+            allows_oversize: self.allows_oversize,
+            revision: self.revision,
+            tape: Some(&tape),
+            work: Work::default(),
+            resource,
+            alive: &OrdSet::new(),
+            timers: &mut OrdMap::new(),
+            ending: &OrdMap::new(),
+            revocations: &Revocations::default(),
+            finished: &mut false,
+            has_granted: &mut false,
+            checked: None,
+        };
+        self.call.repeat(machine, context) && tape.is_at_end()
+    }
+}
+
+/// A state of a resource, as an earlier state and the calls since. A clone is cheap.
+#[derive(Clone)]
+pub(super) struct Journal {
+    base: AnyMachine,
+    records: Vector<Arc<Record>>,
+    /// Invariant: the sum of [`Record::bytes`].
+    bytes: u64,
+    /// Size of the state at the last call.
+    state_bytes: u64,
+}
+
+impl Journal {
+    /// Begins a journal at this state. The next change of the resource makes the clone.
+    fn at(machine: &AnyMachine) -> Self {
+        Journal { base: machine.clone(), records: Vector::new(), bytes: 0, state_bytes: 0 }
+    }
+
+    /// Returns whether the journal has cost enough to pay for a new base.
+    fn is_due(&self, time: ClusterTime) -> bool {
+        let is_old =
+            self.records.front().is_some_and(|first| first.time.0 + span(self.state_bytes) <= time.0);
+        self.bytes >= MOST_BYTES.min(self.state_bytes * BYTES_PER_BYTE)
+            || (is_old && self.records.len() >= FEW_CALLS)
+    }
+
+    fn is_idle(&self, time: ClusterTime) -> bool {
+        self.records.back().is_none_or(|last| last.time.0 + IDLE_SPANS * span(self.state_bytes) <= time.0)
+    }
+
+    /// Builds the state that the journal describes.
+    ///
+    /// # Errors
+    /// The state so far, if a call panics now, or has another result. Then the code is not deterministic.
+    pub(super) fn replay(self, resource: ResourceId) -> Result<AnyMachine, AnyMachine> {
+        let Journal { mut base, records, .. } = self;
+        let is_same = guarded(|| records.iter().all(|record| record.repeat(resource, unshared(&mut base))));
+        if is_same == Ok(true) { Ok(base) } else { Err(base) }
+    }
+}
+
+/// The journals of all resources. Invariant: each describes the present state of its resource.
+#[derive(Default)]
+pub(crate) struct Journals {
+    all: BTreeMap<ResourceId, Journal>,
+    /// When to look for idle journals again.
+    next_sweep: ClusterTime,
+    /// Bytes of all bases at the last look, and of those that were added since.
+    base_bytes: u64,
+}
+
+/// A clone of the registry has no journals. So a snapshot keeps no base alive.
+impl Clone for Journals {
+    fn clone(&self) -> Self {
+        Journals::default()
+    }
+}
+
+impl Journals {
+    /// Takes the journal of a resource before a call. If the call succeeds, pass it to [`Journals::extend`].
+    pub(super) fn take(&mut self, resource: ResourceId, machine: &AnyMachine, time: ClusterTime) -> Journal {
+        self.all
+            .remove(&resource)
+            .filter(|journal| !journal.is_due(time))
+            .unwrap_or_else(|| Journal::at(machine))
+    }
+
+    /// Puts a journal back with a further call. Drops it if the state is small, or if there is no record.
+    pub(super) fn extend(
+        &mut self,
+        resource: ResourceId,
+        mut journal: Journal,
+        state_bytes: u64,
+        record: impl FnOnce() -> Option<Record>,
+    ) {
+        let Some(record) = (state_bytes > SMALL).then(record).flatten() else { return };
+        if journal.records.is_empty() {
+            self.base_bytes = self.base_bytes.saturating_add(state_bytes);
+        }
+        journal.state_bytes = state_bytes;
+        journal.bytes += record.bytes();
+        journal.records.push_back(Arc::new(record));
+        self.all.insert(resource, journal);
+    }
+
+    /// Returns a journal that describes the present state of a resource, also after further calls.
+    pub(super) fn present(&self, resource: ResourceId, machine: &AnyMachine) -> Journal {
+        self.all.get(&resource).cloned().unwrap_or_else(|| Journal::at(machine))
+    }
+
+    /// Returns whether no call has changed a resource since [`Journals::present`] returned `earlier`.
+    pub(super) fn is_unchanged(&self, resource: ResourceId, machine: &AnyMachine, earlier: &Journal) -> bool {
+        let present = self.present(resource, machine);
+        present.base.is_same(&earlier.base) && present.records.len() == earlier.records.len()
+    }
+
+    /// Drops the journal of a resource. Call this for each change that the journal does not record.
+    pub(crate) fn forget(&mut self, resource: ResourceId) {
+        self.all.remove(&resource);
+    }
+
+    /// Drops the journals of idle resources, and with them the second copies of their states. Returns whether
+    /// it is worth calling again without a further entry.
+    pub(super) fn drop_idle(&mut self, time: ClusterTime) -> bool {
+        if self.next_sweep <= time {
+            self.next_sweep = ClusterTime(time.0 + SHORTEST_SPAN);
+            self.all.retain(|_, journal| !journal.is_idle(time));
+            self.base_bytes = self.all.values().map(|journal| journal.state_bytes).sum();
+        }
+        self.base_bytes >= WORTH_WAKING
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::SessionId;
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::registry::machine::Kind;
+
+    const RESOURCE: ResourceId = ResourceId(1);
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    pub(super) struct Bell;
+
+    #[crate::resource(kind = "test/bell", handle = pub(super) DistributedBell)]
+    impl Bell {
+        #[command(1)]
+        fn ring(&mut self) {}
+    }
+
+    /// Makes calls at these times. Returns the journals, and the most calls that one has had.
+    fn after_calls(state_bytes: u64, times: impl IntoIterator<Item = u64>) -> (Journals, usize) {
+        let Ok(machine) = (Kind::of::<Bell>().create)(&Bytes::new()) else { panic!("it has a default") };
+        let mut journals = Journals::default();
+        let mut longest = 0;
+        for time in times.into_iter().map(ClusterTime) {
+            let journal = journals.take(RESOURCE, &machine, time);
+            let call = Call::Notification(Notification::End(SessionId(1)), Slice::Done);
+            let answers = Answers::default();
+            let record = Record { call, index: Index(1), time, revision: 1, allows_oversize: true, answers };
+            journals.extend(RESOURCE, journal, state_bytes, || Some(record));
+            longest = longest.max(journals.present(RESOURCE, &machine).records.len());
+        }
+        (journals, longest)
+    }
+
+    #[test]
+    fn m9_a_journal_is_limited_by_the_size_of_its_state_and_by_its_span() {
+        let longest =
+            |state_bytes, pause: u64| after_calls(state_bytes, (0..3_000).map(|call| call * pause)).1;
+        assert_eq!(longest(SMALL, 0), 0);
+        assert_eq!(longest(10_000, 0), 20_000_usize.div_ceil(size_of::<Record>()));
+        assert_eq!(longest(1 << 20, 0), 3_000);
+        assert_eq!(longest(1 << 20, 2), 500, "a replay takes at most a second");
+        assert_eq!(longest(1 << 20, 1_000), FEW_CALLS, "rare calls share a clone too");
+    }
+
+    #[test]
+    fn m9_an_idle_resource_keeps_no_second_copy() {
+        let (mut journals, _) = after_calls(2 << 20, [5_000]);
+        assert!(journals.drop_idle(ClusterTime(14_000)) && journals.all.len() == 1);
+        assert!(!journals.drop_idle(ClusterTime(15_000)) && journals.all.is_empty());
+    }
+}

@@ -1,0 +1,185 @@
+//! Two releases of a program side by side, as during a rolling upgrade.
+
+use std::collections::BTreeSet;
+
+use atomix_protocol::session::SessionEntry;
+use atomix_protocol::stop::revision_of;
+use atomix_protocol::{Entry, SessionId};
+use atomix_resource::Registry;
+use atomix_session::table::{Effect, Table};
+use atomix_session::{KindLevel, Levels, QueryContext, StateMachine};
+use bytes::Bytes;
+
+use super::{Loopback, World, empty_table, snapshot_of};
+
+/// Checks that servers of two releases can work side by side. Returns the cluster after the upgrade, and the
+/// result of `scenario`.
+///
+/// While `scenario` runs, a server of each release applies every entry, at the revisions and with the
+/// operations of the old release. Both must give the same replies, answers, events and timers. After each
+/// entry, each reads the other's snapshot, and must then have the state that it has built itself.
+///
+/// The returned cluster has the new release only, with its revisions and operations. Sessions and handles
+/// stay valid. `docs/guide/changing-a-resource.md` has an example.
+///
+/// # Panics
+/// If the releases differ. The message names the operation and the remedy. Also if `scenario` has left out an
+/// operation of one of the old release's own kinds, because a change of it would go unnoticed.
+#[track_caller]
+pub fn check_upgrade<T>(
+    old: Registry,
+    new: Registry,
+    scenario: impl FnOnce(&Loopback) -> T,
+) -> (Loopback, T) {
+    let agreed = all_levels(&old);
+    let offered = all_levels(&new);
+    for (name, level) in agreed.iter() {
+        let later = offered.of(name);
+        assert!(
+            level <= later,
+            "the old release has `{name}` up to {level}, the new one only up to {later}: keep all kinds and \
+             operations, and never lower a revision"
+        );
+    }
+    let unused = old.describe_own_operations().into_iter().collect();
+    let loopback = Loopback::new(old.clone());
+    {
+        let mut world = loopback.world.lock();
+        world.table = world.table.clone().with_levels(agreed);
+        let table = world.table.clone();
+        world.beside = Some(NewServer { table, registry: new, old, unused, difference: None });
+    }
+    let result = scenario(&loopback);
+
+    let new = loopback.world.lock().beside.take().expect("only this function takes the new server");
+    if let Some(difference) = new.difference {
+        panic!("{difference}");
+    }
+    if let Some(operation) = new.unused.first() {
+        panic!("the scenario never calls {operation}, so a change of it would go unnoticed");
+    }
+    {
+        let mut world = loopback.world.lock();
+        world.table = new.table.with_levels(offered);
+        world.machine = Box::new(new.registry);
+    }
+    (loopback, result)
+}
+
+/// Returns all levels that a cluster of this release agrees on.
+fn all_levels(registry: &Registry) -> Levels {
+    registry.kinds().into_iter().chain(registry.further_levels()).collect()
+}
+
+/// The server of the new release. The [`World`] itself is that of the old one, and answers the clients.
+pub(super) struct NewServer {
+    table: Table,
+    registry: Registry,
+    /// The old release, without a state.
+    old: Registry,
+    /// Operations of the old release that the scenario has not called yet.
+    unused: BTreeSet<String>,
+    /// The first difference. A panic at once could hit the drop of a handle, or a call inside a runtime.
+    difference: Option<String>,
+}
+
+impl World {
+    /// Has the new server apply an entry that the old one has just applied with these effects.
+    pub(super) fn apply_beside(&mut self, entry: &Entry, request: &SessionEntry, effects: &[Effect]) {
+        let Some(new) = self.beside.as_mut().filter(|new| new.difference.is_none()) else { return };
+        let has_timer = new.table.next_deadline().is_some_and(|deadline| deadline <= entry.time);
+        let cause = match request {
+            SessionEntry::Command(header, body) => new.registry.describe_request(header.session, body),
+            SessionEntry::Close(_) | SessionEntry::Expire(_) => Some("the end of a session".into()),
+            _ if has_timer => Some("a timer".into()),
+            _ if new.table.is_cleaning() => Some("the end of a session".into()),
+            _ => None,
+        };
+        let cause = cause.unwrap_or_else(|| format!("entry {}", entry.id.index));
+        new.unused.remove(&cause);
+        let new_effects = new.table.apply(entry, &mut new.registry);
+        let outcome = if replies(effects).ne(replies(&new_effects)) {
+            Err(new.unguarded("the reply differs"))
+        } else if self.table.digest() != new.table.digest() {
+            Err(new.unguarded("events or timers differ"))
+        } else {
+            new.exchange_snapshots(&snapshot_of(&self.table, &*self.machine))
+        };
+        new.difference = outcome.err().map(|what| format!("the releases differ at {cause}: {what}"));
+    }
+
+    /// Has the new server answer a query that the old one has just answered.
+    pub(super) fn query_beside(&mut self, session: SessionId, query: &Bytes, answer: &Bytes) {
+        let Some(new) = self.beside.as_mut().filter(|new| new.difference.is_none()) else { return };
+        // Other queries, such as those for sizes, may have other answers.
+        let Some(cause) = new.registry.describe_request(session, query) else { return };
+        new.unused.remove(&cause);
+        let (index, time) = new.table.applied();
+        let cx = QueryContext { index, time, session, levels: new.table.levels() };
+        if new.registry.query(&cx, query) != *answer {
+            let what = new.unguarded("the answer differs");
+            new.difference = Some(format!("the releases differ at {cause}: {what}"));
+        }
+    }
+}
+
+impl NewServer {
+    /// Has each release read the snapshot of the other.
+    fn exchange_snapshots(&self, of_old: &Bytes) -> Result<(), String> {
+        let of_new = snapshot_of(&self.table, &self.registry);
+        let (upgraded, written) = read_and_write(&self.registry, of_old).map_err(|error| {
+            format!(
+                "the new release can't read the old one's snapshot ({error}). Give each new field \
+                 `#[serde(default)]`, and keep all old fields"
+            )
+        })?;
+        if written != of_new {
+            let place = upgraded.describe_difference(&self.registry).unwrap_or_else(|| "the state".into());
+            return Err(self.unguarded(&format!("{place} differs")));
+        }
+        let (_, written) = read_and_write(&self.old, &of_new).map_err(|error| {
+            format!(
+                "the old release can't read the new one's snapshot ({error}). Raise `revision`, so that the \
+                 old release may ignore new fields. Keep the form of all old fields"
+            )
+        })?;
+        if written != *of_old {
+            return Err("the old release reads another state from the new one's snapshot than it has built \
+                        itself. Keep the names and the form of all old fields"
+                .into());
+        }
+        Ok(())
+    }
+
+    /// Adds the remedy to a difference in behaviour.
+    fn unguarded(&self, what: &str) -> String {
+        let agreed = self.table.levels();
+        let of_kind = |kind: KindLevel| Some(agreed.of(&revision_of(&kind.kind))).filter(|level| *level > 0);
+        let revisions: BTreeSet<u16> = self.old.kinds().into_iter().filter_map(of_kind).collect();
+        let next = match revisions.first() {
+            Some(revision) if revisions.len() == 1 => (revision + 1).to_string(),
+            _ => "N".into(),
+        };
+        format!(
+            "{what}. Set `revision = {next}` in the new release, and put the change behind \
+             `if cx.revision() >= {next}`. Until then, a new field must keep the value of its \
+             `#[serde(default)]`"
+        )
+    }
+}
+
+fn replies(effects: &[Effect]) -> impl Iterator<Item = &Bytes> {
+    effects.iter().filter_map(|effect| match effect {
+        Effect::Reply { body, .. } => Some(body),
+        _ => None,
+    })
+}
+
+/// Reads a snapshot with a release. Returns the state, and the snapshot that this release writes of it.
+fn read_and_write(release: &Registry, snapshot: &Bytes) -> Result<(Registry, Bytes), String> {
+    let mut registry = release.clone();
+    let mut table = empty_table(&registry);
+    table.restore(snapshot, &mut registry).map_err(|error| error.0)?;
+    let written = snapshot_of(&table, &registry);
+    Ok((registry, written))
+}
