@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use atomix_resource::Joinable;
 use atomix_resource::fencing::{Fencing, FencingToken};
+use atomix_resource::transaction::{Held, Proof};
 
 pub use atomix_resource::grant::{Loss, Lost};
 
@@ -202,6 +203,18 @@ guard!(Permit);
 impl Fencing for LockGuard {
     fn fencing_token(&self) -> FencingToken {
         self.0.used().fencing_token()
+    }
+}
+
+impl Held for ReadGuard {
+    fn proof(&self) -> Proof {
+        Proof::of_shared(self.0.used())
+    }
+}
+
+impl Held for Permit {
+    fn proof(&self) -> Proof {
+        Proof::of_shared(self.0.used())
     }
 }
 

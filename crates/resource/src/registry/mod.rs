@@ -59,6 +59,9 @@ use crate::unwritten;
 /// instance.
 const STEPS_PER_SLICE: usize = 128;
 
+/// Beginning of the error of a query that has panicked.
+pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";
+
 /// The kinds of resources that a program knows, and all resources that exist.
 ///
 /// Servers may run different binaries. So the cluster commits a level for each kind: the highest operation
@@ -293,11 +296,8 @@ impl Registry {
         }
         let revision = slot.agreed_revision(index, |name| cx.level(name));
         // A query changes nothing, so the resource goes on.
-        with_query_revision(revision, || guarded(answer)).unwrap_or_else(|message| {
-            Reply::stopped(&format!(
-                "the resource can't answer this, but goes on: its code panicked: {message}"
-            ))
-        })
+        with_query_revision(revision, || guarded(answer))
+            .unwrap_or_else(|message| Reply::stopped(&format!("{QUERY_PANICKED}{message}")))
     }
 
     /// Panics if this binary lacks an operation that the kind's level allows, which stops the replica (M2).

@@ -1,7 +1,7 @@
 //! Runs on clients: submits a draft, and interprets the decision of the servers.
 
 use atomix_protocol::Index;
-use atomix_session::{Completion, Growth};
+use atomix_session::Completion;
 use bytes::Bytes;
 
 use super::draft::{Draft, DraftCondition, DraftEffect};
@@ -52,8 +52,7 @@ impl Draft {
         let mut comparisons = 0;
         while let Some(completion) = submitted {
             let outcome = completion.await;
-            let storing = if outcome.is_err() { self.first_storing() } else { None };
-            let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), storing)?;
+            let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), &self.effects)?;
             match decision {
                 Ok(replies) => return self.complete(index, replies).await,
                 Err(failure) if comparisons < MOST_COMPARISONS && self.accept_equal_value(&failure) => {
@@ -95,13 +94,6 @@ impl Draft {
         let reads = self.reads.seen().map(|(read, _)| &read.part);
         let conditions = self.conditions.iter().map(|condition| &condition.part);
         reads.chain(conditions).chain(self.effects.iter().map(|effect| &effect.part))
-    }
-
-    fn first_storing(&self) -> Option<&Part> {
-        let stores = |effect: &&DraftEffect| {
-            (effect.growth)(effect.call.operation.number, &effect.call.body) == Growth::Stores
-        };
-        self.effects.iter().find(stores).map(|effect| &effect.part)
     }
 
     fn own_reply(&self, call: &Call, reply: &Bytes) -> Result<Bytes, ResourceError> {

@@ -92,7 +92,9 @@ impl SharedDraft {
     /// Takes the draft. Reads that the program has kept fail from then on.
     pub(super) fn take(&self) -> Draft {
         let error = ResourceError::Declined("not done: the transaction has ended".into()).into();
-        std::mem::replace(&mut self.lock(), Draft { error: Some(error), ..Draft::default() })
+        let draft = std::mem::replace(&mut *self.lock(), Draft { error: Some(error), ..Draft::default() });
+        draft.reads.wake();
+        draft
     }
 }
 
@@ -141,15 +143,21 @@ impl Draft {
         Ok(())
     }
 
-    /// Adds the condition that a token is held, unless the draft has it.
-    pub(super) fn require_held(&mut self, part: Part, token: FencingToken) {
-        let condition = Condition::Held(token);
+    /// Adds the condition that a guard is held, unless the draft has it.
+    pub(super) fn require_held(&mut self, part: Part, condition: Condition) {
         if self.conditions.iter().any(|known| known.condition == condition) {
             return;
         }
         match self.count(&part, size_of::<FencingToken>(), usize::MAX) {
             Ok(()) => self.conditions.push(DraftCondition { part, condition, reencode: None }),
             Err(error) => drop(self.fail(error)),
+        }
+    }
+
+    /// Removes the effect with this number.
+    pub(super) fn withdraw(&mut self, number: usize) {
+        if let Ok(position) = self.effects.binary_search_by_key(&number, |effect| effect.part.number()) {
+            self.bytes -= self.effects.remove(position).call.body.len() + PART_BYTES;
         }
     }
 

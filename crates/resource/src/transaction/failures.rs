@@ -1,8 +1,10 @@
 //! Runs on clients: finds the part that a refusal of the servers is about.
 
 use atomix_protocol::Index;
-use atomix_session::{NotDone, Outcome, SessionError};
+use atomix_protocol::access::Right;
+use atomix_session::{Growth, NotDone, Outcome, SessionError};
 
+use super::draft::DraftEffect;
 use super::error::{Part, TransactionError};
 use super::targets::Targets;
 use super::wire::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
@@ -13,13 +15,12 @@ use crate::error::ResourceError;
 const EARLIER_SERVERS: &str =
     "not done: a server has an earlier version without transactions; upgrade all servers";
 
-/// Returns the index and the decision in the outcome of a request. `storing` is its first part that may add
-/// data.
+/// Returns the index and the decision in the outcome of a request. `parts` include the `effects`.
 pub(super) fn decision_in<'a>(
     outcome: Result<Outcome, SessionError>,
     targets: &Targets,
     mut parts: impl Iterator<Item = &'a Part>,
-    storing: Option<&'a Part>,
+    effects: &'a [DraftEffect],
 ) -> Result<(Index, Decision), TransactionError> {
     let mut at = |path: &str| parts.find(|part| part.path() == Some(path));
     let earlier_servers = || ResourceError::Declined(EARLIER_SERVERS.into());
@@ -34,11 +35,23 @@ pub(super) fn decision_in<'a>(
         },
         Err(SessionError::NotDone(NotDone::UnknownKind)) => (None, earlier_servers()),
         Err(error @ SessionError::NotDone(NotDone::Forbidden)) => {
-            let missing = targets.session().and_then(|session| session.missing_right());
-            let path = targets.absent().or_else(|| Some(missing?.path().into()));
-            (path.and_then(|path| at(&path)), error.into())
+            let part = match (targets.absent(), targets.session().and_then(|session| session.missing_right()))
+            {
+                (Some(path), _) => at(&path),
+                (None, Some(missing)) if missing.right() == Right::Read => at(missing.path()),
+                (None, Some(missing)) => {
+                    effects.iter().map(|effect| &effect.part).find(|part| part.path() == Some(missing.path()))
+                }
+                (None, None) => None,
+            };
+            (part, error.into())
         }
-        Err(error @ SessionError::NotDone(NotDone::OverQuota | NotDone::Full)) => (storing, error.into()),
+        Err(error @ SessionError::NotDone(NotDone::OverQuota | NotDone::Full)) => {
+            let stores = |effect: &&DraftEffect| {
+                (effect.growth)(effect.call.operation.number, &effect.call.body) == Growth::Stores
+            };
+            (effects.iter().find(stores).map(|effect| &effect.part), error.into())
+        }
         Err(error) => (None, error.into()),
     };
     Err(match part {

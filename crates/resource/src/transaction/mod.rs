@@ -48,7 +48,7 @@
 //!
 //! | part | when it happens | if it fails |
 //! |---|---|---|
-//! | a *read*, such as `get` | When it is awaited. The commit checks that its result is unchanged. | [`TransactionError::Conflict`], or the closure runs again |
+//! | a *read*, such as `get` | When it is awaited. Effects happen only if its result is unchanged. | [`TransactionError::Conflict`], or the closure runs again |
 //! | a *condition*, such as `require_absent` | At the commit, before all effects. | [`TransactionError::Unmet`] |
 //! | an *effect*, such as `put` | At the commit, in the order of the calls. Its result is [`Deferred`]. | [`TransactionError::Refused`] |
 //!
@@ -71,6 +71,7 @@ mod deferred;
 mod draft;
 mod error;
 mod failures;
+mod guard;
 mod reads;
 mod registry;
 mod running;
@@ -85,12 +86,14 @@ use atomix_protocol::Index;
 pub use self::deferred::Deferred;
 use self::draft::SharedDraft;
 pub use self::error::{Label, Part, Refusal, TransactionError};
+pub use self::guard::{Held, Proof};
 pub use self::reads::Read;
+#[doc(hidden)]
+pub use self::scope::EffectId;
 pub use self::scope::{Scope, Within, describe};
 pub(crate) use self::targets::Target;
 pub use self::wire::{MOST_PARTS, READ_BYTES, RESULT_BYTES};
 use crate::error::ResourceError;
-use crate::fencing::Fencing;
 
 /// Reads, conditions and effects that take effect together. The [module](self) has an example.
 ///
@@ -138,16 +141,17 @@ impl Transaction {
 
     /// Requires that a guard is still held at the commit. The guard may be of a lock, a permit, a leadership, a
     /// shard or a task.
-    pub fn require_held(&self, guard: &impl Fencing) -> &Self {
-        let token = guard.fencing_token();
+    pub fn require_held(&self, guard: &impl Held) -> &Self {
+        let Proof(condition) = guard.proof();
         let mut draft = self.draft.lock();
         let part = draft.part("require_held".into(), None);
-        draft.require_held(part, token);
+        draft.require_held(part, condition);
         self
     }
 
     /// Submits the transaction immediately. Returns the index of its log entry, which is the version of all its
     /// writes. A transaction without effects makes no entry, and returns the index of the state that it has read.
+    /// If it has only reads, it took place at its last request, and the commit asks nothing.
     ///
     /// If the future is dropped, the transaction still takes effect.
     ///

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use atomix_protocol::Index;
-use atomix_session::Completion;
+use atomix_session::{Completion, NotDone};
 use bytes::Bytes;
 
 use super::draft::{Draft, SharedDraft};
@@ -22,6 +22,7 @@ use super::targets::Request;
 use super::wire::{Call, Expectation, Failure, Reading};
 use crate::client::call::own_reply;
 use crate::encoding::EncodingError;
+use crate::error::ResourceError;
 
 /// Identifies a read: the path, and the number and the arguments of the query.
 pub(super) type Key = (Arc<str>, u16, Bytes);
@@ -55,6 +56,15 @@ pub(super) struct Reads {
 #[derive(Default)]
 struct Waiters(Mutex<Vec<Waker>>);
 
+impl Waiters {
+    fn add(&self, waker: &Waker) {
+        let mut wakers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !wakers.last().is_some_and(|last| last.will_wake(waker)) {
+            wakers.push(waker.clone());
+        }
+    }
+}
+
 impl Wake for Waiters {
     fn wake(self: Arc<Self>) {
         let wakers = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
@@ -86,6 +96,11 @@ impl Reads {
         seen.filter_map(|known| Some((known, &known.reply.as_ref()?.1)))
     }
 
+    /// Wakes all reads that wait.
+    pub(super) fn wake(&self) {
+        self.waiters.clone().wake();
+    }
+
     /// Forgets the reads that only the last attempt has asked for.
     pub(super) fn forget_unwanted(&mut self) {
         self.known.retain(|_, known| known.is_wanted);
@@ -95,7 +110,7 @@ impl Reads {
     pub(super) fn for_next_attempt(mut self) -> Self {
         self.known.retain(|_, known| {
             known.is_seen = false;
-            std::mem::take(&mut known.is_wanted)
+            std::mem::take(&mut known.is_wanted) && known.reply.is_some()
         });
         Reads { request: None, waiters: Arc::default(), ..self }
     }
@@ -108,6 +123,7 @@ impl Draft {
             match (&self.error, &self.runner) {
                 // The runner drops the closure's future, so the program never has to handle a conflict.
                 (Some(TransactionError::Conflict(_)), Some(runner)) => {
+                    self.reads.waiters.add(cx.waker());
                     runner.wake_by_ref();
                     return Poll::Pending;
                 }
@@ -137,11 +153,7 @@ impl Draft {
             let reading = Reading { conditions: Vec::new(), reads: known.values().map(read).collect() };
             (self.targets.submit(Request::Reading(reading), self.bytes), known.keys().cloned().collect())
         });
-        let mut wakers = waiters.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !wakers.last().is_some_and(|last| last.will_wake(cx.waker())) {
-            wakers.push(cx.waker().clone());
-        }
-        drop(wakers);
+        waiters.add(cx.waker());
         let all = Waker::from(waiters.clone());
         let outcome = ready!(Pin::new(completion).poll(&mut Context::from_waker(&all)));
         // The answer may have arrived before the other tasks were woken.
@@ -149,18 +161,33 @@ impl Draft {
         let keys = request.take().map(|(_, keys)| keys).unwrap_or_default();
 
         let parts = keys.iter().filter_map(|key| known.get(key)).map(|known| &known.part);
-        let (index, decision) = decision_in(outcome, &self.targets, parts.clone(), None)?;
-        let replies = decision
-            .map_err(|Failure { position, cause }| error_of_cause(parts.clone().nth(position), &cause))?;
+        let answer = decision_in(outcome, &self.targets, parts.clone(), &[]).and_then(|(index, decision)| {
+            let error = |Failure { position, cause }| error_of_cause(parts.clone().nth(position), &cause);
+            Ok((index, decision.map_err(error)?))
+        });
+        let (index, replies) = match answer {
+            Ok(answer) => answer,
+            // The reads of the last attempt may have exceeded a limit. The next request is without them.
+            Err(
+                TransactionError::Failed(..)
+                | TransactionError::Resource(ResourceError::NotDone(NotDone::TooLarge)),
+            ) if keys.iter().any(|key| known.get(key).is_none_or(|known| !known.is_wanted)) => {
+                self.reads.forget_unwanted();
+                return Poll::Ready(Ok(()));
+            }
+            Err(error) => return Poll::Ready(Err(error)),
+        };
         let mut conflict = None;
         for (key, reply) in keys.iter().zip(replies) {
             if let Some((known, reply)) = known.get_mut(key).zip(reply) {
-                known.reply = Some((reply.clone(), Expectation::same(&reply)));
+                // A changed reply for which the answer had no room is empty.
+                known.reply = (!reply.is_empty()).then(|| (reply.clone(), Expectation::same(&reply)));
                 if known.is_seen {
                     conflict.get_or_insert_with(|| known.part.clone());
                 }
             }
         }
+        known.retain(|_, known| known.is_wanted || known.reply.is_some());
         self.reads.index = index;
         self.reads.is_old = false;
         Poll::Ready(conflict.map_or(Ok(()), |part| Err(TransactionError::Conflict(part))))

@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::SessionId;
 use atomix_protocol::envelope::{OpenResource, OperationStatus};
+use atomix_protocol::stop::stop_reason;
+use atomix_protocol::{Sequence, SessionId};
 use atomix_session::{Context as EntryContext, Growth, QueryContext as EntryQueryContext};
 use bytes::Bytes;
 
 use super::wire::{
-    Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES, RESULT_BYTES,
-    Reading, encode_decision,
+    CHANGED_BYTES, Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES,
+    RESULT_BYTES, Reading, encode_decision,
 };
 use crate::fencing::wire::token_in;
 use crate::fencing::{FencingToken, TokenCheck};
 use crate::path::is_valid_path;
-use crate::registry::Registry;
 use crate::registry::digest::has_digests;
 use crate::registry::state::Slot;
+use crate::registry::stopped::{guarded, reason};
+use crate::registry::{QUERY_PANICKED, Registry};
 use crate::state::operation::Reply;
 
 /// Bytes that a transaction may still use.
@@ -61,8 +63,11 @@ impl Registry {
         let Some(commit) = Commit::decode(commit) else {
             return Reply::refused(OperationStatus::Malformed).into_bytes();
         };
-        let checked = self.check(&cx.for_query(session), &commit.conditions, &mut Budget::of_reads());
+        let mut checked = self.check(&cx.for_query(session), &commit.conditions, &mut Budget::of_reads());
         self.trace_conditions(cx, session, &commit, checked.as_ref().err());
+        if let Err(failure) = &mut checked {
+            self.stop_after_panic(cx, session, &commit, failure);
+        }
         encode_decision(&checked.and_then(|()| self.apply_all_or_none(cx, session, &commit)))
     }
 
@@ -73,11 +78,15 @@ impl Registry {
         }
         let mut reads = Budget::of_reads();
         let mut results = Budget::of_results();
+        let mut changes = Budget { left: CHANGED_BYTES, ..Budget::of_results() };
         let decision = self.check(cx, &reading.conditions, &mut reads).and_then(|()| {
             let mut read = |query, known: &Option<Expectation>| {
                 let reply = self.evaluate(cx, query, &mut reads)?;
-                let is_known = known.as_ref().is_some_and(|known| known.is_met_by(&reply));
-                if is_known { Ok(None) } else { results.spend(reply).map(Some) }
+                match known {
+                    None => results.spend(reply).map(Some),
+                    Some(known) if known.is_met_by(&reply) => Ok(None),
+                    Some(_) => Ok(Some(changes.spend(reply).unwrap_or_default())),
+                }
             };
             let all = (reading.conditions.len()..).zip(&reading.reads);
             all.map(|(position, (query, known))| {
@@ -129,6 +138,13 @@ impl Registry {
         reads.spend(self.answer(cx, query.operation, &query.body).into_bytes())
     }
 
+    fn is_granted(&self, token: FencingToken, session: SessionId, request: Sequence) -> bool {
+        let Some(slot) = self.state.resources.get(&token.lock) else { return false };
+        let grants = guarded(|| slot.machine.revocable_grants(Some(session))).ok().flatten();
+        let wanted = (session, request, token.token);
+        grants.into_iter().flatten().any(|(caller, token)| (caller.session, caller.sequence, token) == wanted)
+    }
+
     fn check(
         &self,
         cx: &EntryQueryContext<'_>,
@@ -137,7 +153,10 @@ impl Registry {
     ) -> Result<(), Failure> {
         let mut check = |condition: &Condition| match condition {
             Condition::Held(token) if self.state.is_held(*token) => Ok(()),
-            Condition::Held(_) => Err(Cause::Unmet),
+            Condition::Granted(token, session, request) if self.is_granted(*token, *session, *request) => {
+                Ok(())
+            }
+            Condition::Held(_) | Condition::Granted(..) => Err(Cause::Unmet),
             Condition::Query(query, expectation) => {
                 let reply = self.evaluate(cx, query, reads)?;
                 // The client needs a value to compare it as its own type, and a status to report it.
@@ -156,6 +175,27 @@ impl Registry {
         })
     }
 
+    /// Stops a resource whose query has panicked as a condition (M5). Otherwise a later program that does not
+    /// panic would apply the effects when it replays this entry, and no server would notice.
+    fn stop_after_panic(
+        &mut self,
+        cx: &EntryContext<'_>,
+        session: SessionId,
+        commit: &Commit,
+        failure: &mut Failure,
+    ) {
+        if let Some(Condition::Query(query, _)) = commit.conditions.get(failure.position)
+            && let Cause::Reply(reply) = &failure.cause
+            && let Some(text) = stop_reason(reply)
+            && let Some(resource) = self.state.instance_of(session, query.operation.instance)
+            && !self.state.stopped.contains_key(&resource)
+        {
+            let reason = reason(cx.index(), text.strip_prefix(QUERY_PANICKED).unwrap_or(&text));
+            failure.cause = Cause::Reply(Reply::stopped(&reason).into_bytes());
+            self.state.stop(cx, resource, Some(cx.index()), false, reason);
+        }
+    }
+
     /// Adds the result of the conditions to the digests of the program's own resources that have answered. If
     /// such an answer differs between servers, all resources of the transaction may differ (M6).
     fn trace_conditions(
@@ -169,7 +209,7 @@ impl Registry {
         for condition in &commit.conditions {
             let resource = match condition {
                 Condition::Query(query, _) => self.state.instance_of(session, query.operation.instance),
-                Condition::Held(token) => Some(token.lock),
+                Condition::Held(token) | Condition::Granted(token, ..) => Some(token.lock),
             };
             if let Some(resource) = resource
                 && self.state.resources.get(&resource).is_some_and(|slot| has_digests(cx, slot.kind))
@@ -187,7 +227,7 @@ impl Registry {
     ) -> Decision {
         let held = commit.conditions.iter().filter_map(|condition| match condition {
             Condition::Held(token) => Some(*token),
-            Condition::Query(..) => None,
+            Condition::Query(..) | Condition::Granted(..) => None,
         });
         let held: Vec<_> = held.collect();
         let savepoint = cx.savepoint();

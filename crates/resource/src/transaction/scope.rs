@@ -37,6 +37,11 @@ type Encoded = (u16, Result<Bytes, EncodingError>);
 
 type Decode<T> = fn(&[u8]) -> Result<T, EncodingError>;
 
+/// Names an effect of one attempt, for [`Scope::withdraw`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct EffectId(usize);
+
 /// A handle that can take part in transactions. [`#[resource]`](crate::resource) implements this trait.
 pub trait Within {
     /// The methods of the handle for transactions.
@@ -68,7 +73,8 @@ impl<R: Resource> Handle<R> {
 
 /// Reads and conditions.
 impl<R: Resource> Scope<'_, R> {
-    /// Reads with a query. The transaction commits only if the query still has the same reply then.
+    /// Reads with a query. The effects happen only if the query has the same reply at the commit. So a query
+    /// whose reply depends on the time or on the index would always cause a conflict.
     ///
     /// The read fails if the transaction has an effect on this resource already, which the reply would lack.
     pub fn read<O: Operation>(&self, label: impl Into<Label>, query: &O) -> Read<O::Reply>
@@ -267,22 +273,38 @@ impl<R: Resource> Scope<'_, R> {
 
     /// As [`Scope::effect`], for a kind in postcard whose commands have a [`Fenced`] form.
     #[doc(hidden)]
-    pub fn write<O: Fenceable>(&self, label: impl Into<Label>, fence: Option<FencingToken>, command: O)
+    pub fn write<O: Fenceable>(
+        &self,
+        label: impl Into<Label>,
+        fence: Option<FencingToken>,
+        command: O,
+    ) -> EffectId
     where
         R: Apply<O> + Apply<Fenced<O>>,
     {
-        self.add_write(label.into(), fence, command, None);
+        self.add_write(label.into(), fence, command, None)
     }
 
     /// As [`Scope::write`], for a command that returns a `Result`.
     #[doc(hidden)]
-    pub fn try_write<O, T, E>(&self, label: impl Into<Label>, fence: Option<FencingToken>, command: O)
+    pub fn try_write<O, T, E>(
+        &self,
+        label: impl Into<Label>,
+        fence: Option<FencingToken>,
+        command: O,
+    ) -> EffectId
     where
         R: Apply<O> + Apply<Fenced<O>>,
         O: Fenceable<Reply = Result<T, E>>,
         E: DeserializeOwned + Display,
     {
-        self.add_write(label.into(), fence, command, Some(error_in::<E>));
+        self.add_write(label.into(), fence, command, Some(error_in::<E>))
+    }
+
+    /// Removes a write that a later one replaces. Otherwise watchers would get two values with one version.
+    #[doc(hidden)]
+    pub fn withdraw(&self, EffectId(number): EffectId) {
+        self.transaction.draft.lock().withdraw(number);
     }
 
     /// Lets the commit wait until all live clients have the events of the transaction. See
@@ -298,7 +320,7 @@ impl<R: Resource> Scope<'_, R> {
         fence: Option<FencingToken>,
         operation: O,
         error: Option<fn(&[u8]) -> String>,
-    ) {
+    ) -> EffectId {
         let command = match fence {
             Some(token) => self.encode(&Fenced { token, operation }),
             None => self.encode(&operation),
@@ -311,7 +333,7 @@ impl<R: Resource> Scope<'_, R> {
             (_, _, None) => unreadable(),
         };
         let success = oks::<R>(usize::from(is_fenced) + usize::from(error.is_some()));
-        self.add_effect(label, command, fence, (success, Box::new(explain)), &Deferred::new(|_| Ok(())));
+        self.add_effect(label, command, fence, (success, Box::new(explain)), &Deferred::new(|_| Ok(())))
     }
 
     /// Adds an effect whose reply must begin with `success`.
@@ -322,13 +344,14 @@ impl<R: Resource> Scope<'_, R> {
         fence: Option<FencingToken>,
         (success, explain): (Vec<u8>, Explain),
         result: &Deferred<T>,
-    ) {
+    ) -> EffectId {
         let mut draft = self.transaction.draft.lock();
         let part = self.part(&mut draft, label);
+        let id = EffectId(part.number());
         if let Some(token) = fence.or(self.handle.fence()) {
             draft.require_held(
                 Part::new(part.number(), "fenced".into(), Some(self.target.path.clone())),
-                token,
+                Condition::Held(token),
             );
         }
         let is_single = is_guarded(R::KIND) && !R::REPEATABLE_COMMANDS.contains(&command.0);
@@ -353,6 +376,7 @@ impl<R: Resource> Scope<'_, R> {
         if let Err(error) = added {
             draft.fail(error);
         }
+        id
     }
 }
 

@@ -7,7 +7,7 @@
 //! All replicas must decide alike, so no limit in this file changes.
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Operation, OperationStatus, Sharing};
-use atomix_protocol::{Index, codec};
+use atomix_protocol::{Index, Sequence, SessionId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -22,6 +22,9 @@ pub const MOST_PARTS: usize = 4_096;
 pub const READ_BYTES: usize = 16 << 20;
 /// Most bytes of results in one reply.
 pub const RESULT_BYTES: usize = 3 << 20;
+
+/// Most bytes of changed replies in one answer, beside its results.
+pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
 /// First byte of a [`Reading`].
 const READING: u8 = 60;
@@ -92,6 +95,8 @@ pub(crate) enum Condition {
     Query(Call, Expectation),
     /// A token is held.
     Held(FencingToken),
+    /// The request of a session has a grant with this token. Other grants may have the same token.
+    Granted(FencingToken, SessionId, Sequence),
 }
 
 /// A command of a transaction. Another reply than the expected one refuses the transaction.
@@ -135,6 +140,7 @@ impl Commit {
 }
 
 /// The query that reads at one point in time. Its results are the replies that the client does not know.
+/// A changed reply is empty if it exceeds [`CHANGED_BYTES`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reading {
     pub(crate) conditions: Vec<Condition>,
@@ -160,7 +166,7 @@ impl Reading {
 fn queries_of(conditions: &[Condition]) -> impl Iterator<Item = &Call> {
     conditions.iter().filter_map(|condition| match condition {
         Condition::Query(query, _) => Some(query),
-        Condition::Held(_) => None,
+        Condition::Held(_) | Condition::Granted(..) => None,
     })
 }
 
@@ -223,6 +229,11 @@ mod tests {
             Commit { conditions, effects }.encode("/a")[..],
             *b"\x01\x02/a\x0e(transactions)\x1d\x03\x00\x05\x06\x01k\x02\x09\x00\x05\x06\x01k\x03\x01v\x01\x07\x08\
                \x01\x05\x06\x01k\x00\x02\x00\x01\x01\x00"
+        );
+        let token = FencingToken { lock: ResourceId(7), token: Index(8) };
+        assert_eq!(
+            codec::to_bytes(&Condition::Granted(token, SessionId(3), Sequence(4)))[..],
+            [2, 7, 8, 3, 4]
         );
         let reads = vec![(call(), None), (call(), Some(Expectation::same(&vec![0; 49].into())))];
         let reading = Reading { conditions: Vec::new(), reads };

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use atomix_resource::encoding::{decode_value, encode_value};
-use atomix_resource::transaction::Scope;
+use atomix_resource::transaction::{EffectId, Scope};
 use atomix_resource::{Bytes, Lifetime, ResourceError, Transaction, TransactionError, Version, Versioned};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -42,14 +42,18 @@ pub struct ValueWithin<'a, T> {
     scope: Scope<'a, Value>,
 }
 
-/// The last write of a transaction, if it has one. The inner `None` has cleared the value.
-#[derive(Default)]
-struct LastWrite(Option<Option<Bytes>>);
+/// The write of a transaction. There is one at most, so a version names one value.
+#[derive(Clone)]
+struct Written {
+    id: EffectId,
+    value: Option<Bytes>,
+    lifetime: Lifetime,
+}
 
 impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
     /// Returns the value.
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
-        let written = self.scope.local(|LastWrite(last)| last.clone());
+        let written = self.scope.local(|written: &mut Option<Written>| Some(written.clone()?.value));
         let stored = written.is_none().then(|| self.scope.read_before("get", &Get {}));
         async move {
             match stored {
@@ -126,7 +130,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         &self,
         method: &'static str,
         value: Result<Option<Bytes>, ResourceError>,
-        lifetime: Lifetime,
+        mut lifetime: Lifetime,
     ) -> &Self {
         let value = match value {
             Ok(value) => value,
@@ -135,14 +139,22 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
                 return self;
             }
         };
-        self.scope.local(|LastWrite(last)| *last = Some(value.clone()));
+        if let Some(first) = self.scope.local(Option::<Written>::take) {
+            self.scope.withdraw(first.id);
+            if lifetime.keeps_deadline {
+                // The first write has decided about the deadline, or has left no value.
+                let new = Lifetime { keeps_deadline: false, ..lifetime };
+                lifetime = if first.value.is_some() { first.lifetime } else { new };
+            }
+        }
         let Lifetime { keep_ms, keeps_deadline } = lifetime;
         let when = When::Always;
-        if keeps_deadline {
-            self.scope.write(method, self.value.fence, SetKeeping { value, when, keep_ms });
+        let id = if keeps_deadline {
+            self.scope.write(method, self.value.fence, SetKeeping { value: value.clone(), when, keep_ms })
         } else {
-            self.scope.write(method, self.value.fence, Set { value, when, keep_ms });
-        }
+            self.scope.write(method, self.value.fence, Set { value: value.clone(), when, keep_ms })
+        };
+        self.scope.local(|written| *written = Some(Written { id, value, lifetime }));
         self
     }
 }

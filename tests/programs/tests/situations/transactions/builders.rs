@@ -11,6 +11,8 @@ use super::{refusal, two_handles};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+type AddPart<'a> = &'a dyn Fn(&Transaction);
+
 #[tokio::test]
 async fn m7_effects_on_all_kinds_happen_together_or_not_at_all() -> Result {
     let atomix = atomix_sim::atomix().await;
@@ -72,7 +74,7 @@ async fn each_condition_holds_exactly_when_it_should() -> Result {
     let index = txn.commit().await?;
     let (now, other) = (Version::from(index), Version::from(index.plus(1)));
 
-    let conditions: [(bool, &dyn Fn(&Transaction)); 18] = [
+    let conditions: [(bool, AddPart<'_>); 18] = [
         (true, &|txn| _ = map.within(txn).require_present("a")),
         (false, &|txn| _ = map.within(txn).require_present("b")),
         (true, &|txn| _ = map.within(txn).require_absent("b")),
@@ -146,12 +148,12 @@ async fn a_guard_counts_only_while_it_is_held() -> Result {
     let guard = lock.lock().await?;
     let token = atomix::Fencing::fencing_token(&guard);
     let (fenced_map, fenced_long) = (map.fenced(&guard), long.fenced(&guard));
-    let parts: [&dyn Fn(&Transaction); 3] = [
+    let parts: [AddPart<'_>; 3] = [
         &|txn| _ = long.within(txn.require_held(&token)).add(1),
         &|txn| _ = fenced_long.within(txn).add(1),
         &|txn| _ = fenced_map.within(txn).put(&1, &1).clear().put(&2, &2),
     ];
-    let commit = |add: &dyn Fn(&Transaction)| {
+    let commit = |add: AddPart<'_>| {
         let txn = Transaction::new();
         add(&txn);
         txn.commit()
@@ -237,5 +239,53 @@ async fn a_deleted_resource_is_named() -> Result {
     let read = map.within(&Transaction::new()).get(&1);
     assert_eq!(refusal(read.await), "not done: part 1 (`get` of 1 at /map): the resource was deleted");
     assert_eq!(long.get().await?, 0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_permit_counts_only_while_it_is_held_itself() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let long = atomix.long("/long").await?;
+    let semaphore = atomix.semaphore("/semaphore", 2).await?;
+    // One entry grants both permits, so they have the same token.
+    let all = semaphore.acquire(2).await?;
+    let (first, second) = (semaphore.acquire(1), semaphore.acquire(1));
+    drop(all);
+    let (first, second) = (first.await?, second.await?);
+    let [with_first, with_second] = [&first, &second].map(|permit| {
+        let txn = Transaction::new();
+        long.within(txn.require_held(permit)).add(1);
+        txn
+    });
+    drop(first);
+    assert_eq!(refusal(with_first.commit().await), "not done: part 1 (`require_held`) does not hold");
+    with_second.commit().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn two_writes_of_a_key_are_one_change_with_the_deadline_that_both_would_leave() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let map = atomix.map::<u8, u8>("/map").await?;
+    let value = atomix.value::<u8>("/value").await?;
+    let (keeping_map, keeping_value) = (map.keeping_ttl(), value.keeping_ttl());
+    map.put_for(&2, &0, 9 * SECOND).await?;
+    let (mut changes, mut values) = (map.watch().await?, value.watch().await?);
+    let txn = Transaction::new();
+    map.within(&txn).put_for(&1, &1, 9 * SECOND).remove(&2).put_for(&3, &1, 9 * SECOND).put(&3, &2);
+    keeping_map.within(&txn).put(&1, &2).put(&2, &2);
+    value.within(&txn).set_for(&1, 9 * SECOND);
+    keeping_value.within(&txn).set(&2);
+    txn.commit().await?;
+    for _ in 0..3 {
+        let (MapChange::Added { entry, .. } | MapChange::Updated { new: entry, .. }) = changes.next().await?
+        else {
+            panic!("a key is written")
+        };
+        assert_eq!(entry.value, 2);
+    }
+    assert_eq!([values.next().await?, values.next().await?], [None, Some(2)]);
+    let ttls = [map.ttl(&1).await?, map.ttl(&2).await?, map.ttl(&3).await?, value.ttl().await?];
+    assert_eq!(ttls.map(|ttl| ttl.remaining().is_some()), [true, false, false, true]);
     Ok(())
 }

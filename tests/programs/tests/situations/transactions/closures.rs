@@ -81,7 +81,7 @@ async fn many_tasks_on_one_key_all_get_through() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (_, own, other) = two_handles(&cluster).await?;
     let mut tasks = JoinSet::new();
-    for map in [&own, &other].into_iter().cycle().take(40).cloned() {
+    for map in [own.clone(), other].into_iter().cycle().take(40) {
         // The closure borrows, and its future can be spawned all the same.
         tasks.spawn(async move {
             Transaction::run(async |txn| {
@@ -177,5 +177,38 @@ async fn a_read_of_a_queue_after_its_effect_is_refused() -> Result {
     assert!(refusal(run.await).ends_with("read first, and then write"));
     let popped = Transaction::run(async |txn| Ok([(); 2].map(|()| queue.within(&txn).pop()))).await?;
     assert_eq!([popped[0].get()?, popped[1].get()?], [Some(1), None]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_conflict_in_a_large_range_is_no_error() -> Result {
+    let map = atomix_sim::atomix().await.map::<u8, String>("/map").await?;
+    for key in 1..=50 {
+        map.put(&key, &"x".repeat(200_000)).await?;
+    }
+    // First all pages change. Then a new key shifts them, so the pages of two attempts exceed the limit.
+    let attempts = Cell::new(0);
+    let run = Transaction::run(async |txn| {
+        let keys = map.within(&txn).entries().await?.len();
+        map.within(&txn).put(&99, "written");
+        match attempts.replace(attempts.get() + 1) {
+            0 => (1..=50).for_each(|key| drop(map.put(&key, &"y".repeat(200_000)))),
+            1 => drop(map.put(&0, &"z".repeat(200_000))),
+            _ => {}
+        }
+        Ok(keys)
+    });
+    assert_eq!((run.await?, attempts.get()), (51, 3));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_read_of_another_task_ends_with_its_transaction() -> Result {
+    let map = atomix_sim::atomix().await.map::<u8, u8>("/map").await?;
+    let txn = Transaction::new();
+    let read = tokio::spawn(map.within(&txn).get(&1));
+    tokio::task::yield_now().await;
+    txn.commit().await?;
+    assert_eq!(refusal(read.await?), "not done: the transaction has ended");
     Ok(())
 }

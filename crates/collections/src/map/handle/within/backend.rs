@@ -1,9 +1,10 @@
 //! The encoded entries of a table or of a legacy map, as a part of a transaction.
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 
 use atomix_resource::fencing::FencingToken;
-use atomix_resource::transaction::{Label, Read, Scope};
+use atomix_resource::transaction::{EffectId, Label, Read, Scope};
 use atomix_resource::{Index, ResourceError, Transaction, TransactionError};
 use bytes::Bytes;
 
@@ -25,6 +26,24 @@ impl Overlay {
     /// Returns what a key holds. `None` if the effects have not changed it.
     pub(super) fn get(&self, key: &Bytes) -> Option<Option<Bytes>> {
         self.writes.get(key).cloned().or(self.is_cleared.then_some(None))
+    }
+}
+
+/// The effects of a transaction on a map. Each key has one write at most, so a version names one value.
+#[derive(Default)]
+struct Effects {
+    overlay: Overlay,
+    /// The write of each key, and whether it keeps a deadline.
+    writes: BTreeMap<Bytes, (EffectId, Write, bool)>,
+}
+
+/// Returns one write that does what two do. The flags tell whether a write keeps a deadline.
+fn merged((first, first_keeps): (Write, bool), (second, second_keeps): (Write, bool)) -> (Write, bool) {
+    let leaves_deadline = second.value.is_some() && (second_keeps || second.when == When::Absent);
+    match (leaves_deadline, &first.value) {
+        (false, _) => (second, second_keeps),
+        (true, Some(_)) => (Write { value: second.value, ..first }, first_keeps),
+        (true, None) => (Write { when: When::Always, ..second }, false),
     }
 }
 
@@ -65,7 +84,11 @@ impl<'a> Backend<'a> {
         either!(self, scope => scope.fail(label, error))
     }
 
-    pub(super) fn overlay<T>(&self, access: impl FnOnce(&mut Overlay) -> T) -> T {
+    pub(super) fn overlay<T>(&self, access: impl FnOnce(&Overlay) -> T) -> T {
+        self.effects(|effects| access(&effects.overlay))
+    }
+
+    fn effects<T>(&self, access: impl FnOnce(&mut Effects) -> T) -> T {
         either!(self, scope => scope.local(access))
     }
 
@@ -142,28 +165,44 @@ impl<'a> Backend<'a> {
         write: Write,
         keeps_deadline: bool,
     ) {
-        let Write { key, value, when, keep_ms } = write;
-        self.overlay(|overlay| overlay.writes.insert(key.clone(), value.clone()));
+        let (write, keeps_deadline) = match self.effects(|effects| effects.writes.remove(&write.key)) {
+            Some((id, first, first_keeps)) => {
+                either!(self, scope => scope.withdraw(id));
+                merged((first, first_keeps), (write, keeps_deadline))
+            }
+            None => (write, keeps_deadline),
+        };
+        let Write { key, value, when, keep_ms } = write.clone();
         let label = self.label(method, &key);
-        match (self, value) {
+        let id = match (self, value) {
             (Backend::Table(scope), value) if keeps_deadline && when != When::Absent => {
-                scope.try_write(label, fence, table::WriteKeeping { key, value, when, keep_ms });
+                scope.try_write(label, fence, table::WriteKeeping { key, value, when, keep_ms })
             }
             (Backend::Table(scope), value) => {
                 scope.try_write(label, fence, Write { key, value, when, keep_ms })
             }
-            (Backend::Legacy(_, path), _) if keep_ms.is_some() => drop(self.fail(label, unsupported(path))),
+            (Backend::Legacy(_, path), _) if keep_ms.is_some() => {
+                return drop(self.fail(label, unsupported(path)));
+            }
             (Backend::Legacy(scope, _), Some(value)) => scope.try_write(label, fence, op::Put { key, value }),
             (Backend::Legacy(scope, _), None) => scope.write(label, fence, op::Remove { key }),
-        }
+        };
+        self.effects(|effects| {
+            effects.overlay.writes.insert(write.key.clone(), write.value.clone());
+            effects.writes.insert(write.key.clone(), (id, write, keeps_deadline));
+        });
     }
 
     pub(super) fn clear(&self, fence: Option<FencingToken>) {
-        self.overlay(|overlay| *overlay = Overlay { is_cleared: true, writes: BTreeMap::new() });
+        let overlay = Overlay { is_cleared: true, writes: BTreeMap::new() };
+        let earlier = self.effects(|effects| replace(effects, Effects { overlay, writes: BTreeMap::new() }));
+        for (id, ..) in earlier.writes.into_values() {
+            either!(self, scope => scope.withdraw(id));
+        }
         match self {
             Backend::Table(scope) => scope.write("clear", fence, table::Clear {}),
             Backend::Legacy(scope, _) => scope.write("clear", fence, op::Clear),
-        }
+        };
     }
 }
 

@@ -55,7 +55,7 @@ assert_eq!(map.get("bob").await?, Some(30));
 /// A map as a part of a [transaction](atomix_resource::transaction). [`DistributedMap::within`] returns it.
 ///
 /// Reads see the earlier writes of their transaction. Conditions are about the map before the transaction. If
-/// a condition or a write fails, the commit returns the error.
+/// a condition or a write fails, the commit returns the error. Several writes of one key become one.
 pub struct MapWithin<'a, K, V> {
     map: &'a DistributedMap<K, V>,
     backend: Backend<'a>,
@@ -106,7 +106,7 @@ where
 
     /// Returns the number of keys.
     pub fn len(&self) -> impl Future<Output = Result<u64, TransactionError>> + Send + use<K, V> {
-        let Overlay { is_cleared, writes } = self.backend.overlay(|overlay| overlay.clone());
+        let Overlay { is_cleared, writes } = self.backend.overlay(Overlay::clone);
         let now = writes.values().flatten().count() as u64;
         let before = (!is_cleared).then(|| {
             let written: Vec<_> = writes.into_keys().map(|key| self.backend.contains("len", key)).collect();
@@ -200,7 +200,7 @@ where
     ) -> impl Future<Output = Result<Vec<T>, TransactionError>> + Send + use<'a, K, V, T> {
         let backend = self.backend.clone();
         let encoding = self.map.backend.encoding();
-        let Overlay { is_cleared, writes } = backend.overlay(|overlay| overlay.clone());
+        let Overlay { is_cleared, writes } = backend.overlay(Overlay::clone);
         let first = span.map_err(|error| backend.fail(method, error)).and_then(|span| {
             let page = if is_cleared { None } else { Some(backend.page(method, &span, None)?) };
             Ok((span, page))
