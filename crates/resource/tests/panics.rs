@@ -2,6 +2,7 @@
 
 mod journal;
 
+use atomix_resource::Transaction;
 use atomix_resource::management::{Resumed, delete, resume};
 use atomix_resource::prelude::*;
 use atomix_testkit::loopback::{Loopback, ready};
@@ -119,4 +120,21 @@ fn m5_a_stopped_resource_can_be_deleted() {
     let till = ready(first::DistributedTill::open(&session, "/a")).unwrap();
     assert_eq!(ready(till.add(1)), Ok(1));
     loopback.snapshot_and_restore(Registry::new().with::<first::Till>());
+}
+
+#[test]
+fn m7_a_panic_in_a_condition_stops_the_resource_and_one_in_a_read_does_not() {
+    let session = Loopback::new(Registry::new().with::<first::Till>()).session();
+    let [asked, changed] =
+        ["/a", "/b"].map(|path| ready(first::DistributedTill::open(&session, path)).unwrap());
+    assert!(ready(asked.within(&Transaction::new()).part(0)).is_err());
+    assert_eq!(ready(asked.part(1)), Ok(0));
+
+    let txn = Transaction::new();
+    asked.within(&txn).require_part(0, &0);
+    changed.within(&txn).add(5);
+    let error = ready(txn.commit()).unwrap_err().to_string();
+    assert!(error.contains("the resource has stopped") && !error.contains("goes on"), "{error}");
+    assert!(stopped(ready(asked.part(1))).contains("divide by zero"));
+    assert_eq!(ready(changed.part(1)), Ok(0));
 }
