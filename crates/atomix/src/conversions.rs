@@ -35,6 +35,8 @@ by_effect!(
 by_effect!(atomix_collections::queue::ScheduleError);
 #[cfg(feature = "coordination")]
 by_effect!(atomix_coordination::group::JoinRefusal, atomix_coordination::group::TaskRefusal);
+#[cfg(feature = "coordination")]
+by_effect!(atomix_coordination::shards::ShardsRefusal);
 #[cfg(feature = "variables")]
 by_effect!(atomix_variables::Overflow);
 

@@ -122,6 +122,7 @@ mod collections {
 
 #[cfg(feature = "coordination")]
 mod coordination {
+    use atomix_coordination::shards::{DistributedShards, Layout, ShardsError};
     use atomix_coordination::{
         DistributedBarrier, DistributedCountDownLatch, DistributedLeaderElection, DistributedLock,
         DistributedMembershipGroup, DistributedReadWriteLock, DistributedSemaphore, FenceError, GroupError,
@@ -149,6 +150,23 @@ mod coordination {
         /// As [`Atomix::get`].
         pub async fn election(&self, path: &str) -> Result<DistributedLeaderElection, Error> {
             self.get(path).await
+        }
+
+        /// Opens the [shards](crate::coordination::shards) at `path`, and creates them if there are none.
+        /// `layout` is their number, or [their names](Layout::names). Members have data of the type `M`.
+        ///
+        /// [`Atomix::get`] opens existing shards with the layout that they have.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`], and if they were created with another layout, unless the layout was
+        /// [set](DistributedShards::set_layout) since.
+        pub async fn shards<M>(
+            &self,
+            path: &str,
+            layout: impl Into<Layout>,
+        ) -> Result<DistributedShards<M>, Error> {
+            let layout = layout.into();
+            self.open_with(|session| DistributedShards::open(session, path, layout.clone())).await
         }
 
         /// Opens the [group](crate::coordination::group) at `path`, and creates it if there is none. Its
@@ -228,6 +246,15 @@ mod coordination {
         fn from(error: GroupError) -> Self {
             match error {
                 GroupError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<ShardsError> for Error {
+        fn from(error: ShardsError) -> Self {
+            match error {
+                ShardsError::Resource(error) => Error::Resource(error),
                 other => Error::with_effect_of(&other),
             }
         }

@@ -4,6 +4,8 @@ use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
+use crate::election::DATA_BYTES;
+
 /// Error of a lock, an election, or another resource of this crate.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -20,6 +22,9 @@ pub enum LockError {
     /// Another party left before all parties of a barrier had arrived.
     #[error("another party has left the barrier: all parties must arrive again")]
     Broken,
+    /// The data of a candidate exceeds [`DATA_BYTES`].
+    #[error("not done: the data of a candidate may have {DATA_BYTES} bytes")]
+    DataTooLarge,
     /// The operation was not done, or its outcome is unknown.
     #[error(transparent)]
     Resource(ResourceError),
@@ -43,9 +48,11 @@ impl LockError {
 impl HasEffect for LockError {
     fn effect(&self) -> Effect {
         match self {
-            LockError::QueueFull | LockError::Deleted | LockError::TooMany | LockError::Broken => {
-                Effect::NotDone
-            }
+            LockError::QueueFull
+            | LockError::Deleted
+            | LockError::TooMany
+            | LockError::Broken
+            | LockError::DataTooLarge => Effect::NotDone,
             LockError::Resource(error) => error.effect(),
         }
     }

@@ -1,4 +1,4 @@
-//! Coordination of clients: locks, leader elections, membership groups, semaphores, barriers and latches.
+//! Coordination of clients: locks, leader elections, shards, groups, semaphores, barriers and latches.
 //!
 //! The servers keep the state of each resource and replicate it. A client uses it through a handle, over any
 //! [`Session`](atomix_resource::Session). A test can use a loop-back session, without a cluster.
@@ -14,6 +14,7 @@
 //! | [`DistributedBarrier`] | a number of parties wait for each other | [`barrier`] |
 //! | [`DistributedCountDownLatch`] | opens when it was counted down | [`latch`] |
 //! | [`DistributedLeaderElection`] | one leader among the candidates | [`election`] |
+//! | [`DistributedShards`] | shards of work, spread over members | [`shards`] |
 //! | [`DistributedMembershipGroup`] | clients that know of each other, and run tasks for each other | [`group`] |
 //!
 //! A client holds a grant through a guard: [`LockGuard`], [`ReadGuard`], [`Permit`] or [`Leadership`].
@@ -40,9 +41,11 @@ pub mod lock;
 pub mod read_write_lock;
 mod register;
 pub mod semaphore;
+pub mod shards;
 #[cfg(test)]
 mod tests;
 mod token;
+mod waiting;
 
 pub use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
 
@@ -59,4 +62,5 @@ pub use crate::lock::DistributedLock;
 pub use crate::read_write_lock::DistributedReadWriteLock;
 pub use crate::register::register;
 pub use crate::semaphore::DistributedSemaphore;
+pub use crate::shards::DistributedShards;
 pub use crate::token::{Holder, Token};

@@ -9,6 +9,7 @@ use crate::latch::Latch;
 use crate::legacy::lock::LockState;
 use crate::lock::Lock;
 use crate::semaphore::Semaphore;
+use crate::shards::Shards;
 
 /// Adds the kinds of this crate to those that a server hosts.
 ///
@@ -21,5 +22,5 @@ use crate::semaphore::Semaphore;
 #[must_use]
 pub fn register(registry: Registry) -> Registry {
     let registry = registry.with::<LockState>().with::<Lock>().with::<Election>();
-    registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().with::<Group>()
+    registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().with::<Group>().with::<Shards>()
 }

@@ -73,7 +73,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     (
         "coordination",
         Only("host resource"),
-        Full("futures-core imbl parking_lot serde thiserror tokio tracing"),
+        Full("futures-core futures-util imbl parking_lot serde thiserror tokio tracing"),
     ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),

@@ -84,6 +84,9 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
     let mut problem = format!("{} has {waiters}, for up to {}", waiter.path, time(waiter.duration.time));
     let remedy = if waiter.kind == "queue" {
         format!("`atomix tasks list {path}` shows the tasks; start workers, or find the one that hangs")
+    } else if waiter.kind == "shards" {
+        // The holders of other shards are not the cause.
+        format!("`atomix shards status {path}` shows members that hang, and names that two processes use")
     } else if let Some(holder) = holders.max_by_key(|holder| holder.duration.time) {
         let id = holder.client.session;
         problem +=

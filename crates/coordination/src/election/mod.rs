@@ -7,6 +7,9 @@
 //!
 //! **The epoch** of a leadership is unique, and greater than those of all earlier leaders of the cluster.
 //!
+//! **A candidate can carry data**, such as its address: see [`DistributedLeaderElection::on_election_with`].
+//! Any client can read and follow the leader with its data.
+//!
 //! **A client can believe that it leads after it was replaced**, for example if it was paused.
 //! [`Leadership::run`] drops its work as soon as it can know. [`DistributedLeaderElection::is_leader`] checks
 //! with the cluster. Only the epoch is certain: pass it along with each effect, and have it checked there, by
@@ -19,6 +22,7 @@ work.await?;
 leadership.resign().await?;                        // or drop it; `next` registers again
 "#)]
 
+mod data;
 mod handle;
 pub mod op;
 mod state;
@@ -27,6 +31,10 @@ mod tests;
 
 pub use self::handle::DistributedLeaderElection;
 pub use self::handle::candidacy::Elections;
+pub use self::handle::leaders::{LeaderWatch, LeaderWithData};
 pub use self::op::{Inspection, Leader};
 pub use self::state::Election;
 pub use crate::guard::Leadership;
+
+/// Longest encoded data of a candidate, in bytes.
+pub const DATA_BYTES: usize = 16 << 10;

@@ -2,7 +2,7 @@
 //! gets the next number.
 
 use atomix_resource::grant::{GrantEvent, Verdict};
-use atomix_resource::{Sequence, SessionId, operations};
+use atomix_resource::{Bytes, Sequence, SessionId, operations};
 use serde::{Deserialize, Serialize};
 
 use crate::token::Token;
@@ -24,12 +24,16 @@ operations! {
         5: Watch() -> Option<Leader>,
         /// Ends a [`Watch`] made by the same instance.
         6: Unwatch(watch: Sequence) -> (),
+        /// As [`Stand`], with the encoded data of the candidate. Too much data is refused as `TooMany`.
+        10: StandWith(data: Bytes) -> Verdict<()>,
     }
     queries {
         /// Returns whether the calling session leads with this epoch.
         7: IsLeader(epoch: Token) -> bool,
         /// Returns the leader and the candidates.
         8: Inspect() -> Inspection,
+        /// Returns the leader, with its data if it has some.
+        11: ReadLeader() -> Option<(Leader, Option<Bytes>)>,
     }
     close { 9 }
 }

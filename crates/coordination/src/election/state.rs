@@ -2,17 +2,19 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Verdict, Wait};
+use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Refusal, Verdict, Wait};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Index, Operation,
     Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
+use super::DATA_BYTES;
+use super::data::CandidateData;
 use super::op::{
-    ElectionEvent, ElectionOperations, Evict, Inspect, Inspection, IsLeader, Leader, Leave, Promote, Stand,
-    Unwatch, Watch,
+    ElectionEvent, ElectionOperations, Evict, Inspect, Inspection, IsLeader, Leader, Leave, Promote,
+    ReadLeader, Stand, StandWith, Unwatch, Watch,
 };
 
 /// The leadership is granted to one candidate at a time.
@@ -23,6 +25,9 @@ type Candidates = Grants<Exclusive, ElectionEvent>;
 pub struct Election {
     candidates: Candidates,
     watchers: Watchers<()>,
+    /// Absent from a snapshot while it is empty, so that released servers can read that.
+    #[serde(skip_serializing_if = "CandidateData::is_empty")]
+    data: CandidateData,
 }
 
 impl Election {
@@ -46,7 +51,7 @@ impl Election {
 impl Resource for Election {
     const KIND: &'static str = "std/election";
     const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER, Evict::NUMBER, Unwatch::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Stand::NUMBER, Promote::NUMBER];
+    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Stand::NUMBER, StandWith::NUMBER, Promote::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
     const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
@@ -55,17 +60,20 @@ impl Resource for Election {
     type Event = ElectionEvent;
 
     fn state_size(&self) -> Option<StateSize> {
-        Some(self.candidates.size().with_requests(self.watchers.len()))
+        let candidates = self.candidates.tokens().count() + self.candidates.queue().len();
+        Some(StateSize::new(candidates, self.data.bytes()).with_requests(candidates + self.watchers.len()))
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
-        Ok(Election { candidates: Grants::new(Exclusive::default()), watchers: Watchers::default() })
+        let candidates = Grants::new(Exclusive::default());
+        Ok(Election { candidates, watchers: Watchers::default(), data: CandidateData::default() })
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let watches = self.watchers.end_session(session);
         let candidates = self.change(cx, |candidates, cx| candidates.end_session(cx, session));
-        if watches == Slice::Done { candidates } else { Slice::More }
+        let data = self.data.end_session(session);
+        if watches == Slice::Done && data == Slice::Done { candidates } else { Slice::More }
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
@@ -113,9 +121,23 @@ impl Apply<Stand> for Election {
     }
 }
 
+impl Apply<StandWith> for Election {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, StandWith { data }: StandWith) -> Verdict<()> {
+        if data.len() > DATA_BYTES {
+            return Verdict::Refused(Refusal::TooMany);
+        }
+        let verdict = self.apply(cx, Stand {});
+        if !matches!(verdict, Verdict::Refused(_)) {
+            self.data.insert(cx.caller(), data);
+        }
+        verdict
+    }
+}
+
 impl Apply<Leave> for Election {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { candidate }: Leave) -> bool {
         let candidate = Caller { sequence: candidate, ..cx.caller() };
+        self.data.remove(candidate);
         self.change(cx, |candidates, cx| candidates.leave(cx, candidate))
     }
 }
@@ -160,6 +182,13 @@ impl Answer<Inspect> for Election {
     fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
         let candidates = self.candidates.queue().commands().map(|candidate| candidate.session).collect();
         Inspection { leader: self.leader(), candidates }
+    }
+}
+
+impl Answer<ReadLeader> for Election {
+    fn answer(&self, _: &QueryContext, _: ReadLeader) -> Option<(Leader, Option<Bytes>)> {
+        let (candidate, ..) = self.candidates.held().next()?;
+        Some((self.leader()?, self.data.get(candidate)))
     }
 }
 

@@ -1,4 +1,5 @@
 //! Tests that concern several resources. Each resource has its own tests in its folder.
 
+mod leaders;
 mod recovery;
 pub(crate) mod support;

@@ -7,10 +7,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use atomix_resource::Bytes;
 use atomix_resource::grant::{Denied, WeakHold};
 use futures_core::Stream;
+use futures_util::future::Either;
 
-use crate::election::op::Stand;
+use crate::election::op::{Stand, StandWith};
 use crate::election::state::Election;
 use crate::error::LockError;
 use crate::guard::Leadership;
@@ -22,6 +24,8 @@ use crate::guard::inner::Usage;
 /// This is also a [`Stream`] of leaderships, whose last item is the error that ended it.
 pub struct Elections {
     election: Arc<Contender<Election>>,
+    /// The command of each registration, if the candidate has data.
+    with_data: Option<StandWith>,
     step: Step,
     /// The leadership that this candidacy returned last.
     last: Option<Arc<Usage>>,
@@ -45,12 +49,18 @@ impl Elections {
     #[track_caller]
     pub(super) fn register(
         election: Arc<Contender<Election>>,
+        data: Option<Bytes>,
     ) -> impl Future<Output = Result<Self, LockError>> + Send + use<> {
         election.lost.end_own(WeakHold::give_up_if_lost);
         let requests = election.requests.clone();
         let location = Location::caller();
+        let with_data = data.map(StandWith::from);
+        let command = with_data.clone();
         let candidate = election.handle().in_open_session(move |_| {
-            let queued = requests.enqueue_from(location, &Stand {});
+            let queued = match &command {
+                Some(command) => Either::Left(requests.enqueue_from(location, command)),
+                None => Either::Right(requests.enqueue_from(location, &Stand {})),
+            };
             async move {
                 match queued.await {
                     Err(Denied::Resource(error)) => Err(error),
@@ -60,7 +70,7 @@ impl Elections {
         });
         async move {
             let step = Step::Standing(election.guarded(candidate.await??.granted(), location));
-            Ok(Elections { election, step, last: None, location, is_over: false })
+            Ok(Elections { election, with_data, step, last: None, location, is_over: false })
         }
     }
 
@@ -112,7 +122,11 @@ assert!(leadership.epoch() > first);
         loop {
             match &mut self.step {
                 Step::Idle => {
-                    let request = self.election.requests.request_from(self.location, &Stand {}, None);
+                    let requests = &self.election.requests;
+                    let request = match &self.with_data {
+                        Some(command) => requests.request_from(self.location, command, None),
+                        None => requests.request_from(self.location, &Stand {}, None),
+                    };
                     self.step = Step::Standing(self.election.guarded(request, self.location));
                 }
                 Step::Standing(request) => match ready!(Pin::new(request).poll(cx)) {

@@ -1,6 +1,7 @@
 //! Runs on clients: the handle of an election.
 
 pub(super) mod candidacy;
+pub(super) mod leaders;
 
 use std::sync::Arc;
 
@@ -8,8 +9,11 @@ use atomix_resource::{
     Consistency, Handle, ResourceError, ResourceHandle, Session, SessionId, Sharing, ValueWatch, WatchEvent,
     open,
 };
+use serde::Serialize;
 
 use self::candidacy::Elections;
+use self::leaders::{LeaderWatch, LeaderWithData};
+use super::DATA_BYTES;
 use super::op::{ElectionEvent, Evict, Inspect, Inspection, IsLeader, Leader, Promote, Unwatch, Watch};
 use super::state::Election;
 use crate::error::LockError;
@@ -56,7 +60,60 @@ assert!(election.is_leader(leadership.epoch()).await?);
     /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*: the candidacy is withdrawn.
     #[track_caller]
     pub fn on_election(&self) -> impl Future<Output = Result<Elections, LockError>> + Send + use<> {
-        Elections::register(self.0.clone())
+        Elections::register(self.0.clone(), None)
+    }
+
+    /// As [`DistributedLeaderElection::on_election`], for a candidate with data, such as its address. Other
+    /// clients get the data with each leadership of this candidacy.
+    #[doc = example!(r#"
+let mut elections = election.on_election_with("10.0.0.7:80").await?;
+let leadership = elections.next().await?;
+
+let leader = election.leader_with_data().await?.expect("a leader");
+assert_eq!(leader.epoch(), leadership.epoch());
+assert_eq!(leader.data::<String>()?.as_deref(), Some("10.0.0.7:80"));
+"#)]
+    /// # Errors
+    /// As [`DistributedLeaderElection::on_election`]; [`LockError::DataTooLarge`]. While a server has an
+    /// earlier version, [`ResourceError::NotUnderstood`].
+    #[track_caller]
+    pub fn on_election_with<D: Serialize + ?Sized>(
+        &self,
+        data: &D,
+    ) -> impl Future<Output = Result<Elections, LockError>> + Send + use<D> {
+        let registration = match self.0.handle().encoder().value(data) {
+            Ok(data) if data.len() <= DATA_BYTES => Ok(Elections::register(self.0.clone(), Some(data))),
+            Ok(_) => Err(LockError::DataTooLarge),
+            Err(error) => Err(error.not_sent().into()),
+        };
+        async move { registration?.await }
+    }
+
+    /// Returns the present leader with its data. `None` if there is no leader. Linearizable.
+    ///
+    /// # Errors
+    /// As [`DistributedLeaderElection::is_leader`].
+    pub fn leader_with_data(
+        &self,
+    ) -> impl Future<Output = Result<Option<LeaderWithData>, LockError>> + Send + use<> {
+        let leader = leaders::read(self.0.handle());
+        async move { Ok(leader.await?) }
+    }
+
+    /// Follows the leader with its data. The stream begins with the present one, and outlasts a recovery.
+    #[doc = example!(r#"
+let mut leaders = election.watch_with_data().await?;
+assert_eq!(leaders.next().await?, None); // there is no leader yet
+let _leadership = election.on_election_with(&8080).await?.next().await?;
+let leader = leaders.next().await?.expect("a leader");
+assert_eq!(leader.data::<u16>()?, Some(8080));
+"#)]
+    /// # Errors
+    /// As [`DistributedLeaderElection::watch`].
+    pub fn watch_with_data(&self) -> impl Future<Output = Result<LeaderWatch, LockError>> + Send + use<> {
+        let handle = self.0.handle().clone();
+        let changes = self.watch();
+        async move { Ok(LeaderWatch::new(handle, changes.await?.resubscribing())) }
     }
 
     /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client

@@ -1,0 +1,66 @@
+//! The data of candidates, in the replicated state of an election.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use atomix_resource::{Bytes, Caller, InstanceId, Sequence, SessionId, Slice, ordered};
+use imbl::OrdMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Most candidates of an ended session whose data one log entry removes.
+const PER_SLICE: usize = 1_024;
+
+/// The data of each candidate that has some.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CandidateData {
+    by_candidate: OrdMap<Caller, Bytes>,
+    /// Invariant: the length of all data.
+    bytes: usize,
+}
+
+impl CandidateData {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_candidate.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn get(&self, candidate: Caller) -> Option<Bytes> {
+        self.by_candidate.get(&candidate).cloned()
+    }
+
+    pub(super) fn insert(&mut self, candidate: Caller, data: Bytes) {
+        self.bytes += data.len();
+        self.by_candidate.insert(candidate, data);
+    }
+
+    pub(super) fn remove(&mut self, candidate: Caller) {
+        self.bytes -= self.by_candidate.remove(&candidate).map_or(0, |data| data.len());
+    }
+
+    pub(super) fn end_session(&mut self, session: SessionId) -> Slice {
+        let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        for _ in 0..PER_SLICE {
+            let next = self.by_candidate.get_next(&first).map(|(candidate, _)| *candidate);
+            let Some(candidate) = next.filter(|next| next.session == session) else { return Slice::Done };
+            self.remove(candidate);
+        }
+        Slice::More
+    }
+}
+
+impl Serialize for CandidateData {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        ordered::serialize(&self.by_candidate, serializer)
+    }
+}
+
+/// A state without data ends before this field, which postcard reports as an error. Damaged data is still
+/// refused, because a restored state must encode to the bytes from which it was read.
+impl<'de> Deserialize<'de> for CandidateData {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let by_candidate: OrdMap<Caller, Bytes> = ordered::deserialize(deserializer).unwrap_or_default();
+        Ok(CandidateData { bytes: by_candidate.values().map(Bytes::len).sum(), by_candidate })
+    }
+}

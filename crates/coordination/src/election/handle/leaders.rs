@@ -1,0 +1,153 @@
+//! Reads and follows the leader with its data.
+//!
+//! Released clients can't decode a new event. So a watch gets the released events, and reads the leader after
+//! each of them.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use atomix_resource::encoding::{EncodingError, decode_value};
+use atomix_resource::stream::StreamEnd;
+use atomix_resource::{Bytes, Consistency, Handle, ResourceError, Resubscribing, SessionId};
+use futures_core::Stream;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+
+use crate::election::op::{Inspect, Leader, ReadLeader};
+use crate::election::state::Election;
+use crate::token::Token;
+use crate::waiting::{may_pass, pause};
+
+/// A leader, and the data of its candidate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaderWithData {
+    leader: Leader,
+    data: Option<Bytes>,
+}
+
+impl LeaderWithData {
+    /// Returns the session of the leader.
+    #[must_use]
+    pub fn session(&self) -> SessionId {
+        self.leader.session
+    }
+
+    /// Returns the epoch of the leadership. A later leader has a greater one.
+    #[must_use]
+    pub fn epoch(&self) -> Token {
+        self.leader.epoch
+    }
+
+    /// Decodes the data. `None` if the candidate has none.
+    ///
+    /// # Errors
+    /// If the candidate has data that `D` can't hold.
+    pub fn data<D: DeserializeOwned>(&self) -> Result<Option<D>, EncodingError> {
+        self.data.as_deref().map(decode_value).transpose()
+    }
+}
+
+/// Immediately asks for the leader.
+pub(super) fn read(
+    handle: &Handle<Election>,
+) -> impl Future<Output = Result<Option<LeaderWithData>, ResourceError>> + Send + use<> {
+    let answer = handle.query(&ReadLeader {}, Consistency::Linearizable);
+    let handle = handle.clone();
+    async move {
+        let leader = match answer.await {
+            // No candidate has data before all servers know it.
+            Err(ResourceError::NotUnderstood { .. }) => {
+                let (_, inspection) = handle.query(&Inspect {}, Consistency::Linearizable).await?;
+                inspection.leader.map(|leader| (leader, None))
+            }
+            answer => answer?.1,
+        };
+        Ok(leader.map(|(leader, data)| LeaderWithData { leader, data }))
+    }
+}
+
+/// Reads the leader, until that succeeds or a retry can't help.
+async fn read_patiently(handle: Handle<Election>) -> Result<Option<LeaderWithData>, StreamEnd> {
+    while handle.recovered().await {
+        match read(&handle).await {
+            Ok(leader) => return Ok(leader),
+            Err(error) if may_pass(&error) => pause(&**handle.present().session()).await,
+            Err(_) => break,
+        }
+    }
+    Err(StreamEnd::Ended)
+}
+
+type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, StreamEnd>> + Send>>;
+
+/// The leaders of an election with their data, one after the other. Dropping this ends the watch.
+///
+/// Each item is the leader at some moment after the item before it. So a slow reader skips the leaders that
+/// have gone already. This is also a [`Stream`], whose last item is the error that ended it.
+pub struct LeaderWatch {
+    handle: Handle<Election>,
+    changes: Resubscribing<Option<Leader>, StreamEnd>,
+    /// The read that follows a change. The mutex is never locked. It makes the stream `Sync`.
+    reading: Mutex<Option<Reading>>,
+    /// The leader of the last item.
+    last: Option<Option<Leader>>,
+    end: Option<StreamEnd>,
+}
+
+impl LeaderWatch {
+    pub(super) fn new(handle: Handle<Election>, changes: Resubscribing<Option<Leader>, StreamEnd>) -> Self {
+        LeaderWatch { handle, changes, reading: Mutex::new(None), last: None, end: None }
+    }
+
+    /// Waits until the leader differs from the last item. `None` means that there is no leader. If the future
+    /// is dropped, no change is lost.
+    ///
+    /// # Errors
+    /// [`StreamEnd`] after the election was deleted or the client has ended, on this call and every later
+    /// one.
+    pub async fn next(&mut self) -> Result<Option<LeaderWithData>, StreamEnd> {
+        poll_fn(|cx| self.poll_leader(cx)).await
+    }
+
+    fn poll_leader(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<LeaderWithData>, StreamEnd>> {
+        if let Some(end) = self.end {
+            return Poll::Ready(Err(end));
+        }
+        self.poll_change(cx).map_err(|end| *self.end.insert(end))
+    }
+
+    fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<LeaderWithData>, StreamEnd>> {
+        loop {
+            let reading = self.reading.get_mut();
+            let Some(read) = reading else {
+                let change = ready!(Pin::new(&mut self.changes).poll_next(cx)).ok_or(StreamEnd::Ended)??;
+                if change.value().is_some_and(|leader| Some(leader) != self.last) {
+                    *reading = Some(Box::pin(read_patiently(self.handle.clone())));
+                }
+                continue;
+            };
+            let found = ready!(read.as_mut().poll(cx))?;
+            *reading = None;
+            let leader = found.as_ref().map(|found| found.leader);
+            if self.last.replace(leader) != Some(leader) {
+                return Poll::Ready(Ok(found));
+            }
+        }
+    }
+}
+
+impl Stream for LeaderWatch {
+    type Item = Result<Option<LeaderWithData>, StreamEnd>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.end.is_some() { Poll::Ready(None) } else { self.poll_leader(cx).map(Some) }
+    }
+}
+
+impl fmt::Debug for LeaderWatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LeaderWatch").field("last", &self.last).finish_non_exhaustive()
+    }
+}

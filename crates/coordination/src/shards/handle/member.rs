@@ -1,0 +1,240 @@
+//! A member: it runs a handler for each shard that it owns, in one session after the other.
+
+use std::error::Error;
+use std::fmt;
+use std::future::{pending, poll_fn};
+use std::panic::Location;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use atomix_resource::{Bytes, Handle, ResourceError};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
+use super::membership::Membership;
+use super::shard::Shard;
+use crate::shards::DATA_BYTES;
+use crate::shards::error::ShardsError;
+use crate::shards::layout::{ShardId, check_name};
+use crate::shards::op::{Departure, Join, ShardsRefusal};
+use crate::shards::state::Shards;
+use crate::waiting::{first, may_pass, pause, unless};
+
+/// Default of [`ShardMember::grace`].
+const GRACE: Duration = Duration::from_secs(10);
+/// Default of [`ShardMember::stop_timeout`].
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the handler of a shard returns. `?` converts any error.
+pub type HandlerResult = Result<(), Box<dyn Error + Send + Sync>>;
+
+/// A member that has not joined yet. [`DistributedShards::member`](crate::DistributedShards::member) returns
+/// it.
+#[must_use = "a member joins only when it runs"]
+pub struct ShardMember {
+    handle: Handle<Shards>,
+    name: String,
+    data: Result<Bytes, ResourceError>,
+    grace: Duration,
+    /// `None` if handlers are never dropped.
+    stop_timeout: Option<Duration>,
+    location: &'static Location<'static>,
+}
+
+/// What happens next to a process.
+enum Step {
+    Stop(Departure),
+    Event(Result<(), ShardsError>),
+    TenureEnded(ShardId, Result<Duration, ResourceError>),
+}
+
+impl ShardMember {
+    #[track_caller]
+    pub(super) fn new(handle: Handle<Shards>, name: &str, data: Result<Bytes, ResourceError>) -> Self {
+        let location = Location::caller();
+        ShardMember {
+            handle,
+            name: name.into(),
+            data,
+            grace: GRACE,
+            stop_timeout: Some(STOP_TIMEOUT),
+            location,
+        }
+    }
+
+    /// Sets how long the member's shards wait for its next process. The default is 10 seconds.
+    ///
+    /// The time begins when this process leaves or its session ends. Meanwhile its shards have no owner. So
+    /// choose zero if a quick failover matters more than a restart without moves.
+    pub fn grace(self, grace: Duration) -> Self {
+        ShardMember { grace, ..self }
+    }
+
+    /// Sets how long a handler may run on after [`Shard::stopping`]. Then it is dropped, and the shard moves.
+    /// The default is 5 seconds.
+    pub fn stop_timeout(self, limit: Duration) -> Self {
+        ShardMember { stop_timeout: Some(limit), ..self }
+    }
+
+    /// Lets each handler run until it returns, also after its shard is lost. This replaces the
+    /// [stop timeout](ShardMember::stop_timeout).
+    ///
+    /// Use it for work that a drop does not end, such as a thread or a child process. The handler must end
+    /// that work at [`Shard::stopping`]. The shard moves after the handler has returned, or after the session
+    /// has ended.
+    pub fn never_drop_handlers(self) -> Self {
+        ShardMember { stop_timeout: None, ..self }
+    }
+
+    /// Joins, and runs a clone of `handler` for each shard that this member owns.
+    ///
+    /// | event | what happens |
+    /// |---|---|
+    /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
+    /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
+    /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
+    /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
+    /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
+    ///
+    /// All handlers run in this future, so they can borrow, and must not block. To use more cores, a handler
+    /// spawns a task that does its work in [`Shard::run`].
+    ///
+    /// # Errors
+    /// It ends only with an error: [`ShardsError::Refused`], [`ShardsError::Removed`],
+    /// [`ResourceError::Deleted`], a missing right, or the end of a client that does not recover.
+    pub async fn run<H>(self, handler: H) -> Result<(), ShardsError>
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
+    {
+        self.run_until(pending(), handler).await
+    }
+
+    /// As [`ShardMember::run`], until `stop` resolves. Then all handlers stop as for a move, and the member
+    /// leaves in the way that `stop` has returned.
+    ///
+    /// If the cluster is out of reach, the call returns all the same. The shards then move after the session
+    /// timeout and the grace period.
+    ///
+    /// # Errors
+    /// As [`ShardMember::run`].
+    pub async fn run_until<H>(
+        self,
+        stop: impl Future<Output = Departure>,
+        handler: H,
+    ) -> Result<(), ShardsError>
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
+    {
+        let join = self.join_command()?;
+        let mut stop = pin!(stop);
+        loop {
+            let own_handler = handler.clone();
+            let error = match self.run_in_session(&join, stop.as_mut(), own_handler).await {
+                Err(ShardsError::Resource(error)) if may_pass(&error) => error,
+                ended => return ended,
+            };
+            tracing::info!(path = self.handle.path(), member = self.name, %error, "the member is interrupted");
+            let can_retry = async {
+                pause(&**self.handle.present().session()).await;
+                self.handle.recovered().await
+            };
+            match unless(stop.as_mut(), can_retry).await {
+                Some(true) => {}
+                Some(false) => return Err(error.into()),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn join_command(&self) -> Result<Join, ShardsError> {
+        check_name(&self.name)?;
+        let data = self.data.clone()?;
+        if data.len() > DATA_BYTES {
+            return Err(ShardsRefusal::DataTooLarge.into());
+        }
+        let grace_ms = self.grace.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
+        Ok(Join { name: self.name.clone(), data, grace_ms })
+    }
+
+    /// Joins in the present session, and works until `stop` or an error.
+    async fn run_in_session<H>(
+        &self,
+        join: &Join,
+        mut stop: Pin<&mut impl Future<Output = Departure>>,
+        handler: H,
+    ) -> Result<(), ShardsError>
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
+    {
+        let (mut membership, reply) = Membership::join(self.handle.present(), join);
+        match first(async { Ok(reply.await) }, async { Err(stop.as_mut().await) }).await {
+            Ok(reply) => {
+                if !reply?.1? {
+                    tracing::warn!(
+                        path = self.handle.path(),
+                        member = self.name,
+                        "another process has this name; this one waits until that one leaves or its session ends"
+                    );
+                }
+                self.work(&mut membership, stop, handler).await?;
+            }
+            Err(departure) => membership.leave(departure),
+        }
+        membership.finish().await;
+        Ok(())
+    }
+
+    /// Runs tenures until `stop` or an error. In both cases, it then waits for their end.
+    async fn work<H>(
+        &self,
+        membership: &mut Membership,
+        mut stop: Pin<&mut impl Future<Output = Departure>>,
+        handler: H,
+    ) -> Result<(), ShardsError>
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
+    {
+        let mut tenures = FuturesUnordered::new();
+        let end = loop {
+            for tenure in membership.begin_tenures(self.stop_timeout, self.location) {
+                tenures.push(tenure.run(handler.clone()));
+            }
+            let step = poll_fn(|cx| {
+                if let Poll::Ready(departure) = stop.as_mut().poll(cx) {
+                    return Poll::Ready(Step::Stop(departure));
+                }
+                if let Poll::Ready(event) = membership.poll_event(cx) {
+                    return Poll::Ready(Step::Event(event));
+                }
+                match tenures.poll_next_unpin(cx) {
+                    Poll::Ready(Some((shard, ended))) => Poll::Ready(Step::TenureEnded(shard, ended)),
+                    Poll::Ready(None) | Poll::Pending => Poll::Pending,
+                }
+            });
+            match step.await {
+                Step::Event(Ok(())) => {}
+                Step::TenureEnded(shard, Ok(backoff)) => membership.tenure_ended(shard, backoff),
+                Step::Event(Err(error)) => break Err(error),
+                Step::TenureEnded(_, Err(error)) => break Err(error.into()),
+                Step::Stop(departure) => break Ok(departure),
+            }
+        };
+        // Each shard then moves as soon as its own handler has stopped. For a restart the member leaves last,
+        // so that slow handlers don't use up the grace period.
+        if end == Ok(Departure::HandOver) {
+            membership.leave(Departure::HandOver);
+        }
+        membership.stop_tenures();
+        while tenures.next().await.is_some() {}
+        end.map(drop)
+    }
+}
+
+impl fmt::Debug for ShardMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShardMember")
+            .field("path", &self.handle.path())
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}

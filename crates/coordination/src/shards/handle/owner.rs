@@ -1,0 +1,84 @@
+//! The owner of a shard, as other clients see it.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use atomix_resource::SessionId;
+use atomix_resource::encoding::{EncodingError, decode_value};
+use serde::de::DeserializeOwned;
+
+use crate::shards::layout::ShardId;
+use crate::shards::op::Ownership;
+use crate::token::Token;
+
+/// The owner of a shard. The shard may have moved since, so the owner must check each request against its own
+/// [`Shard`](crate::shards::Shard).
+pub struct ShardOwner<M> {
+    ownership: Ownership,
+    data: PhantomData<fn() -> M>,
+}
+
+impl<M> ShardOwner<M> {
+    pub(super) fn new(ownership: Ownership) -> Self {
+        ShardOwner { ownership, data: PhantomData }
+    }
+
+    /// Returns the shard.
+    #[must_use]
+    pub fn shard(&self) -> &ShardId {
+        &self.ownership.shard
+    }
+
+    /// Returns the name of the member.
+    #[must_use]
+    pub fn member(&self) -> &str {
+        &self.ownership.member
+    }
+
+    /// Returns the session of the member's process.
+    #[must_use]
+    pub fn session(&self) -> SessionId {
+        self.ownership.session
+    }
+
+    /// Returns the fencing token of the grant.
+    #[must_use]
+    pub fn token(&self) -> Token {
+        self.ownership.token.into()
+    }
+
+    /// Decodes the data of the member's process.
+    ///
+    /// # Errors
+    /// If the process has joined with data that `M` can't hold.
+    pub fn data(&self) -> Result<M, EncodingError>
+    where
+        M: DeserializeOwned,
+    {
+        decode_value(&self.ownership.data)
+    }
+}
+
+impl<M> Clone for ShardOwner<M> {
+    fn clone(&self) -> Self {
+        ShardOwner::new(self.ownership.clone())
+    }
+}
+
+impl<M> PartialEq for ShardOwner<M> {
+    fn eq(&self, other: &Self) -> bool {
+        self.ownership == other.ownership
+    }
+}
+
+impl<M> Eq for ShardOwner<M> {}
+
+impl<M> fmt::Debug for ShardOwner<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShardOwner")
+            .field("shard", self.shard())
+            .field("member", &self.member())
+            .field("token", &self.token())
+            .finish_non_exhaustive()
+    }
+}

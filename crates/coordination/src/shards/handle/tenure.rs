@@ -1,0 +1,159 @@
+//! A tenure: one claim of a shard, one run of its handler, and the release.
+
+use std::any::Any;
+use std::future::{pending, poll_fn};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use atomix_resource::grant::{Denied, Hold, Requests};
+use atomix_resource::{Index, ResourceError, Sequence};
+use tokio::sync::watch;
+
+use super::member::HandlerResult;
+use super::shard::{Shard, Signals};
+use crate::shards::layout::ShardId;
+use crate::shards::op::Claim;
+use crate::shards::state::Shards;
+use crate::waiting::{first, may_pass, pause, unless};
+
+/// The value of [`Signals::recalled`] that ends a tenure at any stage.
+pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
+/// Pause before a handler starts again that has ended by itself. It doubles with each early end.
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+/// Longest such pause. After a handler has run for this long, the pause is the first one again.
+const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+
+pub(super) struct Tenure {
+    pub(super) shard: ShardId,
+    pub(super) requests: Arc<Requests<Shards>>,
+    /// The `Join` of the process.
+    pub(super) process: Sequence,
+    pub(super) signals: watch::Sender<Signals>,
+    /// Pause before the claim.
+    pub(super) backoff: Duration,
+    /// Time for a handler to return. `None` if a handler is never dropped.
+    pub(super) stop_timeout: Option<Duration>,
+    /// The program's line that made the member.
+    pub(super) location: &'static Location<'static>,
+}
+
+/// A grant whose guards end before it is released.
+struct Held<'a> {
+    hold: Arc<Hold>,
+    signals: &'a watch::Sender<Signals>,
+}
+
+impl Held<'_> {
+    fn end_guards(&self) {
+        let loss = self.hold.loss();
+        self.signals.send_modify(|signals| _ = signals.end.get_or_insert(loss));
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.end_guards();
+    }
+}
+
+impl Tenure {
+    /// Returns the shard, with the backoff of its next tenure. Fails if no claim can succeed in this session.
+    pub(super) async fn run<H>(self, handler: H) -> (ShardId, Result<Duration, ResourceError>)
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult,
+    {
+        let mut signals = self.signals.subscribe();
+        let dismissed = async { signals.wait_for(|signals| signals.recalled == ALL_GRANTS).await.is_ok() };
+        let backoff = match unless(dismissed, self.claim()).await {
+            Some(Ok(Some((hold, count)))) => Ok(self.work(hold, count, handler).await),
+            None | Some(Ok(None)) => Ok(Duration::ZERO),
+            Some(Err(error)) => Err(error),
+        };
+        (self.shard, backoff)
+    }
+
+    /// `None` if the offer is out of date. Servers then make another one if the shard returns.
+    async fn claim(&self) -> Result<Option<(Hold, Option<u32>)>, ResourceError> {
+        let session = self.requests.handle().session();
+        if !self.backoff.is_zero() {
+            session.sleep_until(session.now() + self.backoff).await;
+        }
+        let claim = Claim { process: self.process, shard: self.shard.clone() };
+        loop {
+            match self.requests.request_from(self.location, &claim, None).await {
+                Ok(granted) => return Ok(Some(granted)),
+                Err(Denied::Refused(_)) => return Ok(None),
+                Err(Denied::Resource(error)) if may_pass(&error) && !session.state().is_final() => {}
+                Err(Denied::Resource(error)) => return Err(error),
+            }
+            pause(&**session).await;
+        }
+    }
+
+    /// Runs the handler, and then releases the shard. Returns the backoff of the next tenure.
+    async fn work<H>(&self, hold: Hold, count: Option<u32>, handler: H) -> Duration
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult,
+    {
+        let held = Held { hold: Arc::new(hold), signals: &self.signals };
+        let guard = Shard::new(self.shard.clone(), count, &held.hold, self.signals.clone());
+        if guard.is_stopping() {
+            return Duration::ZERO;
+        }
+        let session = held.hold.session();
+        let begun = session.now();
+        let own_guard = guard.clone();
+        let call = unless_panic(async move { handler(own_guard).await });
+        let result = unless(self.supervise(&held, &guard), call).await;
+
+        let path = self.requests.handle().path();
+        let shard = &self.shard;
+        let backoff = if guard.is_stopping() {
+            Duration::ZERO
+        } else if session.now().since(begun) >= LONGEST_BACKOFF {
+            FIRST_BACKOFF
+        } else {
+            (self.backoff * 2).clamp(FIRST_BACKOFF, LONGEST_BACKOFF)
+        };
+        match (result, guard.loss()) {
+            (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "the shard is lost"),
+            (Some(Err(error)), _) => tracing::warn!(path, %shard, %error, ?backoff, "the handler has failed"),
+            (Some(Ok(())), _) => tracing::debug!(path, %shard, ?backoff, "the handler has returned"),
+            (None, _) => tracing::info!(path, %shard, "the handler did not stop in time, and was dropped"),
+        }
+        backoff
+    }
+
+    /// Resolves when the handler must be dropped.
+    async fn supervise(&self, held: &Held<'_>, guard: &Shard) {
+        let session = held.hold.session();
+        let overdue = async {
+            let Some(limit) = self.stop_timeout else { return pending().await };
+            guard.stopping().await;
+            session.sleep_until(session.now() + limit).await;
+        };
+        first(held.hold.lost(), overdue).await;
+        held.end_guards();
+        if self.stop_timeout.is_none() {
+            pending().await
+        }
+    }
+}
+
+/// Returns the result of a handler, or its panic as an error.
+async fn unless_panic(call: impl Future<Output = HandlerResult>) -> HandlerResult {
+    let mut call = pin!(call);
+    poll_fn(|cx| {
+        catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx)))
+            .unwrap_or_else(|panic| Poll::Ready(Err(format!("it panicked: {}", message_of(&*panic)).into())))
+    })
+    .await
+}
+
+fn message_of(panic: &(dyn Any + Send)) -> &str {
+    let formatted = || panic.downcast_ref::<String>().map(String::as_str);
+    panic.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("no message")
+}

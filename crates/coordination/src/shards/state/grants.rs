@@ -1,0 +1,147 @@
+//! Moves a shard in two steps (L20). Its holder is asked to release it. Only a free shard is offered, and
+//! granted.
+
+use std::collections::BTreeMap;
+
+use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
+use atomix_resource::{Apply, Caller, CommandContext, Context, Index};
+
+use super::{Grant, MemberId, Shards};
+use crate::shards::layout::ShardId;
+use crate::shards::op::{Claim, Key, Release, Row, ShardsEvent};
+
+impl Grant {
+    pub(super) fn row(&self) -> Row {
+        Row::Grant { process: self.process, token: self.token }
+    }
+}
+
+impl Shards {
+    /// Returns the member and the process that should hold a shard now.
+    pub(super) fn rightful_holder(&self, shard: &ShardId) -> Option<(MemberId, Caller)> {
+        let member = self.slots.get(shard)?.member?;
+        let process = self.members.get(&member)?.process?;
+        (!self.is_resizing() && !self.is_deleting).then_some((member, process))
+    }
+
+    /// Recalls each shard that another process should hold, and offers the free ones.
+    pub(super) fn hand_over(&mut self, cx: &mut Context<'_>) {
+        if self.is_resizing() && self.grants.is_empty() {
+            self.granted_count = self.count;
+            self.tell(cx, Key::Count, Some(Row::Count(self.count)));
+        }
+        let mut recalls = BTreeMap::<Caller, Vec<_>>::new();
+        for (shard, grant) in &self.grants.clone() {
+            if !grant.is_recalled && self.rightful_holder(shard) != Some((grant.member, grant.process)) {
+                self.grants.insert(shard.clone(), Grant { is_recalled: true, ..*grant });
+                recalls.entry(grant.process).or_default().push((shard.clone(), grant.token));
+            }
+        }
+        for (process, grants) in recalls {
+            cx.publish([process], &ShardsEvent::Recalled { process: process.sequence, grants });
+        }
+        self.offer(cx, self.slots.keys().filter(|shard| !self.grants.contains_key(*shard)));
+    }
+
+    /// Offers free shards, with one event for each process.
+    fn offer<'a>(&self, cx: &mut Context<'_>, shards: impl IntoIterator<Item = &'a ShardId>) {
+        let mut offers = BTreeMap::<Caller, Vec<_>>::new();
+        for shard in shards {
+            if let Some((_, process)) = self.rightful_holder(shard) {
+                offers.entry(process).or_default().push(shard.clone());
+            }
+        }
+        for (process, shards) in offers {
+            cx.publish([process], &ShardsEvent::Offered { process: process.sequence, shards });
+        }
+    }
+
+    /// Takes back the grants of these claims, and offers their shards again.
+    pub(super) fn release(&mut self, cx: &mut Context<'_>, claims: &[Caller]) {
+        let freed = Vec::from_iter(claims.iter().filter_map(|claim| self.take_back(cx, *claim)));
+        if self.grants.is_empty() && self.is_deleting {
+            cx.finish_deletion();
+        } else if self.grants.is_empty() && self.is_resizing() {
+            self.hand_over(cx);
+        } else {
+            self.offer(cx, &freed);
+        }
+    }
+
+    fn take_back(&mut self, cx: &mut Context<'_>, claim: Caller) -> Option<ShardId> {
+        let shard = self.claims.remove(&claim)?;
+        let grant = self.grants.remove(&shard)?;
+        self.tokens.remove(&grant.token);
+        if let Some(slot) = self.slots.get_mut(&shard) {
+            slot.since = cx.index();
+        }
+        self.tell(cx, Key::Grant(shard.clone()), None);
+        if let Some(process) = self.processes.get_mut(&grant.process) {
+            process.grants = process.grants.saturating_sub(1);
+        }
+        self.forget_if_gone(cx, grant.process);
+        Some(shard)
+    }
+
+    /// Tells the holders of these claims that their grants up to `through` are lost. The grants count until
+    /// they are released.
+    pub(super) fn revoke(&mut self, cx: &mut Context<'_>, claims: &[Caller], through: Index) {
+        let mut holders = Vec::new();
+        for claim in claims {
+            let grant = self.claims.get(claim).and_then(|shard| self.grants.get_mut(shard));
+            if let Some(grant) = grant.filter(|grant| grant.token <= through) {
+                grant.is_revoked = true;
+                holders.push(*claim);
+            }
+        }
+        cx.publish(holders, &ShardsEvent::Revoked { through });
+    }
+}
+
+impl Apply<Claim> for Shards {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Claim { process, shard }: Claim,
+    ) -> Verdict<Option<u32>> {
+        let claim = cx.caller();
+        let process = Caller { sequence: process, ..claim };
+        let rightful = self.rightful_holder(&shard).filter(|(_, rightful)| *rightful == process);
+        let is_free = !self.grants.contains_key(&shard);
+        // An expelled session would keep the shard unused until its timeout has passed.
+        let Some((member, _)) = rightful.filter(|_| is_free && !cx.is_expelled(claim.session)) else {
+            return Verdict::Refused(Refusal::Held);
+        };
+        let token = cx.grant_token();
+        let grant = Grant { process, member, token, is_recalled: false, is_revoked: false };
+        self.last_token = token;
+        self.tokens.insert(token, ());
+        self.claims.insert(claim, shard.clone());
+        self.grants.insert(shard.clone(), grant);
+        if let Some(process) = self.processes.get_mut(&process) {
+            process.grants = process.grants.saturating_add(1);
+        }
+        self.tell(cx, Key::Grant(shard), Some(grant.row()));
+        Verdict::Granted(self.count)
+    }
+}
+
+impl Apply<Release> for Shards {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Release { claim }: Release) {
+        let claim = Caller { sequence: claim, ..cx.caller() };
+        self.release(cx, &[claim]);
+    }
+}
+
+impl Granting for Shards {
+    type Grant = Option<u32>;
+    type Leave = Release;
+
+    fn told(event: ShardsEvent) -> Option<GrantEvent<Option<u32>>> {
+        if let ShardsEvent::Revoked { through } = event {
+            Some(GrantEvent::Revoked { through })
+        } else {
+            None
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Processes join and leave. A member outlasts its process for a grace period (L22).
+
+use std::time::Duration;
+
+use atomix_resource::{Apply, Caller, CommandContext, Context};
+
+use super::{Member, MemberId, Process, Shards};
+use crate::shards::layout::check_name;
+use crate::shards::op::{Departure, Join, Key, Leave, Remove, Row, ShardsEvent, ShardsRefusal};
+use crate::shards::{DATA_BYTES, MOST_MEMBERS};
+
+/// Most processes. Each member can have a standby, or a successor that waits for the end of its session.
+const MOST_PROCESSES: usize = 2 * MOST_MEMBERS;
+
+impl Process {
+    pub(super) fn row(&self) -> Row {
+        Row::Process { name: self.name.clone(), data: self.data.clone() }
+    }
+
+    fn bytes(&self) -> usize {
+        self.name.len() + self.data.len()
+    }
+}
+
+impl Shards {
+    /// Returns the member with this name, and its active process.
+    fn member_named(&self, name: &str) -> Option<(MemberId, Option<Caller>)> {
+        let (id, member) = self.members.iter().find(|(_, member)| member.name == name)?;
+        Some((*id, member.process))
+    }
+
+    /// Lets processes leave. Their grants stay until they are released.
+    pub(super) fn depart(&mut self, cx: &mut Context<'_>, processes: &[Caller], departure: Departure) {
+        let mut has_changed = false;
+        for process in processes {
+            let Some(left) = self.mark_left(cx, *process) else { continue };
+            if let Some((member, active)) = self.member_named(&left.name)
+                && active == Some(*process)
+            {
+                let grace_ms = if departure == Departure::Restart { left.grace_ms } else { 0 };
+                self.vacate(cx, member, left.name, Duration::from_millis(grace_ms));
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            self.rebalance(cx);
+        }
+    }
+
+    /// Returns the process, unless it has left before.
+    fn mark_left(&mut self, cx: &mut Context<'_>, caller: Caller) -> Option<Process> {
+        let process = self.processes.get_mut(&caller).filter(|process| !process.has_left)?;
+        process.has_left = true;
+        let process = process.clone();
+        self.forget_if_gone(cx, caller);
+        Some(process)
+    }
+
+    /// Passes a member to its first standby. Without one, the member stays for the grace period.
+    fn vacate(&mut self, cx: &mut Context<'_>, member: MemberId, name: String, grace: Duration) {
+        let standbys = self.processes.iter().filter(|(_, process)| !process.has_left && process.name == name);
+        let process = standbys.min_by_key(|(_, process)| process.joined).map(|(caller, _)| *caller);
+        if process.is_none() && grace.is_zero() {
+            self.members.remove(&member);
+            return;
+        }
+        if process.is_none() {
+            self.absences.set(cx, member, grace);
+        }
+        self.members.insert(member, Member { name, process });
+    }
+
+    /// Removes a process that has left and holds nothing.
+    pub(super) fn forget_if_gone(&mut self, cx: &mut Context<'_>, caller: Caller) {
+        let is_gone = |process: &&Process| process.has_left && process.grants == 0;
+        let Some(process) = self.processes.get(&caller).filter(is_gone) else { return };
+        self.process_bytes = self.process_bytes.saturating_sub(process.bytes());
+        self.processes.remove(&caller);
+        self.tell(cx, Key::Process(caller), None);
+    }
+}
+
+impl Apply<Join> for Shards {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Join { name, data, grace_ms }: Join,
+    ) -> Result<bool, ShardsRefusal> {
+        if self.is_deleting {
+            return Err(ShardsRefusal::Deleted);
+        }
+        check_name(&name)?;
+        if data.len() > DATA_BYTES {
+            return Err(ShardsRefusal::DataTooLarge);
+        }
+        let known = self.member_named(&name);
+        if self.processes.len() >= MOST_PROCESSES || (known.is_none() && self.members.len() >= MOST_MEMBERS) {
+            return Err(ShardsRefusal::TooManyMembers);
+        }
+
+        let caller = cx.caller();
+        let joined = cx.index();
+        let process = Process { name: name.clone(), data, grace_ms, joined, has_left: false, grants: 0 };
+        self.process_bytes = self.process_bytes.saturating_add(process.bytes());
+        self.tell(cx, Key::Process(caller), Some(process.row()));
+        self.processes.insert(caller, process);
+
+        let (member, active) = known.unwrap_or((joined, None));
+        if active.is_some() {
+            return Ok(false);
+        }
+        self.absences.clear(cx, &member);
+        self.members.insert(member, Member { name, process: Some(caller) });
+        self.rebalance(cx);
+        Ok(true)
+    }
+}
+
+impl Apply<Leave> for Shards {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { process, departure }: Leave) {
+        let process = Caller { sequence: process, ..cx.caller() };
+        self.depart(cx, &[process], departure);
+    }
+}
+
+impl Apply<Remove> for Shards {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { name }: Remove) -> bool {
+        let Some((member, _)) = self.member_named(&name) else { return false };
+        let named = self.processes.iter().filter(|(_, process)| process.name == name);
+        for process in Vec::from_iter(named.map(|(caller, _)| *caller)) {
+            if self.mark_left(cx, process).is_some() {
+                cx.publish([process], &ShardsEvent::Removed { process: process.sequence });
+            }
+        }
+        self.absences.clear(cx, &member);
+        self.members.remove(&member);
+        self.rebalance(cx);
+        true
+    }
+}
