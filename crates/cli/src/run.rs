@@ -132,6 +132,7 @@ async fn execute(
         Command::Tasks(args) => return tasks::run(args).await,
         Command::Lock(args) => return coordination::run_lock(args).await,
         Command::Election(args) => return coordination::run_election(args).await,
+        Command::Shards(args) => return crate::resources::shards::run(args).await,
         Command::Group(args) => return group::run(args).await,
         Command::Semaphore(args) => return coordination::run_semaphore(args).await,
         Command::Barrier(args) => coordination::run_barrier(args).await?,

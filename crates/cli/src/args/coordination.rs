@@ -169,6 +169,7 @@ pub(crate) enum Election {
     #[command(after_help = "\
 Examples, on each machine:
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- ./scheduler
+  atomix election run /services/scheduler --data 10.0.0.7:80 --cluster 127.0.0.1:8701 -- ./scheduler
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- sh -c 'exec ./scheduler --epoch $ATOMIX_EPOCH'
 
 Starts the command when this process is elected. The command gets ATOMIX_EPOCH and ATOMIX_ELECTION_PATH. A later leader has a greater epoch. If
@@ -180,10 +181,16 @@ here, run `election run` under a service manager. All else is as with `atomix lo
     Run {
         #[command(flatten)]
         at: At,
+        /// Data that other clients get while this process leads, such as its address
+        #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
+        data: Option<String>,
+        /// The data is JSON
+        #[arg(long, requires = "data")]
+        json: bool,
         #[command(flatten)]
         job: Job,
     },
-    /// Prints the leader and the waiting candidates, each with its duration
+    /// Prints the leader with its data, and the waiting candidates, each with its duration
     #[command(after_help = "\
 Examples:
   atomix election status /services/scheduler --long --cluster 127.0.0.1:8701

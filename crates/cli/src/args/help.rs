@@ -6,7 +6,7 @@ use std::fmt::Write;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Trying it out", &["demo", "dev"]),
     ("Data", &["map", "set", "multimap", "value", "long", "ids"]),
-    ("Coordination", &["lock", "election", "group", "semaphore", "barrier", "latch", "revoke"]),
+    ("Coordination", &["lock", "election", "shards", "group", "semaphore", "barrier", "latch", "revoke"]),
     ("Tasks and messages", &["tasks", "queue", "topic"]),
     ("Resources of any kind", &["list", "holders", "exists", "delete", "resume"]),
     ("Running a server", &["serve", "config"]),

@@ -11,6 +11,7 @@ mod member;
 mod revocation;
 mod serve;
 mod session;
+mod shards;
 pub(crate) mod sources;
 mod tasks;
 mod values;
@@ -23,7 +24,7 @@ use clap::{Args, CommandFactory, Parser};
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, list::*, log::*, member::*, revocation::*, serve::*,
-    session::*, tasks::*,
+    session::*, shards::*, tasks::*,
 };
 
 const EXAMPLES: &str = "\
@@ -102,6 +103,9 @@ Exits with 0 only if every check held.")]
     /// Keeps one instance of a command running among many machines, or prints the leader
     #[command(subcommand)]
     Election(Election),
+    /// Spreads shards of work over many machines, or prints their owners
+    #[command(subcommand)]
+    Shards(Shards),
     /// Runs a command as a member of a group, or prints the members
     #[command(subcommand)]
     Group(Group),

@@ -14,7 +14,7 @@ Examples:
   atomix revoke /jobs/nightly --token 31 --cluster 127.0.0.1:8701
   atomix revoke /downloads --session 26 --cluster 127.0.0.1:8701
 
-Works on locks, semaphores and elections. Waiting clients stay, and the next one goes on. A deposed leader becomes the last candidate. With --token,
+Works on locks, semaphores, elections and shards. Waiting clients stay, and the next one goes on. A deposed leader becomes the last candidate. With --token,
 a retry or a race can't hit the next holder. `atomix lock status` prints the session and the token, and `atomix holders` the client.
 
 The next client gets the grant when the holder has let go. If the holder keeps it beyond --grace, the cluster ends the holder's session, with

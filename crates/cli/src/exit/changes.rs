@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
     Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Semaphore, Session, Set,
-    Tasks, Topic, Value,
+    Shards, Tasks, Topic, Value,
 };
 
 /// Whether the command of this process changes something. It is global, because each line of output needs it.
@@ -37,6 +37,9 @@ fn changes(command: &Command) -> bool {
         Command::Group(group) => !matches!(group, Group::List(_) | Group::Watch(_)),
         Command::Latch(latch) => !matches!(latch, Latch::Wait { .. } | Latch::Status(_)),
         Command::Semaphore(semaphore) => !matches!(semaphore, Semaphore::Run { .. } | Semaphore::Status(_)),
+        Command::Shards(shards) => {
+            !matches!(shards, Shards::Run(_) | Shards::Status(_) | Shards::Owner { .. })
+        }
         Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
         Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),

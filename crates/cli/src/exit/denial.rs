@@ -70,9 +70,9 @@ fn needs(line: &ArgMatches) -> Option<(Right, String)> {
     let right = match Vec::from_iter(commands.iter().map(|(name, _)| *name))[..] {
         ["backup" | "permit", ..] | ["session", "end"] => return Some((Right::Manage, "/".into())),
         ["delete" | "resume" | "revoke"] => Right::Manage,
-        ["lock" | "election" | "semaphore", "run"] => Right::Own,
+        ["lock" | "election" | "semaphore" | "shards", "run"] => Right::Own,
         _ if !changes::is_expected() => Right::Read,
-        ["group" | "semaphore", _] => Right::Own,
+        ["group" | "semaphore" | "shards", _] => Right::Own,
         _ => Right::Write,
     };
     let (_, flags) = commands.last()?;

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use atomix::host::files;
 use atomix::resource::CallError;
+use atomix::shards::ShardsError;
 use atomix::{
     BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, LockError, MapError, MessageError,
     NotDone, QueueError, ResourceError, StreamEnd, ValueError, WatchEnd,
@@ -233,6 +234,7 @@ from!(
     MessageError,
     QueueError,
     ResourceError,
+    ShardsError,
     StreamEnd,
     ValueError,
     WatchEnd

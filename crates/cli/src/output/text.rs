@@ -112,6 +112,17 @@ pub(crate) fn shown(value: &Any, is_json: bool) -> String {
     }
 }
 
+/// Returns a value as a part of a JSON document.
+pub(crate) fn as_json(value: &Any) -> serde_json::Value {
+    let text = shown(value, true);
+    serde_json::from_str(&text).unwrap_or(serde_json::Value::String(text))
+}
+
+/// Returns the data of another client, or a text that says why it does not decode.
+pub(crate) fn or_unreadable(data: std::result::Result<Any, impl Display>) -> Any {
+    data.unwrap_or_else(|error| Any::Text(format!("unreadable: {error}")))
+}
+
 /// Prints values, one a line. Returns whether there were any.
 pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
     for value in values {

@@ -6,15 +6,17 @@ use atomix::coordination::barrier::{self, DistributedBarrier, Passage};
 use atomix::coordination::latch::{self, DistributedCountDownLatch};
 use atomix::coordination::semaphore::{self, DistributedSemaphore};
 use atomix::coordination::{DistributedLeaderElection, Holder, ReadGuard, election};
-use atomix::{Atomix, Error, ResourceError, SessionEnd};
+use atomix::resource::encoding::Any;
+use atomix::{Atomix, Error, LockError, ResourceError, SessionEnd};
 use serde_json::{Value, json};
 
 use crate::args::{
     self, At, Barrier, Election, Latch, Lock, ResourceQuery, Semaphore, StatusQuery, WaitLimit,
 };
 use crate::client::session;
-use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
+use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print, say};
 use crate::output::stderr;
+use crate::output::text::{as_json, field, or_unreadable, typed};
 use crate::process::job;
 use crate::process::signals::{Signals, unless_interrupted};
 use crate::resources::holders::{Named, announced, holders_in_words};
@@ -173,19 +175,35 @@ fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
 /// Runs `atomix election`. Returns the exit code.
 pub(crate) async fn run_election(args: Election) -> Result<u8> {
     match args {
-        Election::Run { at, job } => stand(&at, &job).await,
+        Election::Run { at, data, json, job } => {
+            let data = data.map(|data| typed(&data, json)).transpose()?;
+            stand(&at, data.as_ref(), &job).await
+        }
         Election::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
-            let found = at.status(async |election: DistributedLeaderElection| Ok(election.inspect().await?));
-            let (found, named) = found.await?;
+            let (found, named) = at.status(inspect_election).await?;
             let vacant = election::Inspection { leader: None, candidates: Vec::new() };
-            named.print(json, long, election_forms(&found.unwrap_or(vacant)));
+            let (found, data) = found.unwrap_or((vacant, None));
+            named.print(json, long, election_forms(&found, data.as_ref()));
             Ok(Exit::Ok as u8)
         }
     }
 }
 
+/// Returns the leader and the candidates, and the data of that leader.
+async fn inspect_election(
+    election: DistributedLeaderElection,
+) -> Result<(election::Inspection, Option<Any>)> {
+    loop {
+        let (found, leader) = tokio::try_join!(election.inspect(), election.leader_with_data())?;
+        // The leader can change between the two queries.
+        if found.leader.map(|leader| leader.epoch) == leader.as_ref().map(|leader| leader.epoch()) {
+            return Ok((found, leader.and_then(|leader| leader.data().transpose()).map(or_unreadable)));
+        }
+    }
+}
+
 /// Runs the command while this process leads. Stands for election again after a lost leadership or session.
-async fn stand(at: &At, job: &args::Job) -> Result<u8> {
+async fn stand(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
     let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let mut has_connected = false;
     loop {
@@ -193,7 +211,11 @@ async fn stand(at: &At, job: &args::Job) -> Result<u8> {
         let mut client: Option<Atomix> = None;
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());
-            let mut elections = atomix.election(&at.path).await?.on_election().await?;
+            let election = atomix.election(&at.path).await?;
+            let mut elections = match data {
+                Some(data) => election.on_election_with(data).await.map_err(explain_version)?,
+                None => election.on_election().await?,
+            };
             let leadership = announced(atomix, &at.path, elections.next()).await?;
             let epoch = leadership.epoch().to_string();
             let path = at.path.clone();
@@ -217,10 +239,23 @@ async fn stand(at: &At, job: &args::Job) -> Result<u8> {
     }
 }
 
-fn election_forms(found: &election::Inspection) -> (String, Value) {
+fn explain_version(error: LockError) -> Failure {
+    if matches!(error, LockError::Resource(ResourceError::NotUnderstood { .. })) {
+        return failure!("--data needs a newer version on all servers of the cluster: upgrade them");
+    }
+    error.into()
+}
+
+fn election_forms(found: &election::Inspection, data: Option<&Any>) -> (String, Value) {
     let state =
         found.leader.map(|leader| format!("session {} leads with epoch {}", leader.session, leader.epoch));
-    (format!("{}, {} waiting", state.unwrap_or("no leader".into()), found.candidates.len()), json!(found))
+    let mut text = format!("{}, {} waiting", state.unwrap_or("no leader".into()), found.candidates.len());
+    let mut json = json!(found);
+    if let Some(data) = data {
+        text += &format!("\ndata: {}", field(data, false));
+        json["leader"]["data"] = as_json(data);
+    }
+    (text, json)
 }
 
 /// Runs `atomix barrier`.
@@ -337,9 +372,9 @@ mod tests {
         let leader = Some(election::Leader { session: SessionId(3), epoch: 12.into() });
         let led = election::Inspection { leader, candidates: vec![SessionId(4), SessionId(9)] };
         let json = json!({ "leader": { "session": 3, "epoch": 12 }, "candidates": [4, 9] });
-        assert_eq!(election_forms(&led), ("session 3 leads with epoch 12, 2 waiting".into(), json));
+        assert_eq!(election_forms(&led, None), ("session 3 leads with epoch 12, 2 waiting".into(), json));
         let vacant = election::Inspection { leader: None, candidates: Vec::new() };
         let json = json!({ "leader": null, "candidates": [] });
-        assert_eq!(election_forms(&vacant), ("no leader, 0 waiting".into(), json));
+        assert_eq!(election_forms(&vacant, None), ("no leader, 0 waiting".into(), json));
     }
 }

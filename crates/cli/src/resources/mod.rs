@@ -9,6 +9,7 @@ pub(crate) mod map;
 pub(crate) mod queue;
 pub(crate) mod revocation;
 pub(crate) mod set;
+pub(crate) mod shards;
 pub(crate) mod tasks;
 pub(crate) mod topic;
 pub(crate) mod variable;

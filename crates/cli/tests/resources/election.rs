@@ -191,3 +191,27 @@ async fn a_command_that_ends_hands_over_and_its_exit_code_is_passed_on() {
     second.ended().await.check(0, &[]);
     cluster.stop().await.expect("stopped");
 }
+
+#[tokio::test]
+async fn the_status_has_the_data_of_the_leader() {
+    let (cluster, all) = cluster(1).await;
+    let status = async |form: &[&str]| {
+        run(&[&["election", "status", "/e", "--cluster", &all], form].concat()).await.out
+    };
+    for (data, text, json) in [
+        (&["80"][..], "80", serde_json::json!("80")),
+        (&["a\x1b\n"], r"a\u{1b}\n", serde_json::json!("a\x1b\n")),
+        (&[r#"{"port":80}"#, "--json"], r#"{"port":80}"#, serde_json::json!({ "port": 80 })),
+    ] {
+        let run = ["election", "run", "/e", "--cluster", &all, "--data"];
+        let mut leader = start(&[&run[..], data, &["--", "sh", "-c", "echo leads; cat"]].concat());
+        leader.line().await;
+        let printed = status(&[]).await;
+        assert!(printed.ends_with(&format!("0 waiting\ndata: {text}\n")), "{printed}");
+        let printed: serde_json::Value = serde_json::from_str(&status(&["--json"]).await).expect("JSON");
+        assert_eq!(printed["leader"]["data"], json);
+        leader.close_stdin();
+        leader.ended().await.check(0, &[]);
+    }
+    cluster.stop().await.expect("stopped");
+}

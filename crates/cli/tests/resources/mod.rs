@@ -7,6 +7,8 @@ mod holders;
 mod lock;
 mod management;
 mod revocation;
+mod shard_members;
+mod shards;
 mod shared_grants;
 mod tasks;
 mod topic;

@@ -40,6 +40,14 @@ const EXEMPT: &[(&str, &str)] = &[
         "QueueSettings::* TaskOptions::* Failure::* Schedule::* Tasks::* Atomix::builder DistributedTaskQueue::worker \
          Worker::concurrency Worker::grace",
     ),
+    (
+        "builds or reads a local value of shards or of a leader",
+        "Layout::* ShardId::* Shard::id Shard::count Shard::contains Shard::token Shard::is_stopping ShardOwner::shard \
+         ShardOwner::member ShardOwner::session ShardOwner::token ShardTable::owner_of ShardTable::owner \
+         ShardTable::owners ShardTable::is_confirmed ShardMember::grace ShardMember::stop_timeout \
+         ShardMember::never_drop_handlers LeaderWithData::session LeaderWithData::epoch",
+    ),
+    ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
     ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),
     ("is what `Atomix::bus` calls", "DistributedMessageBus::find DistributedMessageBus::find_on"),

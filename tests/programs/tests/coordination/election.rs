@@ -13,7 +13,7 @@ use crate::succession::Succession;
 #[rustfmt::skip]
 const MARKS: &[&str] = &[
     "election.on_election", "election.next", "election.is_leader", "election.inspect", "election.watch",
-    "election.evict", "election.promote", "leadership.run", "leadership.resign", "guard.lost",
+    "election.evict", "election.watch_with_data", "election.promote", "leadership.run", "leadership.resign", "guard.lost",
 ];
 
 #[test]
@@ -37,6 +37,7 @@ async fn program(client: &Client, model: &Model) -> Result {
         tokio::join!(
             client.repeat("lead", async move || lead(client, model, election, &mut candidacy).await),
             client.repeat("watch", async || watch(client, model, election).await),
+            client.repeat("follow", async || follow(client, model, election).await),
             client.repeat("interfere", async || interfere(client, model, election).await),
         )
     };
@@ -57,6 +58,7 @@ async fn lead(
 ) -> Result {
     let elections = match candidacy {
         Some(elections) if !client.one_in(5) => elections,
+        _ if client.one_in(2) => candidacy.insert(election.on_election_with(&client.process.name()).await?),
         _ => candidacy.insert(election.on_election().await.inspect(|_| mark("election.on_election"))?),
     };
     let Some(elected) = client.impatiently(elections.next()).await else { return Ok(()) };
@@ -76,6 +78,10 @@ async fn lead(
             "the valid epoch {epoch} does not lead"
         );
         mark("election.is_leader");
+        let own = election.leader_with_data().await?.filter(|leader| leader.epoch() == epoch);
+        assert!(own.is_some() || !held.is_valid(), "the valid epoch {epoch} is not named");
+        let name = own.map(|leader| leader.data::<String>()).transpose()?.flatten();
+        assert!(name.is_none_or(|name| name == client.process.name()), "{epoch} has the data of another");
         Ok(())
     })
     .await?;
@@ -99,6 +105,22 @@ async fn watch(client: &Client, model: &Model, election: &DistributedLeaderElect
         assert!(Some(leader.epoch) >= known && Some(leader.epoch.into()) > last, "{leader:?} is out of date");
         model.epochs.record(&mut last, leader.epoch.into());
         mark("election.watch");
+    }
+    Ok(())
+}
+
+/// Follows the leader with its data. Epochs grow, and the stream outlasts a recovery.
+async fn follow(client: &Client, model: &Model, election: &DistributedLeaderElection) -> Result {
+    let known = model.leaderships.greatest_token();
+    let mut leaders = election.watch_with_data().await?;
+    let end = Instant::now() + client.reading_time();
+    let mut last = None;
+    while let Ok(leader) = timeout_at(end, leaders.next()).await {
+        assert!(leader.is_ok() || !client.recovers, "the watch of a client that recovers has ended");
+        let Some(leader) = leader? else { continue };
+        assert!(Some(leader.epoch()) >= known && Some(leader.epoch()) > last, "{leader:?} is out of date");
+        last = Some(leader.epoch());
+        mark("election.watch_with_data");
     }
     Ok(())
 }

@@ -19,5 +19,6 @@ mod ledger;
 mod locks;
 mod resizing;
 mod revocations;
+mod shards;
 mod succession;
 mod topic;

@@ -18,7 +18,7 @@ const WARNINGS: usize = 20;
 /// Variables of clients, without the prefix.
 const OF_CLIENTS: [&str; 7] = ["CLUSTER", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
 /// Variables that commands give to their jobs. A job may start a server or a client.
-const OTHERS: [&str; 14] = [
+const OTHERS: [&str; 18] = [
     "ELECTION_PATH",
     "EPOCH",
     "GROUP_PATH",
@@ -26,6 +26,10 @@ const OTHERS: [&str; 14] = [
     "LOCK_TOKEN",
     "MEMBER_ID",
     "SEMAPHORE_PATH",
+    "SHARD",
+    "SHARDS_PATH",
+    "SHARD_COUNT",
+    "SHARD_TOKEN",
     "TASK",
     "TASK_ATTEMPT",
     "TASK_ID",

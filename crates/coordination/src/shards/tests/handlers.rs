@@ -104,6 +104,7 @@ fn a_revoked_shard_is_granted_again_only_after_its_handler_has_gone() {
     team.advance(GRACE - SECOND);
     assert_eq!((guard.loss(), team.starts(process), team.inspect().stopping), (Some(Loss::Revoked), 1, 1));
     may_return.send_replace(true);
+    team.settle();
     team.advance(GRACE);
     assert_eq!((guard.loss(), team.starts(process), team.counts()), (Some(Loss::Revoked), 2, vec![1]));
 }

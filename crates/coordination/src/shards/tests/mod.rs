@@ -95,7 +95,12 @@ fn golden_bytes_of_a_state() {
     team.stop(absent, Departure::Restart);
     let snapshot = team.loopback.snapshot();
     let kind = Shards::KIND.as_bytes();
-    let start = snapshot.windows(kind.len()).position(|window| window == kind).unwrap() + kind.len();
-    let expected: &[u8] = &[255];
-    assert_eq!(snapshot[start..][..expected.len()], *expected, "{:?}", &snapshot[start..].to_vec());
+    let start = snapshot.windows(kind.len()).rposition(|window| window == kind).unwrap() + kind.len();
+    let expected: &[u8] = &[
+        1, 2, 1, 2, 0, 2, 0, 0, 1, 5, 5, 0, 1, 1, 10, 13, 2, 5, 1, 97, 1, 3, 4, 2, 10, 1, 98, 0, 1, 10, 144,
+        78, 1, 0, 144, 78, 0, 1, 3, 4, 2, 1, 97, 10, 169, 112, 114, 111, 99, 101, 115, 115, 32, 48, 144, 78,
+        5, 0, 1, 1, 0, 0, 3, 4, 2, 5, 6, 0, 0, 1, 3, 4, 3, 0, 0, 1, 6, 12, 0, 0, 0, 11, 204, 0, 0, 0, 0, 0,
+        0, 0,
+    ];
+    assert_eq!(snapshot[start..], *expected);
 }

@@ -113,7 +113,7 @@ impl Model {
             }
             Step::EndSession(process) => {
                 let session = self.processes[process % processes].handle.session().id();
-                self.loopback.expire(session);
+                self.loopback.close(session);
                 self.leave(process % processes, Departure::Restart);
                 self.processes.remove(process % processes);
                 self.held.retain(|_, holding| holding.join.0 != session);

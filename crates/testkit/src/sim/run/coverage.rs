@@ -249,7 +249,7 @@ pub(crate) enum Use {
 }
 
 /// Number of event variants of each kind. Situations cover the kinds of the first release.
-const EVENTS: [(&str, u8); 13] = [
+const EVENTS: [(&str, u8); 14] = [
     ("std/barrier", 1),
     // Workloads never delete it.
     ("std/bus", 1),
@@ -266,6 +266,8 @@ const EVENTS: [(&str, u8); 13] = [
     // Workloads never delete it.
     ("std/queue", 3),
     ("std/semaphore", 2),
+    // Revocations, removals and deletions are too rare to meet a change of leader in each batch.
+    ("std/shards", 3),
     // Workloads never delete it.
     ("std/topic", 1),
     ("std/value", 2),

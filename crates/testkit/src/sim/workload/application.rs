@@ -124,7 +124,15 @@ impl Clock for ClientClock {
     }
 
     async fn sleep_until(&self, deadline: LocalTime) {
-        poll_fn(|_| if self.now() >= deadline { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|cx| {
+            if self.now() >= deadline {
+                return Poll::Ready(());
+            }
+            // This clock has no timers, and a set of futures polls only those that were woken.
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
     }
 }
 

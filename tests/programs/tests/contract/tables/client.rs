@@ -34,6 +34,7 @@ pub(super) fn openings() -> Table {
             calls semaphore_as_is: atomix.semaphore_as_is(&x.path, 1).await?;
             calls barrier: atomix.barrier(&x.path, 1).await?;
             calls election: atomix.election(&x.path).await?;
+            calls shards: atomix.shards::<Item>(&lasting(x), 1).await?;
             calls group: atomix.group::<Item>(&x.path).await?;
             calls topic: atomix.topic::<Item>(&x.path).await?;
             calls bus: atomix.bus(&x.path).await?;
@@ -61,6 +62,7 @@ pub(super) fn openings() -> Table {
         DistributedBarrier { calls open: DistributedBarrier::open(&atomix.session().await?, &x.path, 1).await?; }
         DistributedCountDownLatch { calls open: DistributedCountDownLatch::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedLeaderElection { calls open: DistributedLeaderElection::open(&atomix.session().await?, &x.path).await?; }
+        DistributedShards { calls open: atomix::DistributedShards::<Item>::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedMembershipGroup { calls open: DistributedMembershipGroup::<Item>::open(&atomix.session().await?, &x.path).await?; }
         DistributedTopic { calls open: DistributedTopic::<Item>::open(&atomix.session().await?, &x.path).await?; }
         DistributedPermissions { calls open: DistributedPermissions::open(&atomix.session().await?).await?; }

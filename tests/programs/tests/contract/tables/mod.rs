@@ -11,6 +11,7 @@ mod own;
 mod permissions;
 mod queues;
 mod sets;
+mod shards;
 mod tasks;
 mod topic;
 mod variables;
@@ -40,6 +41,8 @@ pub(crate) fn all() -> Vec<Table> {
         locks::barrier(),
         locks::latch(),
         locks::election(),
+        shards::election_with_data(),
+        shards::shards(),
         group::group(),
         group::member(),
         group::hanging_member(),

@@ -3,6 +3,7 @@
 
 use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};
+use atomix_protocol::SessionId;
 use atomix_resource::fencing::Fencing;
 
 use super::{ELECTION, Pass, User, before};
@@ -15,7 +16,11 @@ impl User {
     /// Runs for leadership repeatedly.
     pub(super) async fn stand(&mut self) -> Pass {
         let election = DistributedLeaderElection::open(&self.session, ELECTION).await?;
-        let mut elections = election.on_election().await?;
+        let mut elections = if self.random.chance(0.5) {
+            election.on_election_with(&self.session.id()).await?
+        } else {
+            election.on_election().await?
+        };
         for _ in 0..ROUNDS {
             self.think().await?;
             let patience = self.patience().min(2 * self.settings.demand.wait);
@@ -53,6 +58,11 @@ impl User {
     /// Watches the leader. Epochs must ascend.
     pub(super) async fn follow_leaders(&mut self) -> Pass {
         let election = DistributedLeaderElection::open(&self.session, ELECTION).await?;
+        if let Some(leader) = election.leader_with_data().await? {
+            // The data is the candidate's first session. A recovery leads to a later one.
+            let is_own = leader.data::<SessionId>().is_ok_and(|first| first <= Some(leader.session()));
+            check!(Invariant::ResourceGuarantees, is_own, "{leader:?} has the data of a later candidate")?;
+        }
         let mut leaders = election.watch().await?;
         let mut last: Option<Leader> = None;
         loop {

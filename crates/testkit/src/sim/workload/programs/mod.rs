@@ -18,6 +18,7 @@ mod own_data;
 mod permits;
 mod queue;
 mod revocation;
+mod shards;
 mod tasks;
 mod topic;
 
@@ -52,6 +53,7 @@ const READ_WRITE_LOCK: &str = "/sim/current/read-write-lock";
 const SEMAPHORE: &str = "/sim/current/semaphore";
 /// A semaphore whose number is set. It stays when all clients have gone.
 pub(crate) const RESIZED_SEMAPHORE: &str = "/sim/current/resized-semaphore";
+const SHARDS: &str = "/sim/current/shards";
 const BARRIER: &str = "/sim/current/barrier";
 const LATCH: &str = "/sim/current/latch";
 const GROUP: &str = "/sim/current/group";
@@ -214,6 +216,8 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::fence));
         tasks.push(user().repeat(User::end_resource));
         tasks.push(user().repeat(User::use_task_queue));
+        tasks.push(user().repeat(User::own_shards));
+        tasks.push(user().repeat(User::route));
     }
     tasks.push(user().repeat(User::intervene));
     tasks

@@ -8,7 +8,7 @@ use atomix_protocol::SessionId;
 use atomix_resource::grant::Loss;
 use atomix_resource::revocation::{Revocation, Revoked, end_session, revoke};
 
-use super::{ELECTION, LOCK, Pass, READ_WRITE_LOCK, SEMAPHORE, User};
+use super::{ELECTION, LOCK, Pass, READ_WRITE_LOCK, SEMAPHORE, SHARDS, User};
 use crate::sim::workload::operation::SharedResource;
 
 /// Probability that a pass revokes grants.
@@ -58,7 +58,7 @@ impl User {
         let earlier = SharedResource::Lock(0).path();
         let mut paths = vec![earlier.as_str()];
         if self.settings.demand.current {
-            paths.extend([LOCK, READ_WRITE_LOCK, SEMAPHORE, ELECTION]);
+            paths.extend([LOCK, READ_WRITE_LOCK, SEMAPHORE, ELECTION, SHARDS]);
         }
         let first = self.random.below(paths.len() as u64) as usize;
         paths.rotate_left(first);

@@ -1,0 +1,102 @@
+//! `atomix shards run`: a member that runs a command for each of its shards.
+
+use std::time::Duration;
+
+use atomix::resource::encoding::Any;
+use atomix::shards::{Departure, HandlerResult, Shard};
+use atomix::{Atomix, Error, ResourceError};
+use rustix::process::Signal;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::{AnyShards, layout_of};
+use crate::args::ShardRun;
+use crate::client::session;
+use crate::exit::{Exit, Result, bail};
+use crate::output::text::typed;
+use crate::process::job::{self, Ending, Interrupt, Job};
+use crate::process::signals::Signals;
+
+/// Filter for the log lines about lost shards, failed commands and a name that is in use.
+const WARNINGS: &str = "atomix_coordination::shards=warn";
+
+pub(super) async fn run(args: &ShardRun) -> Result {
+    let data = args.data.as_ref().map_or(Ok(Any::Null), |data| typed(data, args.json))?;
+    let grace = job::grace(args.job.grace, args.job.session_timeout)?;
+    // These signals are for the commands. They must not end a member without shards.
+    let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
+    let mut signals = Signals::to_pass_on(args.at.cluster.exit_with_stdin)?;
+    session::print_warnings(&format!("{WARNINGS},{}", session::TLS_WARNINGS));
+    let atomix =
+        signals.interrupt(session::connect(&args.at.cluster, args.job.session_timeout, true)).await?;
+    let result = async {
+        let shards = signals.interrupt(open(&atomix, args)).await?;
+        let unstartable = Notify::new();
+        let mut can_start = true;
+        let stop = async {
+            tokio::select! {
+                _ = signals.next() => {}
+                () = unstartable.notified() => can_start = false,
+            }
+            if args.hand_over || !can_start { Departure::HandOver } else { Departure::Restart }
+        };
+        // The command must have ended before its shard is released, also after a loss.
+        let member = shards.member(&args.member, &data).grace(args.restart_grace).never_drop_handlers();
+        member.run_until(stop, async |shard| run_command(args, grace, &shard, &unstartable).await).await?;
+        if !can_start {
+            bail!(Usage, "the command can't be started; this member has left");
+        }
+        Ok(())
+    };
+    let result = session::explained(&atomix, result.await);
+    session::close(&atomix, session::COURTESY).await;
+    result
+}
+
+async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result<AnyShards> {
+    let opened = match layout_of(layout) {
+        Some(layout) => atomix.shards(&at.path, layout).await,
+        None => atomix.get(&at.path).await,
+    };
+    match opened {
+        Err(Error::Resource(ResourceError::NotConfigured(path))) => {
+            bail!("there are no shards at {path}: create them with --shards or --names")
+        }
+        Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => {
+            bail!("{error}: change it with `atomix shards set`")
+        }
+        opened => Ok(opened?),
+    }
+}
+
+/// Runs the command for one shard, until it ends or must stop.
+async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, unstartable: &Notify) -> HandlerResult {
+    if shard.valid_for() <= grace {
+        return Err("the cluster has not confirmed the session lately".into());
+    }
+    let environment = vec![
+        ("ATOMIX_SHARD", Some(shard.id().to_string())),
+        ("ATOMIX_SHARD_COUNT", shard.count().map(|count| count.to_string())),
+        ("ATOMIX_SHARD_TOKEN", Some(shard.token().to_string())),
+        ("ATOMIX_SHARDS_PATH", Some(args.at.path.clone())),
+        ("ATOMIX_MEMBER_ID", Some(args.member.clone())),
+    ];
+    let job = Job { is_alone: false, ..Job::new(&args.at, &args.job, grace, environment) };
+    let interrupt = async || {
+        shard.stopping().await;
+        Interrupt::End
+    };
+    match job::watch(&job, || shard.valid_for(), shard.lost(), interrupt).await {
+        Err(error) => Err(job::unsupervised(&error).message.into()),
+        Ok(Ending::Interrupted) => Ok(()),
+        Ok(Ending::Lost) => Err("the command was ended, because the cluster was out of reach".into()),
+        Ok(Ending::Exited(status)) if !status.is_started && status.code == Exit::Usage as u8 => {
+            unstartable.notify_one();
+            // The member stops this handler now. Otherwise each shard would report the same failure again.
+            let _ = timeout(grace, shard.stopping()).await;
+            Ok(())
+        }
+        Ok(Ending::Exited(status)) if status.code == 0 => Ok(()),
+        Ok(Ending::Exited(status)) => Err(format!("the command has exited with {}", status.code).into()),
+    }
+}

@@ -1,0 +1,243 @@
+//! Members of shards that join, leave, restart, die and freeze.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::shards::{Departure, HandlerResult, Shard, ShardId};
+use atomix::{DistributedMap, Fencing, FencingToken};
+use atomix_programs::simulate;
+use atomix_sim::{Fault, Process, Result, World, mark, now};
+use tokio::time::{sleep, timeout};
+
+use crate::client::earliest_after;
+
+const MACHINES: [&str; 5] = ["m0", "m1", "m2", "m3", "m4"];
+const GRACE: Duration = Duration::from_secs(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[rustfmt::skip]
+const MARKS: &[&str] = &[
+    "shards: join", "shards: leave", "shards: restart", "shards: death", "shards: short freeze",
+    "shards: long freeze", "shards: former token refused",
+];
+
+#[test]
+fn l20_shards_have_one_owner_and_move_only_as_needed() {
+    simulate(MARKS, 4, |world| scenario(world, 13));
+}
+
+#[test]
+#[ignore = "a seed takes many seconds"]
+fn a_thousand_shards() {
+    simulate(MARKS, 4, |world| scenario(world, 1_000));
+}
+
+/// The latest grant of a shard.
+struct Tenure {
+    machine: usize,
+    token: FencingToken,
+    /// True time until which the owner may rely on the shard. `None` after its handler has ended.
+    promised: Option<Duration>,
+}
+
+struct Model {
+    count: u32,
+    /// Whether each machine should be a member.
+    wanted: [Cell<bool>; MACHINES.len()],
+    tenures: RefCell<BTreeMap<ShardId, Tenure>>,
+    /// Number of grants so far.
+    grants: Cell<usize>,
+}
+
+impl Model {
+    /// Records for how long the owner relies on a shard. Fails if the shard has a later owner.
+    fn relies(&self, shard: &Shard) {
+        let left = shard.valid_for();
+        if !left.is_zero() {
+            let mut tenures = self.tenures.borrow_mut();
+            let tenure = tenures.get_mut(shard.id()).expect("it has begun");
+            assert_eq!(tenure.token, shard.fencing_token(), "{shard:?} is valid beside a later grant");
+            tenure.promised = Some(earliest_after(left));
+        }
+    }
+
+    /// Records a grant, and returns the token of the one before.
+    fn begin(&self, machine: usize, shard: &Shard) -> Option<FencingToken> {
+        self.grants.set(self.grants.get() + 1);
+        let tenure = Tenure { machine, token: shard.fencing_token(), promised: Some(Duration::ZERO) };
+        let earlier = self.tenures.borrow_mut().insert(shard.id().clone(), tenure)?;
+        assert!(earlier.promised <= Some(now()), "{shard:?} is granted while its former owner relies on it");
+        assert!(earlier.token.token < shard.fencing_token().token, "{shard:?} follows a greater token");
+        Some(earlier.token)
+    }
+
+    fn members(&self) -> Vec<usize> {
+        (0..MACHINES.len()).filter(|machine| self.wanted[*machine].get()).collect()
+    }
+
+    /// Returns the machine of each shard, if these members work on all shards, evenly.
+    fn spread_over(&self, members: &[usize]) -> Option<Vec<usize>> {
+        let tenures = self.tenures.borrow();
+        let working = tenures.values().filter(|tenure| tenure.promised > Some(now()));
+        let owners = Vec::from_iter(working.map(|tenure| tenure.machine));
+        let counts = members.iter().map(|member| owners.iter().filter(|owner| *owner == member).count());
+        let is_complete = counts.clone().sum::<usize>() == self.count as usize;
+        let is_even = counts.clone().max()? - counts.min()? <= 1;
+        (is_complete && is_even).then_some(owners)
+    }
+}
+
+/// Ends the reliance of a handler, also when it is dropped or its process ends.
+struct Reliance<'a>(&'a Model, &'a Shard);
+
+impl Drop for Reliance<'_> {
+    fn drop(&mut self) {
+        let mut tenures = self.0.tenures.borrow_mut();
+        if let Some(tenure) = tenures.get_mut(self.1.id()).filter(|it| it.token == self.1.fencing_token()) {
+            tenure.promised = None;
+        }
+    }
+}
+
+fn scenario(world: &mut World, count: u32) {
+    let wanted = std::array::from_fn(|machine| Cell::new(machine < 3));
+    let model = Rc::new(Model { count, wanted, tenures: RefCell::default(), grants: Cell::new(0) });
+    let recovers = world.random(0..2) == 0;
+    let shared = model.clone();
+    world.cluster(3);
+    world.coarse_timers();
+    world.processes(MACHINES, async move |process| program(process, &shared, recovers).await);
+    rest(world, &model, &model.members());
+
+    let mut changes = [join, leave, restart, die, freeze_briefly, freeze_long, join];
+    for at in 1..changes.len() {
+        changes.swap(at, world.random(0..at as u64 + 1) as usize);
+    }
+    for change in changes {
+        let members = model.members();
+        let member = members[world.random(0..members.len() as u64) as usize];
+        let before = rest(world, &model, &members);
+        change(world, &model, member, &before);
+    }
+
+    for _ in 0..3 {
+        let machine = world.random(1..MACHINES.len() as u64) as usize;
+        model.wanted[machine].set(!model.wanted[machine].get());
+        model.wanted[0].set(true);
+        world.run_with_faults(6 * SECOND);
+    }
+    rest(world, &model, &model.members());
+}
+
+/// Waits until these members work on all shards, and nothing has moved for a second.
+fn rest(world: &mut World, model: &Model, members: &[usize]) -> Vec<usize> {
+    let deadline = now() + 90 * SECOND;
+    loop {
+        let before = (model.spread_over(members), model.grants.get());
+        world.run_for(SECOND);
+        if before == (model.spread_over(members), model.grants.get())
+            && let Some(owners) = before.0
+        {
+            return owners;
+        }
+        assert!(now() < deadline, "the shards are not spread evenly over {members:?}");
+    }
+}
+
+fn join(world: &mut World, model: &Model, _: usize, _: &[usize]) {
+    let grants = model.grants.get();
+    model.wanted.iter().find(|wanted| !wanted.get()).expect("a free machine").set(true);
+    let members = model.members();
+    rest(world, model, &members);
+    assert_eq!(model.grants.get() - grants, model.count as usize / members.len(), "the newcomer's share");
+    mark("shards: join");
+}
+
+fn leave(world: &mut World, model: &Model, member: usize, before: &[usize]) {
+    model.wanted[member].set(false);
+    only_its_shards_move(world, model, member, before);
+    mark("shards: leave");
+}
+
+fn only_its_shards_move(world: &mut World, model: &Model, member: usize, before: &[usize]) {
+    let grants = model.grants.get();
+    let others = Vec::from_iter(model.members().into_iter().filter(|other| *other != member));
+    rest(world, model, &others);
+    assert_eq!(model.grants.get() - grants, before.iter().filter(|owner| **owner == member).count());
+}
+
+fn restart(world: &mut World, model: &Model, member: usize, before: &[usize]) {
+    world.inject(MACHINES[member], Fault::Crash, SECOND);
+    assert_eq!(rest(world, model, &model.members()), before);
+    mark("shards: restart");
+}
+
+fn die(world: &mut World, model: &Model, member: usize, before: &[usize]) {
+    world.inject(MACHINES[member], Fault::Crash, 2 * GRACE + 5 * SECOND);
+    only_its_shards_move(world, model, member, before);
+    mark("shards: death");
+}
+
+/// The session ends, and the grace period does not.
+fn freeze_briefly(world: &mut World, model: &Model, member: usize, before: &[usize]) {
+    world.inject(MACHINES[member], Fault::Pause, 8 * SECOND);
+    world.run_for(9 * SECOND);
+    assert_eq!(rest(world, model, &model.members()), before);
+    mark("shards: short freeze");
+}
+
+fn freeze_long(world: &mut World, model: &Model, member: usize, before: &[usize]) {
+    world.inject(MACHINES[member], Fault::Pause, 2 * GRACE + 5 * SECOND);
+    only_its_shards_move(world, model, member, before);
+    mark("shards: long freeze");
+}
+
+/// Is a member while the scenario wants that.
+async fn program(process: Process, model: &Model, recovers: bool) -> Result {
+    let machine = MACHINES.iter().position(|name| *name == process.name()).expect("a machine");
+    let client = if recovers { process.client().recover() } else { process.client() };
+    let atomix = client.connect(process.servers()).await?;
+    let shards = atomix.shards::<usize>("/shards", model.count).await?;
+    let progress = atomix.map::<String, u64>("/progress").await?;
+    let until_wanted = async |is_wanted| {
+        while model.wanted[machine].get() != is_wanted {
+            sleep(SECOND / 4).await;
+        }
+        Departure::HandOver
+    };
+    loop {
+        until_wanted(true).await;
+        let member = shards.member(MACHINES[machine], &machine).grace(GRACE).stop_timeout(SECOND / 2);
+        let handler = async |shard| work(process, model, machine, &progress, &shard).await;
+        let ended = member.run_until(until_wanted(false), handler).await;
+        assert!(ended.is_ok() || !recovers, "a member that recovers has ended: {ended:?}");
+        ended?;
+    }
+}
+
+/// Works on a shard. Some handlers take longer to stop than they may.
+async fn work(
+    process: Process,
+    model: &Model,
+    machine: usize,
+    progress: &DistributedMap<String, u64>,
+    shard: &Shard,
+) -> HandlerResult {
+    let former = model.begin(machine, shard);
+    let _reliance = Reliance(model, shard);
+    let key = shard.id().to_string();
+    if let Some(former) = former {
+        assert!(progress.fenced(&former).put(&key, &0).await.is_err(), "a former token of {shard:?} passes");
+        mark("shards: former token refused");
+    }
+    progress.fenced(shard).put(&key, &shard.token().into()).await?;
+    while !shard.is_stopping() {
+        model.relies(shard);
+        let _ = timeout(SECOND, shard.stopping()).await;
+    }
+    sleep(Duration::from_millis(process.random(0..700))).await;
+    model.relies(shard);
+    Ok(())
+}
