@@ -62,7 +62,7 @@ pub(super) fn openings() -> Table {
         DistributedBarrier { calls open: DistributedBarrier::open(&atomix.session().await?, &x.path, 1).await?; }
         DistributedCountDownLatch { calls open: DistributedCountDownLatch::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedLeaderElection { calls open: DistributedLeaderElection::open(&atomix.session().await?, &x.path).await?; }
-        DistributedShards { calls open: atomix::DistributedShards::<Item>::open(&atomix.session().await?, &lasting(x), 1).await?; }
+        DistributedShards { calls open: DistributedShards::<Item>::open(&atomix.session().await?, &lasting(x), 1).await?; }
         DistributedMembershipGroup { calls open: DistributedMembershipGroup::<Item>::open(&atomix.session().await?, &x.path).await?; }
         DistributedTopic { calls open: DistributedTopic::<Item>::open(&atomix.session().await?, &x.path).await?; }
         DistributedPermissions { calls open: DistributedPermissions::open(&atomix.session().await?).await?; }
