@@ -87,7 +87,15 @@ impl Writer<'_> {
                     " An `Err` refuses the transaction.",
                 )
             }
-            None => (reply, quote!(effect(#label, &__command)), ""),
+            None => {
+                // An alias can hide a `Result`.
+                let explain = quote!({
+                    #[allow(unused_imports, reason = "only a type that is no `Result` needs it")]
+                    use #atomix::generated::NoResult as _;
+                    #atomix::generated::Refusable::<#reply>::EXPLAIN
+                });
+                (reply, quote!(any_effect(#label, &__command, #explain)), "")
+            }
         };
         let docs = format!("Adds the command `{label}` as an effect.{refusal}");
         let is_bool = list::text(quote!(#reply)) == "bool";

@@ -48,3 +48,24 @@ pub trait LacksDisplay<E: Serialize> {
 }
 
 impl<E: Serialize> LacksDisplay<E> for Explanation<E> {}
+
+/// Finds out whether the concrete type `T` is a `Result`, also behind an alias. The inherent constant hides
+/// that of [`NoResult`] where it applies.
+#[derive(Debug)]
+pub struct Refusable<T>(PhantomData<T>);
+
+impl<T, E: Serialize> Refusable<Result<T, E>> {
+    /// Returns the error as JSON.
+    pub const EXPLAIN: Option<ExplainReply<Result<T, E>>> = Some(|reply| reply.err().map(describe));
+}
+
+/// The [`Refusable`] of all other types.
+pub trait NoResult<T> {
+    /// No reply of this type refuses a transaction.
+    const EXPLAIN: Option<ExplainReply<T>> = None;
+}
+
+impl<T> NoResult<T> for Refusable<T> {}
+
+/// Returns the text of a reply that is an error.
+pub type ExplainReply<T> = fn(T) -> Option<String>;

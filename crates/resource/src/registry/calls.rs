@@ -9,7 +9,7 @@ use super::journal::{Call, Command, Journal, Record};
 use super::machine::{Machine, unshared};
 use super::state::State;
 use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, is_guarded, reason};
-use crate::state::context::{Context, Work};
+use crate::state::context::{Context, Work, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::tape::Tape;
 
@@ -137,7 +137,7 @@ impl State {
         let allows_oversize = entry.level(OVERSIZE) > 0;
         let tape = Tape::default();
         let own = OwnCall { revision, allows_oversize, tape: &tape };
-        match guarded(|| self.call(entry, resource, Some(&own), change)) {
+        match with_query_revision(revision, || guarded(|| self.call(entry, resource, Some(&own), change))) {
             Ok(returned) => {
                 if allows_oversize {
                     entry.empty_oversized_events(&savepoint);

@@ -16,7 +16,7 @@ use super::machine::{AnyMachine, Machine, unshared};
 use super::stopped::{Notification, guarded};
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
-use crate::state::context::{Caller, CommandContext, Context, Work};
+use crate::state::context::{Caller, CommandContext, Context, Work, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::tape::{Answers, Tape};
 
@@ -135,7 +135,7 @@ impl Record {
             has_granted: &mut false,
             checked: None,
         };
-        self.call.repeat(machine, context) && tape.is_at_end()
+        with_query_revision(self.revision, || self.call.repeat(machine, context)) && tape.is_at_end()
     }
 }
 

@@ -34,9 +34,8 @@ use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
-    Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, LEADERSHIPS,
-    QueryContext as EntryQueryContext, ResourceParticipants, RestoreError, Sizes, Slice, SnapshotSource,
-    StateMachine, TimerId, Traced,
+    Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext,
+    ResourceParticipants, RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
@@ -207,8 +206,8 @@ impl Registry {
     /// Returns whether a name has a level, but is no kind and has no command. Its opening would stop all servers,
     /// as if they lacked a kind (M2).
     fn is_only_a_level(&self, name: &str) -> bool {
-        let is_level = [CLIENTS, DIGESTS, EVENT_ROOM, LEADERSHIPS, OVERSIZE].contains(&name)
-            || name.ends_with(&revision_of(""));
+        let has_command = [wire::LEVEL, unwritten::LEVEL, REVOCATIONS, transactions::LEVEL].contains(&name);
+        let is_level = (name.starts_with('(') && !has_command) || name.ends_with(&revision_of(""));
         is_level && !self.kinds.contains_key(name)
     }
 

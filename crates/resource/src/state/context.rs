@@ -403,10 +403,17 @@ thread_local! {
     static QUERY_REVISION: Cell<u16> = const { Cell::new(u16::MAX) };
 }
 
-/// Answers a query with this revision in its context. `answer` must not panic.
-pub(crate) fn with_query_revision<T>(revision: u16, answer: impl FnOnce() -> T) -> T {
-    let outer = QUERY_REVISION.replace(revision);
-    let result = answer();
-    QUERY_REVISION.set(outer);
-    result
+/// Calls code of a resource with this revision in each [`QueryContext`]. A command may build one too, to reuse
+/// a query.
+pub(crate) fn with_query_revision<T>(revision: u16, call: impl FnOnce() -> T) -> T {
+    struct Outer(u16);
+
+    impl Drop for Outer {
+        fn drop(&mut self) {
+            QUERY_REVISION.set(self.0);
+        }
+    }
+
+    let _outer = Outer(QUERY_REVISION.replace(revision));
+    call()
 }

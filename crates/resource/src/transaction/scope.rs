@@ -20,6 +20,7 @@ use crate::client::handle::Handle;
 use crate::encoding::{self, Encoding, EncodingError};
 use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, FencingToken};
+use crate::generated::ExplainReply;
 use crate::registry::machine::growth;
 use crate::registry::stopped::is_guarded;
 use crate::state::operation::{Answer, Apply, Operation, Operations};
@@ -225,8 +226,30 @@ impl<R: Resource> Scope<'_, R> {
     where
         R: Apply<O>,
     {
-        let result = Deferred::new(CodecOf::<R>::decode as Decode<O::Reply>);
-        self.add_effect(label.into(), self.encode(command), None, (Vec::new(), no_reason()), &result);
+        self.any_effect(label, command, None)
+    }
+
+    /// As [`Scope::effect`]. With `explain`, the reply is a `Result` whose `Err` refuses the transaction.
+    #[doc(hidden)]
+    pub fn any_effect<O: Operation<Reply: 'static>>(
+        &self,
+        label: impl Into<Label>,
+        command: &O,
+        explain: Option<ExplainReply<O::Reply>>,
+    ) -> Deferred<O::Reply>
+    where
+        R: Apply<O>,
+    {
+        let decode: Decode<O::Reply> = CodecOf::<R>::decode;
+        let result = Deferred::new(decode);
+        let success = oks::<R>(explain.is_some().into());
+        let explain = move |reply: &[u8]| {
+            explain
+                .zip(decode(reply).ok())
+                .and_then(|(explain, reply)| explain(reply))
+                .unwrap_or_else(unreadable)
+        };
+        self.add_effect(label.into(), self.encode(command), None, (success, Box::new(explain)), &result);
         result
     }
 
@@ -402,10 +425,6 @@ fn error_in<E: DeserializeOwned + Display>(reply: &[u8]) -> String {
 
 fn unreadable() -> String {
     "its reason can't be read".into()
-}
-
-fn no_reason() -> Explain {
-    Box::new(|_| unreadable())
 }
 
 /// Returns an error as JSON, for [`Scope::try_effect`].

@@ -136,3 +136,37 @@ fn an_own_lock_fences_an_own_resource() {
         assert_eq!(ready(txn.commit()).is_ok(), is_held, "{token:?}");
     }
 }
+
+/// Hides its `Result` behind an alias, and reuses a query in a command.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Purse(u8);
+
+type Paid = Result<u8, String>;
+
+#[resource(kind = "test/purse", handle = pub(crate) DistributedPurse, revision = 3)]
+impl Purse {
+    #[command(1, repeatable)]
+    fn pay(&mut self, amount: u8) -> Paid {
+        self.0 = self.0.checked_add(amount).ok_or("too much")?;
+        Ok(self.0)
+    }
+
+    #[command(2)]
+    fn revision_of_a_query(&mut self, cx: &mut CommandContext<'_>) -> u16 {
+        let Caller { session, instance, .. } = cx.caller();
+        QueryContext { index: cx.index(), time: cx.time(), session, instance }.revision()
+    }
+}
+
+#[test]
+fn an_error_behind_an_alias_refuses_and_a_reused_query_has_the_agreed_revision() {
+    let session = Loopback::new(Registry::new().with::<Purse>()).session();
+    let purse = ready(DistributedPurse::open(&session, "/purse")).unwrap();
+    let txn = Transaction::new();
+    purse.within(&txn).pay(200);
+    purse.within(&txn).pay(200);
+    let error = ready(txn.commit()).unwrap_err().to_string();
+    assert_eq!(error, "not done: part 2 (`pay` at /purse) was refused: \"too much\"");
+    assert_eq!(ready(purse.pay(1)), Ok(Ok(1)));
+    assert_eq!(ready(purse.revision_of_a_query()), Ok(3));
+}
