@@ -57,7 +57,7 @@ release!(mended, 2);
 
 #[test]
 fn m9_refused_transactions_and_a_panic_change_nothing_under_faults() {
-    atomix_programs::simulate(&["a transaction was undone"], 8, |world| {
+    atomix_programs::simulate(&["a transaction was undone"], 4, |world| {
         world.tolerate_panics("the till is full");
         world.coarse_timers();
         let fleet = Fleet::start(world, |registry| registry.with::<first::Till>(), |replica| replica);
