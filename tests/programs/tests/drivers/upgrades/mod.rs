@@ -5,7 +5,7 @@ mod limiter;
 mod panics;
 
 use atomix::admin::{Change, ManageAction, manage_over};
-use atomix::{ReplicaBuilder, ResourceError};
+use atomix::{ReplicaBuilder, ResourceError, Resumed};
 use atomix_sim::{Fault, Simulation, World, mark};
 use tokio::time::sleep;
 
@@ -208,7 +208,7 @@ fn m10_after_an_unguarded_change_the_error_names_the_upgrade() {
         let fleet = Fleet::start(world, FIRST, |replica| many_snapshots(replica).log_tail_bytes(1 << 20));
         let stopped = std::rc::Rc::new(std::cell::OnceCell::new());
         let seen = stopped.clone();
-        world.processes(["alice"], async move |process| {
+        world.processes(["carol"], async move |process| {
             let limiter: first::DistributedLimiter = process.atomix().await?.get("/limiter").await?;
             loop {
                 if let Err(ResourceError::Stopped(reason)) = limiter.take(0).await {
@@ -226,6 +226,16 @@ fn m10_after_an_unguarded_change_the_error_names_the_upgrade() {
         let reason = stopped.get().expect("the resource has stopped");
         assert!(reason.contains("since an upgrade") && reason.contains("cx.revision()"), "{reason}");
         assert!(!reason.contains("HashMap"), "{reason}");
+
+        // The remedy that the error names works.
+        world.run_for(3 * SECOND);
+        upgrade(world, &fleet, &SERVERS);
+        let resumed = world.complete("operator", 30 * SECOND, async |process| {
+            Ok(process.atomix().await?.resume("/limiter").await?)
+        });
+        assert_eq!(resumed, Resumed::Resumed);
+        load(world);
+        assert_counts(world);
     });
     for run in runs {
         let timeline: Vec<_> = run.timeline.iter().map(ToString::to_string).collect();
