@@ -14,7 +14,7 @@ use crate::operations::{backup, cert, doctor, log, member, permit, session, stat
 use crate::output::stderr;
 use crate::process::{cluster, job, signals};
 use crate::resources::{
-    coordination, group, holders, list, management, map, queue, set, tasks, topic, variable,
+    coordination, group, holders, list, management, map, queue, set, tasks, topic, txn, variable,
 };
 use crate::server::{config, dev, serve};
 
@@ -128,6 +128,7 @@ async fn execute(
         Command::Value(args) => variable::run_value(args).await?,
         Command::Long(args) => variable::run_long(args).await?,
         Command::Ids(args) => variable::run_ids(args).await?,
+        Command::Txn(args) => return txn::run(args).await,
         Command::Queue(args) => queue::run(args).await?,
         Command::Tasks(args) => return tasks::run(args).await,
         Command::Lock(args) => return coordination::run_lock(args).await,

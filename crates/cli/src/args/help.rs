@@ -5,7 +5,7 @@ use std::fmt::Write;
 /// The headings, and the commands under each. A command's text is its comment in [`super::Command`].
 const GROUPS: &[(&str, &[&str])] = &[
     ("Trying it out", &["demo", "dev"]),
-    ("Data", &["map", "set", "multimap", "value", "long", "ids"]),
+    ("Data", &["map", "set", "multimap", "value", "long", "ids", "txn"]),
     ("Coordination", &["lock", "election", "shards", "group", "semaphore", "barrier", "latch", "revoke"]),
     ("Tasks and messages", &["tasks", "queue", "topic"]),
     ("Resources of any kind", &["list", "holders", "exists", "delete", "resume"]),

@@ -14,7 +14,8 @@ mod session;
 mod shards;
 pub(crate) mod sources;
 mod tasks;
-mod values;
+mod txn;
+pub(crate) mod values;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use clap::{Args, CommandFactory, Parser};
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, list::*, log::*, member::*, revocation::*, serve::*,
-    session::*, shards::*, tasks::*,
+    session::*, shards::*, tasks::*, txn::*,
 };
 
 const EXAMPLES: &str = "\
@@ -46,7 +47,7 @@ Examples:
 Exit codes:
   0 done · 1 refused · 2 usage · 3 unreachable · 4 outcome unknown · 5 lock or membership lost
   6 data directory foreign, unwritable, in use or corrupt, or its disk failed · 7 duplicate identity
-  8 and 9 `doctor` has a warning, or a critical finding · 130 interrupted
+  8 and 9 `doctor` has a warning, or a critical finding · 10 a condition of `txn` does not hold · 130 interrupted
   Commands that run a program exit with the code of the program, or with 128 and the signal that ended it.";
 
 /// Returns the parser of the command line.
@@ -91,6 +92,8 @@ Exits with 0 only if every check held.")]
     /// Prints unique numbers
     #[command(subcommand)]
     Ids(Ids),
+    /// Checks, reads and changes several resources at once, or changes nothing
+    Txn(Txn),
     /// Adds, removes or watches items of a queue
     #[command(subcommand)]
     Queue(Queue),

@@ -32,7 +32,7 @@ pub(super) fn addresses(text: &str) -> Result<String, String> {
 }
 
 /// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let units = "ms, s, m, h or d";
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());

@@ -13,7 +13,12 @@ static IS_EXPECTED: AtomicBool = AtomicBool::new(false);
 
 /// Records whether the command of this process changes something.
 pub(crate) fn expect_of(command: &Command) {
-    IS_EXPECTED.store(changes(command), Ordering::Relaxed);
+    expect(changes(command));
+}
+
+/// Corrects that record, for a command whose input decides it.
+pub(crate) fn expect(is_change: bool) {
+    IS_EXPECTED.store(is_change, Ordering::Relaxed);
 }
 
 /// Returns whether the command of this process changes something.
@@ -46,6 +51,7 @@ fn changes(command: &Command) -> bool {
         Command::Session(session) => !matches!(session, Session::List { .. } | Session::Show { .. }),
         Command::Barrier(barrier) => !matches!(barrier, Barrier::Status(_)),
         Command::Ids(_)
+        | Command::Txn(_)
         | Command::Delete { .. }
         | Command::Revoke(_)
         | Command::Resume(_)

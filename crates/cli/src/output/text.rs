@@ -18,7 +18,7 @@ use crate::exit::{Result, bail, failure, print};
 const STANDARD_INPUT: &str = "-";
 
 /// Most bytes of JSON that are read. Indented JSON is much longer than its encoded value.
-const JSON_BYTES: usize = 16 * limits::COMMAND_BYTES;
+pub(crate) const JSON_BYTES: usize = 16 * limits::COMMAND_BYTES;
 
 /// Characters that a long message keeps of its beginning.
 const MESSAGE_HEAD: usize = 1_500;
@@ -151,7 +151,7 @@ pub(crate) fn raw(value: &Any) -> Result<&[u8]> {
 }
 
 /// Returns a key that an object has twice.
-fn repeated_key(value: &Any) -> Option<&str> {
+pub(crate) fn repeated_key(value: &Any) -> Option<&str> {
     match value {
         Any::List(elements) => elements.iter().find_map(repeated_key),
         Any::Map(entries) => {
@@ -166,7 +166,7 @@ fn repeated_key(value: &Any) -> Option<&str> {
 }
 
 /// Returns an integer outside of quotes that fits neither an `i64` nor a `u64`.
-fn too_long_integer(json: &str) -> Option<&str> {
+pub(crate) fn too_long_integer(json: &str) -> Option<&str> {
     let mut is_quoted = false;
     let mut before = ' ';
     let outside = json.split(|character: char| {

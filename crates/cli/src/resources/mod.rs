@@ -12,4 +12,5 @@ pub(crate) mod set;
 pub(crate) mod shards;
 pub(crate) mod tasks;
 pub(crate) mod topic;
+pub(crate) mod txn;
 pub(crate) mod variable;

@@ -95,6 +95,27 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
 }
 
 #[tokio::test]
+async fn a_denial_of_a_transaction_names_its_part() {
+    let (shell, _, _server) = managed("").await;
+    shell.out("permit add app read /prices").await;
+    shell.out("map put /prices/fruit apple 3").await;
+    let run = async |checked: &str, written: &str| {
+        let absent = json!({ "op": "map absent", "path": checked, "key": "pear" });
+        let put = |path| json!({ "op": "map put", "path": path, "key": "k", "value": 1 });
+        shell.write("t", json!({ "if": [absent], "then": [put("/app/m"), put(written)] }).to_string());
+        shell.run("txn --file t --token-file app").await
+    };
+    let remedy = "atomix permit add app write /prices/fruit";
+    run("/prices/fruit", "/prices/fruit").await.check(1, &["then[1] (map put /prices/fruit)", remedy]);
+    run("/secrets", "/app/n")
+        .await
+        .check(1, &["if[0] (map absent /secrets)", "the right `read` at /secrets"]);
+    run("/prices/nuts", "/app/n").await.check(1, &["if[0]", "/prices/nuts does not exist yet"]);
+    shell.run("map get /app/m k").await.check(1, &["no key"]);
+    run("/prices/fruit", "/app/n").await.check(0, &[]);
+}
+
+#[tokio::test]
 async fn running_commands_end_when_they_lose_their_rights() {
     let (shell, _, _server) = managed("").await;
     shell.write("job", "echo started; exec cat");

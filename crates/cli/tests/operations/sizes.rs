@@ -20,6 +20,9 @@ async fn the_largest_resource_is_found_and_removed_at_the_quota() {
     }
     shell.run("map put /m c v").await.check(1, &["max-state-bytes", "atomix list --sort bytes"]);
     shell.out("lock run /lock -- true").await;
+    let remove = r#"{"op":"map remove","path":"/m","key":"c"}"#;
+    shell.write("t", format!(r#"{{"then":[{remove},{{"op":"map put","path":"/m","key":"c","value":1}}]}}"#));
+    shell.run("txn --file t").await.check(1, &["then[1] (map put /m)", "max-state-bytes"]);
 
     let all = shell.json("list --sort bytes --limit 2 --json").await;
     for (listed, path, entries) in [(&all[0], "/m", 2), (&all[1], "/jobs", 1)] {

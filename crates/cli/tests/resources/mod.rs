@@ -12,5 +12,6 @@ mod shards;
 mod shared_grants;
 mod tasks;
 mod topic;
+mod txn;
 mod watch;
 mod workers;

@@ -44,7 +44,7 @@ pub(crate) struct Submission {
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) priority: Option<i8>,
     /// Do not add the task while another one with this key waits or is in hand
-    #[arg(long, value_parser = key)]
+    #[arg(long, value_parser = task_key)]
     pub(crate) key: Option<String>,
 }
 
@@ -108,7 +108,7 @@ fn backoff(text: &str) -> Result<(Duration, Duration), String> {
     }
 }
 
-fn key(text: &str) -> Result<String, String> {
+pub(crate) fn task_key(text: &str) -> Result<String, String> {
     match text.len() {
         // An unset variable of a script would give all its tasks the same key.
         0 => Err("it is empty".into()),

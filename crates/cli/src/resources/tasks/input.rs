@@ -13,7 +13,7 @@ use crate::exit::{Result, bail, failure};
 const FILE_BYTES: u64 = 256 << 20;
 
 /// Reads a text from a file, or from standard input if the file is `-`.
-pub(super) fn read(file: &Path) -> Result<String> {
+pub(crate) fn read(file: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     let mut read_all = |source: &mut dyn Read| source.take(FILE_BYTES + 1).read_to_end(&mut bytes);
     let (length, source) = if file == Path::new("-") {

@@ -10,7 +10,7 @@
 //! | `schedule` | `schedule`, `schedules` and `forget-schedule` |
 
 pub(crate) mod forms;
-mod input;
+pub(crate) mod input;
 mod list;
 mod manage;
 mod schedule;

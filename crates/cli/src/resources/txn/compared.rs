@@ -1,0 +1,73 @@
+//! The equality of a stored value and one that a user has typed.
+
+use atomix::resource::encoding::Any;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::answer::integer;
+
+/// Up to this size, a float holds each integer.
+const EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+
+/// A value in a normal form. The library compares a stored value after decoding it as the handle's type. So
+/// with this type, values are equal if their JSON is: the order of fields does not count, and `1.0` is `1`.
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(transparent)]
+pub(super) struct Compared(Any);
+
+impl From<Any> for Compared {
+    fn from(value: Any) -> Self {
+        Compared(normal(value))
+    }
+}
+
+impl<'de> Deserialize<'de> for Compared {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Any::deserialize(deserializer).map(Compared::from)
+    }
+}
+
+fn normal(value: Any) -> Any {
+    match value {
+        Any::Some(_) => Any::Null,
+        // The user knows the digits that are printed, which differ from those of the widened float.
+        Any::F32(number) => normal(Any::F64(number.to_string().parse().unwrap_or(number.into()))),
+        Any::F64(number) if number.fract() == 0.0 && number.abs() <= EXACT => integer(number as i64),
+        Any::Bytes(bytes) => Any::List(bytes.iter().copied().map(integer).collect()),
+        Any::List(elements) => Any::List(elements.into_iter().map(normal).collect()),
+        Any::Map(entries) => {
+            let mut entries = Vec::from_iter(entries.into_iter().map(|(key, value)| match key {
+                Any::Text(name) => (name, value),
+                other => (other.to_string(), value),
+            }));
+            entries.sort_by(|(a, _), (b, _)| a.cmp(b));
+            Any::Map(entries.into_iter().map(|(name, value)| (Any::Text(name), normal(value))).collect())
+        }
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use atomix::resource::encoding::{decode_value, encode_value};
+
+    use super::*;
+
+    #[derive(Serialize)]
+    struct Order {
+        weight: f32,
+        price: f64,
+        items: BTreeMap<u8, Option<()>>,
+    }
+
+    #[test]
+    fn a_value_of_a_program_equals_its_json_in_any_order() {
+        let order = Order { weight: 0.1, price: 3.0, items: [(7, Some(()))].into() };
+        let stored: Compared = decode_value(&encode_value(&order).unwrap()).unwrap();
+        let typed = |json| serde_json::from_str::<Compared>(json).unwrap();
+        assert_eq!(stored, typed(r#"{"items": {"7": null}, "price": 3, "weight": 0.1}"#));
+        assert_ne!(stored, typed(r#"{"items": {"7": null}, "price": "3", "weight": 0.1}"#));
+        assert_ne!(stored, typed(r#"{"items": {"7": null}, "price": 3.5, "weight": 0.1}"#));
+    }
+}

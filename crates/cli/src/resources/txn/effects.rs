@@ -1,0 +1,146 @@
+//! The operations of the list `then`.
+
+use std::time::Duration;
+
+use atomix::collections::queue::{Submitted, TaskOptions};
+use atomix::resource::encoding::Any;
+use atomix::{Deferred, Index, Transaction, TransactionError};
+
+use super::answer::{Answer, integer};
+use super::fields::{Fields, Parsed};
+use super::handles::{Handles, Kind};
+use super::plan::{Operation, op};
+use crate::args::task_key;
+
+type Ttl = Option<Duration>;
+
+/// Returns the result of an effect, after the commit.
+pub(super) type Later = Box<dyn Fn() -> Result<Answer, TransactionError>>;
+
+pub(super) enum Effect {
+    MapPut(Any, Any, Ttl),
+    MapRemove(Any),
+    MapClear,
+    SetAdd(Any, Ttl),
+    SetRemove(Any),
+    SetClear,
+    MultiMapPut(Any, Any, Ttl),
+    MultiMapRemove(Any, Any),
+    MultiMapClear,
+    ValueSet(Any, Ttl),
+    ValueClear,
+    LongSet(i64),
+    LongAdd(i64),
+    QueuePush(Any),
+    QueuePop,
+    Publish(Any),
+    Submit(Any, TaskOptions),
+    CancelById(Index),
+    CancelByKey(String),
+}
+
+use Effect::*;
+
+pub(super) const EFFECTS: &[Operation<Effect>] = &[
+    op("map put", Kind::Map, &["key", "value", "ttl"], |part| {
+        Ok(MapPut(part.key()?, part.value()?, part.ttl()?))
+    }),
+    op("map remove", Kind::Map, &["key"], |part| part.key().map(MapRemove)),
+    op("map clear", Kind::Map, &[], |_| Ok(MapClear)),
+    op("set add", Kind::Set, &["value", "ttl"], |part| Ok(SetAdd(part.value()?, part.ttl()?))),
+    op("set remove", Kind::Set, &["value"], |part| part.value().map(SetRemove)),
+    op("set clear", Kind::Set, &[], |_| Ok(SetClear)),
+    op("multimap put", Kind::MultiMap, &["key", "value", "ttl"], |part| {
+        Ok(MultiMapPut(part.key()?, part.value()?, part.ttl()?))
+    }),
+    op("multimap remove", Kind::MultiMap, &["key", "value"], |part| {
+        Ok(MultiMapRemove(part.key()?, part.value()?))
+    }),
+    op("multimap clear", Kind::MultiMap, &[], |_| Ok(MultiMapClear)),
+    op("value set", Kind::Value, &["value", "ttl"], |part| Ok(ValueSet(part.value()?, part.ttl()?))),
+    op("value clear", Kind::Value, &[], |_| Ok(ValueClear)),
+    op("long set", Kind::Long, &["value"], |part| part.number().map(LongSet)),
+    op("long add", Kind::Long, &["value"], |part| part.number().map(LongAdd)),
+    op("queue push", Kind::Queue, &["value"], |part| part.value().map(QueuePush)),
+    op("queue pop", Kind::Queue, &[], |_| Ok(QueuePop)),
+    op("topic publish", Kind::Topic, &["value"], |part| part.value().map(Publish)),
+    op("tasks submit", Kind::Tasks, &["value", "delay", "priority", "key"], submit),
+    op("tasks cancel", Kind::Tasks, &["id", "key"], cancel),
+];
+
+fn submit(part: &Fields<'_>) -> Parsed<Effect> {
+    let delay = part.optional("delay", Fields::duration)?;
+    let priority = part.optional("priority", |part, name| part.integer(name, i8::MIN..=i8::MAX))?;
+    let mut options = TaskOptions::new().delay(delay.unwrap_or_default()).priority(priority.unwrap_or(0));
+    if part.has("key") {
+        options = options.key(key_of_task(part)?);
+    }
+    Ok(Submit(part.value()?, options))
+}
+
+fn cancel(part: &Fields<'_>) -> Parsed<Effect> {
+    match (part.has("id"), part.has("key")) {
+        (true, false) => part.index("id").map(CancelById),
+        (false, true) => key_of_task(part).map(CancelByKey),
+        _ => Err("name the task with either \"id\" or \"key\"".into()),
+    }
+}
+
+fn key_of_task(part: &Fields<'_>) -> Parsed<String> {
+    task_key(part.text("key")?).map_err(|problem| format!("\"key\": {problem}"))
+}
+
+impl Effect {
+    /// Adds exactly one part to a transaction.
+    pub(super) fn add(&self, handles: &Handles, path: &str, txn: &Transaction) -> Later {
+        let map = || handles.maps[path].within(txn);
+        let set = || handles.sets[path].within(txn);
+        let multimap = || &handles.multimaps[path];
+        let variable = || handles.values[path].within(txn);
+        let long = || handles.longs[path].within(txn);
+        let queue = || handles.queues[path].within(txn);
+        let tasks = || handles.tasks[path].within(txn);
+        match self {
+            MapPut(key, value, None) => _ = map().put(key, value),
+            MapPut(key, value, Some(ttl)) => _ = map().put_for(key, value, *ttl),
+            MapRemove(key) => _ = map().remove(key),
+            MapClear => _ = map().clear(),
+            SetAdd(value, None) => _ = set().add(value),
+            SetAdd(value, Some(ttl)) => _ = handles.sets[path].with_ttl(*ttl).within(txn).add(value),
+            SetRemove(value) => _ = set().remove(value),
+            SetClear => _ = set().clear(),
+            MultiMapPut(key, value, None) => _ = multimap().within(txn).put(key, value),
+            MultiMapPut(key, value, Some(ttl)) => _ = multimap().with_ttl(*ttl).within(txn).put(key, value),
+            MultiMapRemove(key, value) => _ = multimap().within(txn).remove(key, value),
+            MultiMapClear => _ = multimap().within(txn).clear(),
+            ValueSet(value, None) => _ = variable().set(value),
+            ValueSet(value, Some(ttl)) => _ = variable().set_for(value, *ttl),
+            ValueClear => _ = variable().clear(),
+            LongSet(number) => _ = long().set(*number),
+            QueuePush(item) => _ = queue().push(item),
+            LongAdd(delta) => return later(long().add(*delta), |sum| Answer::value(integer(sum))),
+            QueuePop => return later(queue().pop(), Answer::item),
+            Publish(message) => return later(handles.topics[path].within(txn).publish(message), published),
+            Submit(task, options) => return later(tasks().submit_with(task, options.clone()), submitted),
+            CancelById(id) => return later(tasks().cancel(*id), cancelled),
+            CancelByKey(key) => return later(tasks().cancel_by_key(key), cancelled),
+        }
+        Box::new(|| Ok(Answer::Nothing))
+    }
+}
+
+fn later<T: 'static>(result: Deferred<T>, answer: fn(T) -> Answer) -> Later {
+    Box::new(move || result.get().map(answer))
+}
+
+fn published(subscriptions: u64) -> Answer {
+    Answer::One(vec![("subscriptions", integer(subscriptions))])
+}
+
+fn submitted(task: Submitted) -> Answer {
+    Answer::One(vec![("id", integer(task.id.0)), ("added", Any::Bool(task.is_new))])
+}
+
+fn cancelled(is_removed: bool) -> Answer {
+    Answer::One(vec![("removed", Any::Bool(is_removed))])
+}

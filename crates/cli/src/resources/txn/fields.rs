@@ -1,0 +1,120 @@
+//! The fields of one part, and their types.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::time::Duration;
+
+use atomix::resource::encoding::Any;
+use atomix::{Index, Version};
+
+use crate::args::values::duration;
+use crate::output::text::excerpt;
+
+/// Most slips of the finger between a misspelled name and the one that a message proposes.
+const SLIPS: usize = 2;
+
+/// The error has cause and remedy.
+pub(super) type Parsed<T> = Result<T, String>;
+
+/// Returns the fields of a JSON object, in their order and with repetitions.
+pub(super) fn object(json: &Any) -> Option<Vec<(&str, &Any)>> {
+    let Any::Map(entries) = json else { return None };
+    let mut fields = Vec::new();
+    for (name, value) in entries {
+        let Any::Text(name) = name else { return None };
+        fields.push((name.as_str(), value));
+    }
+    Some(fields)
+}
+
+/// Returns the end of the message for a name that is none of the known ones.
+pub(super) fn unknown(noun: &str, name: &str, known: &[&str]) -> String {
+    let name = excerpt(name);
+    let slips = |known: &str| strsim::damerau_levenshtein(&name.to_lowercase(), known);
+    let nearest = known.iter().min_by_key(|known| slips(known));
+    match nearest.filter(|nearest| slips(nearest) <= SLIPS.min(nearest.len() / 2)) {
+        Some(nearest) => format!("no {noun} \"{name}\": did you mean \"{nearest}\"?"),
+        None => format!("no {noun} \"{name}\": choose from \"{}\"", known.join("\", \"")),
+    }
+}
+
+pub(super) struct Fields<'a>(pub(super) Vec<(&'a str, &'a Any)>);
+
+impl Fields<'_> {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.get(name).is_ok()
+    }
+
+    /// Parses a field, unless it is left out.
+    pub(super) fn optional<'s, T>(
+        &'s self,
+        name: &str,
+        parse: impl FnOnce(&'s Self, &str) -> Parsed<T>,
+    ) -> Parsed<Option<T>> {
+        self.has(name).then(|| parse(self, name)).transpose()
+    }
+
+    pub(super) fn key(&self) -> Parsed<Any> {
+        self.get("key").cloned()
+    }
+
+    pub(super) fn value(&self) -> Parsed<Any> {
+        self.get("value").cloned()
+    }
+
+    /// Returns the value of a `long`.
+    pub(super) fn number(&self) -> Parsed<i64> {
+        self.integer("value", i64::MIN..=i64::MAX)
+    }
+
+    pub(super) fn ttl(&self) -> Parsed<Option<Duration>> {
+        self.optional("ttl", Self::duration)
+    }
+
+    pub(super) fn version(&self) -> Parsed<Version> {
+        match self.index("version")? {
+            Index::ZERO => Err("no write has the version 0: use \"map absent\" or \"value absent\"".into()),
+            index => Ok(index.into()),
+        }
+    }
+
+    pub(super) fn index(&self, name: &str) -> Parsed<Index> {
+        self.integer(name, 0..=u64::MAX).map(Index)
+    }
+
+    pub(super) fn text(&self, name: &str) -> Parsed<&str> {
+        match self.get(name)? {
+            Any::Text(text) => Ok(text),
+            other => Err(wrong(name, other, "text in double quotes")),
+        }
+    }
+
+    pub(super) fn duration(&self, name: &str) -> Parsed<Duration> {
+        duration(&excerpt(&self.literal(name)?)).map_err(|problem| format!("\"{name}\": {problem}"))
+    }
+
+    /// Takes digits in quotes too, because that is how scripts pass their variables.
+    pub(super) fn integer<T: FromStr + Display>(&self, name: &str, range: RangeInclusive<T>) -> Parsed<T> {
+        let json = self.get(name)?;
+        let wanted = || format!("a whole number from {} to {}", range.start(), range.end());
+        self.literal(name)?.trim().parse().map_err(|_| wrong(name, json, &wanted()))
+    }
+
+    /// Returns a field as the user has typed it, without the quotes of a text.
+    fn literal(&self, name: &str) -> Parsed<String> {
+        Ok(match self.get(name)? {
+            Any::Text(text) => text.clone(),
+            other => other.to_string(),
+        })
+    }
+
+    fn get(&self, name: &str) -> Parsed<&Any> {
+        let found = self.0.iter().find(|(field, _)| *field == name);
+        found.map(|(_, json)| *json).ok_or_else(|| format!("the field \"{name}\" is missing: add it"))
+    }
+}
+
+fn wrong(name: &str, json: &Any, wanted: &str) -> String {
+    format!("\"{name}\" is {}: write {wanted}", excerpt(&json.to_string()))
+}

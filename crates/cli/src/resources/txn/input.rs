@@ -1,0 +1,117 @@
+//! The JSON of a transaction, as people type it and as editors save it.
+
+use std::path::Path;
+
+use atomix::resource::encoding::Any;
+use serde_json::error::Category;
+
+use crate::exit::{Result, bail, failure};
+use crate::output::text::{JSON_BYTES, excerpt, too_long_integer};
+use crate::resources::tasks::input as text_file;
+
+/// Reads JSON from the argument, a file or standard input.
+pub(super) fn read(argument: Option<&str>, file: Option<&Path>) -> Result<Any> {
+    match argument {
+        Some(text) if text != "-" && !text.contains('{') && Path::new(text).is_file() => {
+            bail!(Usage, "the argument is the name of a file, not JSON: write --file {}", excerpt(text))
+        }
+        Some(text) if text != "-" => parse(text),
+        _ => parse(&text_file::read(file.unwrap_or(Path::new("-")))?),
+    }
+}
+
+pub(super) fn parse(text: &str) -> Result<Any> {
+    // DOS ends a file with Ctrl-Z.
+    let text = text.trim_start_matches('\u{feff}').trim_end_matches('\x1a');
+    if text.len() > JSON_BYTES {
+        bail!("not done: the transaction is too large; its keys and values may have 1 MiB: split it");
+    }
+    if text.trim().is_empty() {
+        bail!(
+            Usage,
+            "the transaction is empty: give its JSON as the argument, with --file, or on standard input"
+        );
+    }
+    let json = serde_json::from_str(text)
+        .map_err(|error| failure!(Usage, "the transaction is not JSON: {error}; {}", remedy(text, &error)))?;
+    // The parser would round such a number.
+    if let Some(integer) = too_long_integer(text) {
+        let line = 1 + text[..integer.as_ptr().addr() - text.as_ptr().addr()].matches('\n').count();
+        let integer = excerpt(integer);
+        bail!(
+            Usage,
+            "the integer {integer} in line {line} has more than 64 bits: use text, as in \"{integer}\""
+        );
+    }
+    Ok(json)
+}
+
+/// Returns the remedy for the usual causes of a syntax error.
+fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
+    let line = text.split('\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
+    // The column counts bytes.
+    let found = line[line.floor_char_boundary(error.column().saturating_sub(1))..].chars().next();
+    let cause = error.to_string();
+    match found {
+        _ if error.classify() == Category::Eof => "it ends too early: close each quote, [ and {",
+        _ if cause.starts_with("trailing comma") => "remove the comma before this bracket",
+        _ if cause.starts_with("invalid escape") => r"write a backslash in text as \\",
+        _ if cause.starts_with("control character") => {
+            r"close the quote, or write a line break as \n and a tab as \t"
+        }
+        _ if cause.contains("number") => "write a number as in 1234.5, or use text",
+        _ if cause.starts_with("recursion") => "nest the value less deeply",
+        Some('`') => "remove the lines with backticks around the JSON",
+        Some('N' | 'I') if line.contains("NaN") || line.contains("Infinity") => {
+            "JSON has only finite numbers: use text or null"
+        }
+        Some('/' | '#') => "JSON has no comments: remove this one",
+        Some('\'' | '‘' | '’' | '“' | '”' | '„') => {
+            "names and text need plain double quotes, as in \"ada\""
+        }
+        Some(space) if space.is_whitespace() && !space.is_ascii() => {
+            "replace this special space by a plain one"
+        }
+        _ if cause.starts_with("trailing characters") => {
+            "one call takes one transaction: remove what follows it"
+        }
+        _ if cause.starts_with("expected `,`") => "a comma or a bracket is missing before this place",
+        _ if !text.contains('"') => {
+            "names and text need double quotes; in a shell, put single quotes around the JSON"
+        }
+        _ => "names and text need double quotes, as in {\"key\": \"ada\"}",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exit::Exit;
+
+    #[test]
+    fn a_syntax_error_names_its_place_and_a_remedy() {
+        for (text, words) in [
+            (" \r\n", "is empty"),
+            ("{\"if\": [", "ends too early"),
+            ("{\"if\": [],\r\n}", "line 2 column 1; remove the comma"),
+            ("{\n// why\n\"if\": []}", "no comments"),
+            ("{'if': []}", "plain double quotes"),
+            ("{“if”: []}", "plain double quotes"),
+            ("{\u{a0}\"if\": []}", "special space"),
+            ("```json\n{}\n```", "backticks"),
+            ("{\"a\": NaN}", "finite numbers"),
+            ("{if: []}", "in a shell"),
+            ("{\"a\": True}", "double quotes"),
+            ("{\"a\": 1 \"b\": 2}", "a comma"),
+            ("{\"a\": \"C:\\data\"}", "backslash"),
+            ("{\"a\": \"b\nc\"}", "line break"),
+            ("{\"a\": 007}", "write a number"),
+            ("{\"a\": 1e999}", "write a number"),
+            ("{}\n{}", "one transaction"),
+            ("{\"a\":\n18446744073709551616}", "in line 2 has more than 64 bits"),
+        ] {
+            let failure = parse(text).unwrap_err();
+            assert!(failure.exit == Exit::Usage && failure.message.contains(words), "{text}: {failure}");
+        }
+    }
+}

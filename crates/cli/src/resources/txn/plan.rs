@@ -1,0 +1,244 @@
+//! The parts of a transaction, as the user has written them. Nothing in the JSON is ignored: a condition that
+//! is dropped would let the effects happen without it.
+
+use std::fmt;
+
+use atomix::resource::encoding::Any;
+use atomix::resource::full_path;
+use atomix::transaction::{MOST_PARTS, Part};
+
+use super::conditions::{CONDITIONS, Condition};
+use super::effects::{EFFECTS, Effect};
+use super::fields::{Fields, Parsed, object, unknown};
+use super::handles::Kind;
+use super::reads::{READS, Read};
+use crate::exit::{Exit, Failure, Result, bail};
+use crate::output::text::{excerpt, repeated_key};
+
+const IF: &str = "if";
+const READ: &str = "read";
+const THEN: &str = "then";
+
+/// What a part can have as its `op`.
+pub(super) struct Operation<T> {
+    name: &'static str,
+    kind: Kind,
+    /// Its fields beside `op` and `path`.
+    fields: &'static [&'static str],
+    parse: fn(&Fields<'_>) -> Parsed<T>,
+}
+
+/// Makes a row of a table of operations.
+pub(super) const fn op<T>(
+    name: &'static str,
+    kind: Kind,
+    fields: &'static [&'static str],
+    parse: fn(&Fields<'_>) -> Parsed<T>,
+) -> Operation<T> {
+    Operation { name, kind, fields, parse }
+}
+
+/// Where a part stands in the JSON, and which resource it uses.
+pub(super) struct Place {
+    /// Such as `if[1]`.
+    pub(super) name: String,
+    operation: &'static str,
+    pub(super) kind: Kind,
+    pub(super) path: String,
+}
+
+impl Place {
+    /// Names this part in a failure.
+    pub(super) fn blame(&self, failure: Failure) -> Failure {
+        Failure::new(failure.exit, format!("{self}: {failure}"))
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({} {})", self.name, self.operation, excerpt(&self.path))
+    }
+}
+
+pub(super) struct Plan {
+    pub(super) conditions: Vec<(Place, Condition)>,
+    pub(super) reads: Vec<(Place, Read)>,
+    pub(super) effects: Vec<(Place, Effect)>,
+}
+
+impl Plan {
+    pub(super) fn parse(json: &Any) -> Result<Self> {
+        let plan = Self::of_lists(json).map_err(|message| Failure::new(Exit::Usage, message))?;
+        if let Some(place) = plan.places().nth(MOST_PARTS) {
+            bail!("{place}: not done: a transaction has at most {MOST_PARTS} parts; split it");
+        }
+        Ok(plan)
+    }
+
+    fn of_lists(json: &Any) -> Parsed<Self> {
+        let lists = object(json).filter(|lists| !lists.is_empty()).ok_or(
+            "a transaction is an object with the lists \"if\", \"read\" or \"then\": see `atomix txn --help`",
+        )?;
+        for (position, (name, _)) in lists.iter().enumerate() {
+            if ![IF, READ, THEN].contains(name) {
+                return Err(format!("the transaction has {}", unknown("list", name, &[IF, READ, THEN])));
+            }
+            if lists[..position].iter().any(|(earlier, _)| earlier == name) {
+                return Err(format!("the transaction has \"{name}\" twice: join both lists"));
+            }
+        }
+        Ok(Plan {
+            conditions: parse_list(&lists, IF, CONDITIONS)?,
+            reads: parse_list(&lists, READ, READS)?,
+            effects: parse_list(&lists, THEN, EFFECTS)?,
+        })
+    }
+
+    /// Returns the conditions, the reads and the effects, in this order.
+    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
+        let conditions = self.conditions.iter().map(|(place, _)| place);
+        let reads = self.reads.iter().map(|(place, _)| place);
+        conditions.chain(reads).chain(self.effects.iter().map(|(place, _)| place))
+    }
+
+    /// Returns the place of a part of the library. Each further page of a long list is a part after all others.
+    pub(super) fn place_of(&self, part: &Part) -> Option<&Place> {
+        let has_page = |(place, read): &&(Place, Read)| read.has_pages() && part.path() == Some(&place.path);
+        let of_page = || self.reads.iter().find(has_page).map(|(place, _)| place);
+        self.places().nth(part.number() - 1).or_else(of_page)
+    }
+}
+
+fn parse_list<T>(lists: &[(&str, &Any)], list: &str, table: &[Operation<T>]) -> Parsed<Vec<(Place, T)>> {
+    let parts = match lists.iter().find(|(name, _)| *name == list) {
+        None => return Ok(Vec::new()),
+        Some((_, Any::List(parts))) => parts,
+        Some(_) => return Err(format!("\"{list}\" is not a list: write its parts between [ and ]")),
+    };
+    let parse = |(position, part)| {
+        let name = format!("{list}[{position}]");
+        parse_part(&name, part, table).map_err(|problem| format!("{name}: {problem}"))
+    };
+    parts.iter().enumerate().map(parse).collect()
+}
+
+fn parse_part<T>(name: &str, part: &Any, table: &[Operation<T>]) -> Parsed<(Place, T)> {
+    let example = "as in {\"op\": \"map get\", \"path\": \"/users\", \"key\": \"ada\"}";
+    let fields = Fields(object(part).ok_or(format!("a part is an object, {example}"))?);
+    if let Some(key) = repeated_key(part) {
+        return Err(format!("it has \"{}\" twice: remove one", excerpt(key)));
+    }
+    if !fields.has("op") {
+        return Err(format!("the field \"op\" is missing: name the operation, {example}"));
+    }
+    let operation = find(fields.text("op")?, table)?;
+    let known = [&["op", "path"], operation.fields].concat();
+    if let Some((field, _)) = fields.0.iter().find(|(field, _)| !known.contains(field)) {
+        return Err(format!("\"{}\" has {}", operation.name, unknown("field", field, &known)));
+    }
+    let path = full_path(fields.text("path")?).into();
+    let place = Place { name: name.into(), operation: operation.name, kind: operation.kind, path };
+    Ok((place, (operation.parse)(&fields)?))
+}
+
+fn find<'a, T>(name: &str, table: &'a [Operation<T>]) -> Parsed<&'a Operation<T>> {
+    if let Some(operation) = table.iter().find(|operation| operation.name == name) {
+        return Ok(operation);
+    }
+    let lists = [(IF, names(CONDITIONS)), (READ, names(READS)), (THEN, names(EFFECTS))];
+    if let Some((list, _)) = lists.iter().find(|(_, names)| names.contains(&name)) {
+        return Err(format!(
+            "\"{name}\" belongs into the list \"{list}\": move it, or see `atomix txn --help`"
+        ));
+    }
+    let mut known = names(table);
+    let is_of_same_kind = |known: &&str| known.split(' ').next() == name.split(' ').next();
+    if known.iter().any(is_of_same_kind) {
+        known.retain(is_of_same_kind);
+    }
+    Err(format!("this list has {}", unknown("operation", name, &known)))
+}
+
+fn names<T>(table: &[Operation<T>]) -> Vec<&'static str> {
+    table.iter().map(|operation| operation.name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::command_line;
+    use crate::resources::txn::input;
+
+    #[track_caller]
+    fn refused(text: &str, words: &str) {
+        let Err(failure) = Plan::parse(&input::parse(text).unwrap()) else { panic!("{text} is accepted") };
+        assert!(failure.exit == Exit::Usage && failure.message.contains(words), "{text}: {failure}");
+    }
+
+    #[test]
+    fn no_list_is_ignored() {
+        for (text, words) in [
+            ("[]", "is an object"),
+            ("{}", "is an object"),
+            (r#"{"If": []}"#, r#"no list "If": did you mean "if"?"#),
+            (r#"{"else": []}"#, r#"choose from "if", "read", "then""#),
+            (r#"{"if": [], "then": [], "if": []}"#, r#""if" twice"#),
+            (r#"{"if": null}"#, "not a list"),
+            (r#"{"if": {"op": "value absent", "path": "/v"}}"#, "not a list"),
+        ] {
+            refused(text, words);
+        }
+    }
+
+    #[test]
+    fn a_wrong_condition_is_named() {
+        for (part, words) in [
+            ("null", "a part is an object"),
+            (r#"{"path": "/m"}"#, r#"the field "op" is missing"#),
+            (
+                r#"{"op": "map absnet"}"#,
+                r#"this list has no operation "map absnet": did you mean "map absent"?"#,
+            ),
+            (r#"{"op": "map put"}"#, r#""map put" belongs into the list "then""#),
+            (
+                r#"{"op": "map absent", "path": "/m", "kye": 1}"#,
+                r#""map absent" has no field "kye": did you"#,
+            ),
+            (r#"{"op": "map present", "path": "/m", "key": 1, "value": 2}"#, r#""map present" has no field"#),
+            (r#"{"op": "map absent", "path": "/m", "key": 1, "key": 2}"#, r#"it has "key" twice"#),
+            (r#"{"op": "map absent", "path": "/m"}"#, r#"the field "key" is missing"#),
+            (r#"{"op": "value absent", "path": 5}"#, r#""path" is 5: write text"#),
+            (
+                r#"{"op": "value version", "path": "/v", "version": null}"#,
+                r#""version" is null: write a whole"#,
+            ),
+            (r#"{"op": "value version", "path": "/v", "version": 0}"#, "no write has the version 0"),
+            (r#"{"op": "lock held", "path": "/l", "token": ""}"#, r#""token" is "": write a whole"#),
+            (r#"{"op": "long equals", "path": "/n", "value": 1.5}"#, r#""value" is 1.5: write a whole"#),
+            (r#"{"op": "long equals", "path": "/n", "value": 9223372036854775808}"#, r#""value" is 922"#),
+        ] {
+            let text = format!(r#"{{"if": [{{"op": "value absent", "path": "/v"}}, {part}]}}"#);
+            refused(&text, &format!("if[1]: {words}"));
+        }
+    }
+
+    #[test]
+    fn a_wrong_option_of_an_effect_is_named() {
+        for (fields, words) in [
+            (r#""op": "value set", "value": 1, "ttl": 5"#, "needs a unit"),
+            (r#""op": "tasks submit", "value": 1, "priority": 128"#, "from -128 to 127"),
+            (r#""op": "tasks submit", "value": 1, "key": """#, "it is empty"),
+            (r#""op": "tasks cancel", "id": 1, "key": "k""#, r#"either "id" or "key""#),
+        ] {
+            refused(&format!(r#"{{"then": [{{"path": "/p", {fields}}}]}}"#), words);
+        }
+    }
+
+    #[test]
+    fn the_help_names_each_operation() {
+        let help = command_line().find_subcommand("txn").unwrap().get_after_help().unwrap().to_string();
+        for name in [names(CONDITIONS), names(READS), names(EFFECTS)].concat() {
+            assert!(help.contains(name), "{name}");
+        }
+    }
+}
