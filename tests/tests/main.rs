@@ -7,3 +7,4 @@ mod extensions;
 mod resources;
 mod security;
 mod support;
+mod transactions;

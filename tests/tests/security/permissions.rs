@@ -7,7 +7,7 @@ use atomix::resource::prelude::*;
 use atomix::tls::{Authority, TlsFiles, Validity};
 use atomix::{
     Atomix, AtomixBuilder, ClientState, Denial, Error, GroupError, Limit, NotDone, Replica, Right,
-    SessionEnd, new_token,
+    SessionEnd, Transaction, TransactionError, new_token,
 };
 use atomix_storage::MemoryStorage;
 use atomix_transport::MemoryNetwork;
@@ -210,5 +210,66 @@ async fn a_lone_server_admits_its_own_certificate_whatever_that_names() -> Test 
         .storage(Box::new(MemoryStorage::new()));
     let replica = builder.tls(files).bootstrap([SERVER]).await?;
     assert_eq!(replica.atomix().long("/number").await?.increment_and_get().await?, 1);
+    Ok(())
+}
+
+/// Returns the part that lacks a right.
+#[track_caller]
+fn forbidden_part<T>(result: Result<T, TransactionError>) -> String {
+    match result.map(drop) {
+        Err(TransactionError::Failed(part, ResourceError::NotDone(NotDone::Forbidden))) => part.to_string(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn each_effect_of_a_transaction_needs_the_right_to_write() -> Test {
+    let cluster = TlsServer::start(1 << 30).await?;
+    cluster.replica.atomix().permissions().await?.add("read", &[Right::Write], "/b").await?;
+    cluster.replica.atomix().map::<u8, i64>("/a/prices").await?.put(&1, &30).await?;
+    let client = cluster.client("read").await?;
+    let (prices, total) = (client.map::<u8, i64>("/a/prices").await?, client.long("/b/total").await?);
+    let buy = async |changes_price: bool| {
+        Transaction::run(async |txn| {
+            let price = prices.within(&txn).require_absent(&2).get(&1).await?;
+            total.within(&txn).add(price.unwrap_or(0));
+            if changes_price {
+                prices.within(&txn).put(&1, &0);
+            }
+            Ok(())
+        })
+        .await
+    };
+    assert_eq!(forbidden_part(buy(true).await), "part 4 (`put` of 1 at /a/prices)");
+    buy(false).await?;
+    assert_eq!((prices.get(&1).await?, total.get().await?), (Some(30), 30));
+    Ok(())
+}
+
+#[tokio::test]
+async fn reads_and_conditions_of_a_transaction_need_the_right_to_read() -> Test {
+    let cluster = TlsServer::start(1 << 30).await?;
+    let permissions = cluster.replica.atomix().permissions().await?;
+    permissions.add("write", &[Right::Read], "/b").await?;
+    cluster.replica.atomix().long("/b/secret").await?.set(7).await?;
+    let client = cluster.client("write").await?;
+    let (own, secret) = (client.long("/a/own").await?, client.long("/b/secret").await?);
+    let first = client.session().await?.id();
+    permissions.remove("write", &[Right::Read], "/b").await?;
+    let is_later =
+        |state: &ClientState| matches!(state, ClientState::Connected { session } if *session != first);
+    client.states().wait_for(is_later).await.map(drop)?;
+
+    // A right guess and a wrong one get the same answer.
+    for guess in [7, 8] {
+        let txn = Transaction::new();
+        own.within(&txn).add(1);
+        secret.within(&txn).require_value(guess);
+        assert_eq!(forbidden_part(txn.commit().await), "part 2 (`require_value` at /b/secret)");
+    }
+    let read =
+        Transaction::run(async |txn| Ok(own.within(&txn).get().await? + secret.within(&txn).get().await?));
+    assert_eq!(forbidden_part(read.await), "part 2 (`get` at /b/secret)");
+    assert_eq!(own.get().await?, 0);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! A cluster of a released version is upgraded server by server, while clients of both versions write.
 //!
-//! Before and after each step, the clients also share each kind of resource that both know.
+//! Before and after each step, the clients also share each kind of resource that both know. The new client
+//! tries transactions, which work only after the last step.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -18,6 +19,8 @@ use crate::task::{Context as _, Result};
 /// Snapshots are taken while versions differ.
 const OPTIONS: [&str; 2] = ["--snapshot-log-bytes", "16384"];
 const MAP: &str = "/map";
+/// The key of the map that a transaction writes.
+const TRANSACTED: &str = "transacted";
 const LOCK: &str = "/lock";
 /// Held by an old client from the first to the last upgrade.
 const HELD: &str = "/held";
@@ -76,6 +79,7 @@ async fn restart_each(cluster: &mut Cluster, writers: &[Writer<'_>], turns: &mut
     turns.take().await.context("with old servers")?;
     for (server, leader) in [(0, 0), (1, 2), (2, 1)] {
         progress(writers).await?;
+        refuses_transactions(&writers[1].client).await.context(format!("with {server} new servers"))?;
         cluster.signal(server, Signal::TERM)?;
         let code = cluster.ended(server, WAIT).await?;
         ensure!(code == Some(0), "server {} ended with {code:?}", server + 1);
@@ -84,7 +88,39 @@ async fn restart_each(cluster: &mut Cluster, writers: &[Writer<'_>], turns: &mut
         make_leader(cluster, leader, &writers[1].client).await?;
         turns.take().await.context(format!("with {} new servers", server + 1))?;
     }
+    accepts_transactions(&writers[0].client, &writers[1].client).await?;
     progress(writers).await
+}
+
+/// Returns a transaction that writes a key of the map unless it has it, and one that only reads that key.
+fn transactions() -> [String; 2] {
+    let key = format!(r#""path": "{MAP}", "key": "{TRANSACTED}""#);
+    let absent = format!(r#"{{"op": "map absent", {key}}}"#);
+    let put = format!(r#"{{"op": "map put", {key}, "value": "v"}}"#);
+    [
+        format!(r#"{{"if": [{absent}], "then": [{put}]}}"#),
+        format!(r#"{{"read": [{{"op": "map get", {key}}}]}}"#),
+    ]
+}
+
+async fn refuses_transactions(new: &Client<'_>) -> Result<()> {
+    for transaction in transactions() {
+        let output = new.outcome("txn", &[&transaction]).await?;
+        let has_remedy = String::from_utf8_lossy(&output.stderr).contains("upgrade all servers");
+        ensure!(output.status.code() == Some(1) && has_remedy, "{transaction} was not refused: {output:?}");
+    }
+    Ok(())
+}
+
+/// The write's condition shows that no refused transaction has taken effect.
+async fn accepts_transactions(old: &Client<'_>, new: &Client<'_>) -> Result<()> {
+    let [write, read] = transactions();
+    // The leader needs a moment to learn that all servers are upgraded.
+    until("a transaction's read", WAIT, async || new.run("txn", &[&read]).await.ok()).await?;
+    new.run("txn", &[&write]).await?;
+    let found = [new.run("txn", &[&read]).await?, old.run("map get", &[MAP, TRANSACTED]).await?];
+    ensure!(found[0].starts_with("read[0]\tv\t") && found[1] == "v\n", "a transaction has left {found:?}");
+    Ok(())
 }
 
 /// Hands the leadership to a server. A transfer can fail on a busy machine, so it is repeated.

@@ -1,0 +1,80 @@
+//! Servers that refuse transactions: at their quota, and during an upgrade.
+
+use std::sync::Arc;
+
+use atomix::{Limit, NotDone, Replica, ResourceError, Transaction, TransactionError};
+use atomix_storage::MemoryStorage;
+use atomix_tests::Cluster;
+use atomix_transport::MemoryNetwork;
+
+use super::{Test, until};
+
+#[tokio::test]
+async fn at_the_quota_a_transaction_may_remove_and_not_store() -> Test {
+    let builder = Replica::builder("server").transport(Arc::new(MemoryNetwork::new()));
+    let builder = builder.storage(Box::new(MemoryStorage::new())).limit(Limit::StateBytes, 100_000);
+    let replica = builder.bootstrap(["server"]).await?;
+    let map = replica.atomix().map::<u32, String>("/map").await?;
+    let set = replica.atomix().set::<u32>("/set").await?;
+    set.add(&1).await?;
+    map.put(&1, &"x".repeat(200_000)).await?;
+    until(async || Ok(map.put(&2, "small").await.is_err())).await?;
+
+    let txn = Transaction::new();
+    map.within(&txn).require_present(&1).remove(&1).put(&3, "small");
+    let refused = txn.commit().await.expect_err("it stores");
+    let TransactionError::Failed(part, ResourceError::NotDone(NotDone::OverQuota)) = &refused else {
+        panic!("{refused}")
+    };
+    assert_eq!(part.to_string(), "part 3 (`put` of 3 at /map)");
+
+    Transaction::run(async |txn| {
+        assert!(map.within(&txn).contains_key(&1).await?, "the refused transaction has removed the key");
+        map.within(&txn).remove(&1);
+        set.within(&txn).require_present(&1).remove(&1);
+        Ok(())
+    })
+    .await?;
+    assert_eq!((map.contains_key(&1).await?, set.len().await?), (false, 0));
+    until(async || {
+        let txn = Transaction::new();
+        map.within(&txn).put(&3, "small");
+        Ok(txn.commit().await.is_ok())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn transactions_begin_when_the_last_server_is_upgraded() -> Test {
+    let mut cluster = Cluster::hosting(|registry| registry.as_of("(transactions)", 0), 3).await;
+    cluster.upgrade(|registry| registry);
+    let client = cluster.client().await?;
+    let (plain, counted) = (client.long("/plain").await?, client.long("/counted").await?);
+    let add = || {
+        let txn = Transaction::new();
+        counted.within(&txn).add(1);
+        txn.commit()
+    };
+    let read = || Transaction::run(async |txn| counted.within(&txn).get().await);
+    let mut writes = 0;
+    for server in 0..3 {
+        // An upgraded leader is restarted once, so that another server can decide too.
+        for restarts_leader in [true, false] {
+            for refused in [add().await.expect_err("too early"), read().await.expect_err("too early")] {
+                assert!(refused.is_not_done() && refused.to_string().contains("upgrade"), "{refused}");
+            }
+            writes += 1;
+            assert_eq!(plain.increment_and_get().await?, writes);
+            let leader = cluster.leader().await;
+            if restarts_leader && leader < server {
+                cluster.stop(leader).await;
+                cluster.start_those_down().await;
+            }
+        }
+        cluster.stop(server).await;
+        cluster.start_those_down().await;
+    }
+    until(async || Ok(add().await.is_ok())).await?;
+    assert_eq!(read().await?, 1);
+    Ok(())
+}
