@@ -153,6 +153,27 @@ impl ClosedLoop {
         self.run(clients, write).await
     }
 
+    /// Compares the values of two random keys, and overwrites both. All writes store the same value, so each
+    /// condition must hold.
+    pub(crate) async fn transactions<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measurement> {
+        let value = value(VALUE_BYTES);
+        let other = Bytes::from(vec![0; VALUE_BYTES]);
+        if timeout(OPERATION_TIMEOUT, clients[0].put_both_if([&key(0), &key(1)], &other, &value)).await?? {
+            return Err("the system does not evaluate the conditions".into());
+        }
+        let transact = move |client: Arc<C>, random: usize| {
+            let value = value.clone();
+            let first = random % KEYS;
+            // etcd refuses two writes of one key.
+            let second = (first + 1 + random / KEYS % (KEYS - 1)) % KEYS;
+            async move {
+                let is_done = client.put_both_if([&key(first), &key(second)], &value, &value).await?;
+                if is_done { Ok(()) } else { Err("a condition does not hold".into()) }
+            }
+        };
+        self.run(clients, transact).await
+    }
+
     /// Reads random keys.
     pub(crate) async fn reads<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measurement> {
         self.run(clients, |client, random| async move { read(&*client, random % KEYS).await }).await

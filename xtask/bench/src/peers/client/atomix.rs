@@ -1,6 +1,8 @@
 //! Atomix through its public API, with all defaults. The client finds the leader from any address.
 
-use atomix::{DistributedLock, DistributedMap, DistributedTopic, MapStream, Messages};
+use atomix::{
+    DistributedLock, DistributedMap, DistributedTopic, MapStream, Messages, Transaction, TransactionError,
+};
 use bytes::Bytes;
 use harness::task::Result;
 use tokio::sync::OnceCell;
@@ -46,6 +48,18 @@ impl Client for Atomix {
 
     async fn get(&self, key: &str) -> Result<usize> {
         Ok(self.map.get(key).await?.ok_or("the key is missing")?.len())
+    }
+
+    async fn put_both_if(&self, keys: [&str; 2], expected: &Bytes, value: &Bytes) -> Result<bool> {
+        let txn = Transaction::new();
+        for key in keys {
+            self.map.within(&txn).require_value(key, expected).put(key, value);
+        }
+        match txn.commit().await {
+            Ok(_) => Ok(true),
+            Err(TransactionError::Unmet(_)) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn watch(&self, key: &str) -> Result<Self::Watch> {

@@ -12,6 +12,8 @@ use super::Client;
 
 /// Lifetime of a lock holder's lease. It is longer than any measurement.
 const LEASE_SECONDS: i64 = 7_200;
+/// etcd's `CompareTarget.VALUE`.
+const COMPARES_VALUE: i32 = 3;
 
 pub(crate) struct Etcd {
     connection: SendRequest<Bytes>,
@@ -101,6 +103,14 @@ impl Client for Etcd {
         Ok(range.entries.first().ok_or("the key is missing")?.value.len())
     }
 
+    async fn put_both_if(&self, keys: [&str; 2], expected: &Bytes, value: &Bytes) -> Result<bool> {
+        let compare =
+            |key: &str| Compare { target: COMPARES_VALUE, key: key.into(), value: expected.clone() };
+        let put = |key: &str| Operation { put: Some(Put { key: key.into(), value: value.clone() }) };
+        let request = Txn { conditions: keys.map(compare).into(), on_success: keys.map(put).into() };
+        Ok(self.call::<TxnResponse>("etcdserverpb.KV/Txn", request).await?.succeeded)
+    }
+
     async fn watch(&self, key: &str) -> Result<Call> {
         let request = Watch { create: Some(Key { key: key.into() }) };
         let mut call = self.start("etcdserverpb.Watch/Watch", request, false).await?;
@@ -135,6 +145,40 @@ struct Put {
     key: String,
     #[prost(bytes = "bytes", tag = "2")]
     value: Bytes,
+}
+
+/// etcd's `TxnRequest`.
+#[derive(Message)]
+struct Txn {
+    #[prost(message, repeated, tag = "1")]
+    conditions: Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    on_success: Vec<Operation>,
+}
+
+/// etcd's `Compare`. Its default relation is equality.
+#[derive(Message)]
+struct Compare {
+    #[prost(int32, tag = "2")]
+    target: i32,
+    #[prost(string, tag = "3")]
+    key: String,
+    #[prost(bytes = "bytes", tag = "7")]
+    value: Bytes,
+}
+
+/// etcd's `RequestOp`.
+#[derive(Message)]
+struct Operation {
+    #[prost(message, optional, tag = "2")]
+    put: Option<Put>,
+}
+
+/// etcd's `TxnResponse`.
+#[derive(Message)]
+struct TxnResponse {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
 }
 
 /// etcd's `RangeResponse`.

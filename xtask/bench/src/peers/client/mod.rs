@@ -30,6 +30,17 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
     /// Reads a key linearizably. Returns the length of its value.
     fn get(&self, key: &str) -> impl Future<Output = Result<usize>> + Send;
 
+    /// Overwrites two different keys in one transaction, if both have the expected value. Returns whether they
+    /// had it.
+    fn put_both_if(
+        &self,
+        _keys: [&str; 2],
+        _expected: &Bytes,
+        _value: &Bytes,
+    ) -> impl Future<Output = Result<bool>> + Send {
+        async { Err("this client has no transactions".into()) }
+    }
+
     /// Watches a key. Returns once the server has confirmed the watch.
     fn watch(&self, key: &str) -> impl Future<Output = Result<Self::Watch>> + Send;
 

@@ -59,7 +59,12 @@ impl<'a> Round<'a> {
 
     fn wants(&self, row: Row) -> bool {
         let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
-        let offered = self.system.kind != Kind::Floor || row.has_floor();
+        let offered = match self.system.kind {
+            Kind::Floor => row.has_floor(),
+            // Its `multi` can't compare values.
+            Kind::ZooKeeper => row != Row::Txn,
+            Kind::Atomix | Kind::Etcd => true,
+        };
         offered && self.number <= rounds && self.options.wants(row)
     }
 
@@ -97,7 +102,7 @@ impl<'a> Round<'a> {
     async fn load<C: Client>(&mut self, shared: &mut Option<Cluster<'a>>, row: Row) -> Result<()> {
         let workers = match row {
             Row::Write256 | Row::Read => 256,
-            Row::Write64 => 64,
+            Row::Write64 | Row::Txn => 64,
             Row::Lock => 8,
             _ => 1,
         };
@@ -115,6 +120,7 @@ impl<'a> Round<'a> {
                 Row::Lock => load.locks::<C>(&all).await,
                 Row::Watch => load.fan_out::<C>(&all, WATCHERS).await,
                 Row::Topic => load.fan_out::<C>(&all, SUBSCRIBERS).await,
+                Row::Txn => load.transactions(&at_leader().await?).await,
                 Row::Read => load.reads(&at_leader().await?).await,
                 _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
             }

@@ -10,6 +10,7 @@ pub(super) enum Row {
     Write1,
     Write64,
     Write256,
+    Txn,
     Read,
     Lock,
     Watch,
@@ -29,6 +30,7 @@ impl Row {
             Row::Write1 => "write, 1 outstanding, p50 ms",
             Row::Write64 => "writes, 64 outstanding, /s",
             Row::Write256 => "writes, 256 outstanding, /s",
+            Row::Txn => "transactions of two conditions and two writes, 64 outstanding, /s",
             Row::Read => "linearizable reads, 256 outstanding, /s",
             Row::Lock => "lock cycles, 8 on one lock, /s",
             Row::Watch => "write to the last of 1,000 watchers, p50 ms",
@@ -44,7 +46,7 @@ impl Row {
 
     /// Whether the figure is operations per second.
     pub(super) fn is_rate(self) -> bool {
-        matches!(self, Row::Write64 | Row::Write256 | Row::Read | Row::Lock)
+        matches!(self, Row::Write64 | Row::Write256 | Row::Txn | Row::Read | Row::Lock)
     }
 
     /// Whether the floor can run this load. It only writes and reads.
