@@ -22,7 +22,7 @@ Each part has "op" and "path", and the fields that follow its operation here. Th
   if    map present key · map absent key · map equals key value · map version key version
         set present value · set absent value · multimap present key value · multimap absent key value
         value absent · value equals value · value version version · long equals value
-        lock held token · election held token · tasks held token
+        lock held token · election held token · shards held token · tasks held token
   read  map get key · map list [prefix] · set contains value · set list · multimap get key
         value get · long get · queue peek · queue length
   then  map put key value [ttl] · map remove key · map clear · set add value [ttl] · set remove value · set clear

@@ -46,6 +46,7 @@ pub(super) const CONDITIONS: &[Operation<Condition>] = &[
     op("long equals", Kind::Long, &["value"], |part| part.number().map(LongEquals)),
     op("lock held", Kind::LockGrants, &["token"], |part| part.index("token").map(Held)),
     op("election held", Kind::ElectionGrants, &["token"], |part| part.index("token").map(Held)),
+    op("shards held", Kind::ShardGrants, &["token"], |part| part.index("token").map(Held)),
     op("tasks held", Kind::TaskGrants, &["token"], |part| part.index("token").map(Held)),
 ];
 

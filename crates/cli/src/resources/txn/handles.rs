@@ -9,6 +9,7 @@ use atomix::collections::queue::Queue;
 use atomix::coordination::election::Election;
 use atomix::coordination::legacy::lock::LockState;
 use atomix::coordination::lock::Lock;
+use atomix::coordination::shards::Shards;
 use atomix::resource::encoding::Any;
 use atomix::resource::{Handle, Resource, ResourceHandle};
 use atomix::{
@@ -36,6 +37,7 @@ pub(super) enum Kind {
     Topic,
     LockGrants,
     ElectionGrants,
+    ShardGrants,
     TaskGrants,
 }
 
@@ -77,6 +79,7 @@ impl Handles {
             Kind::ElectionGrants => {
                 _ = grants.insert(path.clone(), blank_token::<Election>(atomix, path).await?)
             }
+            Kind::ShardGrants => _ = grants.insert(path.clone(), blank_token::<Shards>(atomix, path).await?),
             Kind::TaskGrants => _ = grants.insert(path.clone(), blank_token::<Queue>(atomix, path).await?),
         }
         Ok(true)
