@@ -116,6 +116,29 @@ async fn a_denial_of_a_transaction_names_its_part() {
 }
 
 #[tokio::test]
+async fn a_reader_finds_owners_and_leaders_and_can_change_nothing() {
+    let (shell, _, _server) = managed("").await;
+    shell.write("job", "echo started; exec sleep 600");
+    shell.out("permit add app read /services").await;
+    let mut running = ["shards run /services/s --shards 1 --member a", "election run /services/e"]
+        .map(|line| shell.start(&format!("{line} --data 10.0.0.7:80 --session-timeout 1m -- sh job")));
+    for job in &mut running {
+        job.line().await;
+    }
+    for line in ["shards owner /services/s key", "shards status /services/s", "election status /services/e"] {
+        let found = shell.out(&format!("{line} --token-file app")).await;
+        assert!(found.contains("10.0.0.7:80"), "{line}: {found}");
+    }
+    for line in [
+        "shards run /services/s --member b --token-file app -- true",
+        "shards set /services/s --shards 2 --token-file app",
+        "shards remove /services/s a --token-file app",
+    ] {
+        shell.run(line).await.check(1, &["the right `own` at /services/s"]);
+    }
+}
+
+#[tokio::test]
 async fn running_commands_end_when_they_lose_their_rights() {
     let (shell, _, _server) = managed("").await;
     shell.write("job", "echo started; exec cat");

@@ -34,6 +34,37 @@ fn a_thousand_shards() {
     simulate(MARKS, 4, |world| scenario(world, 1_000));
 }
 
+#[test]
+fn a_member_stops_although_the_cluster_is_out_of_reach() {
+    simulate(&[], 2, |world| {
+        let phase = Rc::new(Cell::new("joining"));
+        let shared = phase.clone();
+        world.cluster(1);
+        world.processes(["member"], async move |process| {
+            let atomix = process.client().recover().connect(process.servers()).await?;
+            let stop = async {
+                while shared.get() != "cut off" {
+                    sleep(SECOND / 4).await;
+                }
+                Departure::HandOver
+            };
+            let handler = async |shard: Shard| {
+                shared.set("working");
+                shard.stopping().await;
+                Ok(())
+            };
+            atomix.shards("/shards", 2).await?.member("a", &()).run_until(stop, handler).await?;
+            shared.set("stopped");
+            Ok(())
+        });
+        world.run_until(30 * SECOND, || phase.get() == "working");
+        world.run_for(SECOND);
+        world.inject("member", Fault::Isolate, 600 * SECOND);
+        phase.set("cut off");
+        world.run_until(30 * SECOND, || phase.get() == "stopped");
+    });
+}
+
 /// The latest grant of a shard.
 struct Tenure {
     machine: usize,

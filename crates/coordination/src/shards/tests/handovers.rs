@@ -136,6 +136,17 @@ fn a_handover_to_a_member_that_leaves_meanwhile_returns_the_shards() {
 }
 
 #[test]
+fn a_member_that_stops_while_shards_are_offered_to_it_starts_no_handler() {
+    let mut team = Team::new(1);
+    let [first, second, _] = ["a", "b", "c"].map(|name| team.start(name));
+    team.freeze(second, true);
+    team.stop(first, Departure::HandOver);
+    team.stop(second, Departure::HandOver);
+    team.freeze(second, false);
+    assert_eq!((team.outcome(second), team.starts(second), team.counts()), (Some(Ok(())), 0, vec![0, 0, 1]));
+}
+
+#[test]
 fn the_last_member_can_leave_and_a_later_one_gets_all_shards() {
     let mut team = Team::new(3);
     let only = team.start("a");
