@@ -200,7 +200,7 @@ async fn the_status_has_the_data_of_the_leader() {
     };
     for (data, text, json) in [
         (&["80"][..], "80", serde_json::json!("80")),
-        (&["a\x1b\n"], r"a\u{1b}\n", serde_json::json!("a\x1b\n")),
+        (&["a\x1b\n"], r"a\u001b\n", serde_json::json!("a\x1b\n")),
         (&[r#"{"port":80}"#, "--json"], r#"{"port":80}"#, serde_json::json!({ "port": 80 })),
     ] {
         let run = ["election", "run", "/e", "--cluster", &all, "--data"];

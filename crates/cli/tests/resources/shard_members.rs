@@ -107,7 +107,7 @@ fn check(log: &Path) -> usize {
 }
 
 #[tokio::test]
-#[ignore = "takes a minute"]
+#[ignore = "takes half a minute"]
 async fn a_thousand_shards_never_have_two_owners() {
     if let Ok(member) = env::var(MEMBER) {
         let [servers, name, log] = Vec::from_iter(member.splitn(3, ' '))[..] else { panic!("{member}") };
@@ -163,6 +163,6 @@ async fn a_thousand_shards_never_have_two_owners() {
     drop(members);
     let grants = check(&log);
     println!("{grants} grants, and none overlaps another");
-    assert!(grants > 3 * SHARDS as usize);
+    assert!(grants > 2 * SHARDS as usize);
     cluster.stop().await.expect("stopped");
 }

@@ -2,8 +2,8 @@
 //! the next number.
 //!
 //! A *process* is one [`Join`]. A *member* is a name, to which servers assign shards. Servers offer a free
-//! shard to the member's active process, which then claims it. So each grant has a log entry of its own, whose
-//! index is the fencing token.
+//! shard to the member's active process, which then claims it. So each grant has a log entry of its own,
+//! whose index is the fencing token.
 
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::shards::{Departure, HandlerResult, Shard, ShardId};
+use atomix::shards::{Departure, HandlerResult, MOST_SHARDS, Shard, ShardId};
 use atomix::{DistributedMap, Fencing, FencingToken};
 use atomix_programs::simulate;
 use atomix_sim::{Fault, Process, Result, World, mark, now};
@@ -32,6 +32,39 @@ fn l20_shards_have_one_owner_and_move_only_as_needed() {
 #[ignore = "a seed takes many seconds"]
 fn a_thousand_shards() {
     simulate(MARKS, 4, |world| scenario(world, 1_000));
+}
+
+/// The releases, offers and changes of one handover must not overflow any session.
+#[test]
+#[ignore = "takes many seconds"]
+fn the_most_shards_move_without_ending_a_session() {
+    simulate(&[], 1, |world| {
+        world.cluster(1);
+        world.complete("members", 120 * SECOND, async |process| {
+            let clients = [process.atomix().await?, process.atomix().await?];
+            let first = clients[0].shards::<()>("/shards", MOST_SHARDS).await?;
+            let second = clients[1].shards::<()>("/shards", MOST_SHARDS).await?;
+            let table = second.table().await?;
+            let until_owns = async |member: &str, count: u32| {
+                while table.owners().iter().filter(|owner| owner.member() == member).count() != count as usize
+                {
+                    sleep(SECOND / 2).await;
+                }
+            };
+            let handler = async |shard: Shard| {
+                shard.stopping().await;
+                Ok(())
+            };
+            let first = tokio::spawn(first.member("a", &()).grace(Duration::ZERO).run(handler));
+            until_owns("a", MOST_SHARDS).await;
+            let _second = tokio::spawn(second.member("b", &()).run(handler));
+            until_owns("b", MOST_SHARDS / 2).await;
+            first.abort();
+            until_owns("b", MOST_SHARDS).await;
+            assert!(clients.iter().all(|client| client.session_end().is_none()));
+            Ok(())
+        });
+    });
 }
 
 #[test]

@@ -4,8 +4,10 @@
 mod recorder;
 
 use std::error::Error;
+use std::future::pending;
 use std::mem::forget;
 use std::sync::{Arc, LazyLock};
+use std::task::{self, Waker};
 use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
@@ -18,7 +20,7 @@ use atomix::{
     AccessToken, Delivery, DistributedBarrier, DistributedCountDownLatch, DistributedIdGenerator,
     DistributedLeaderElection, DistributedLock, DistributedLong, DistributedMap, DistributedMembershipGroup,
     DistributedMultiMap, DistributedPermissions, DistributedQueue, DistributedSemaphore, DistributedSet,
-    DistributedTaskQueue, DistributedTopic, DistributedValue, Right, Session,
+    DistributedShards, DistributedTaskQueue, DistributedTopic, DistributedValue, Right, Session,
 };
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation};
@@ -54,6 +56,7 @@ pub(crate) static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(|| {
     scenes.extend(
         registry().kinds().iter().map(|kind| Scene::of(async |sessions| guessed(sessions, kind).await)),
     );
+    scenes.push(Scene::of(shards));
     scenes
 });
 
@@ -173,6 +176,23 @@ async fn election(sessions: &Sessions) -> Played {
     let [election, theirs] = sessions.each_ref().map(|it| open::<DistributedLeaderElection>(it, PATH, ()));
     let mut elections = election.on_election().await?;
     forget((elections.next().await?, elections, theirs.watch().await?, theirs.on_election().await?));
+    Ok(())
+}
+
+/// Shards in the middle of a handover, and a candidate with data.
+async fn shards(sessions: &Sessions) -> Played {
+    let [shards, theirs] =
+        sessions.each_ref().map(|it| open::<DistributedShards<u8>>(it, PATH, Some(3.into())));
+    forget(theirs.table().await?);
+    for (handle, name) in [(shards, "a"), (theirs, "b"), (theirs, "a")] {
+        let mut member = Box::pin(handle.member(name, &80).run(async |_| pending().await));
+        assert!(member.as_mut().poll(&mut task::Context::from_waker(Waker::noop())).is_pending());
+        forget(member);
+    }
+    forget((shards.owner_of("key").await?, shards.owner(0).await?, shards.inspect().await?));
+    forget((shards.remove("b").await?, shards.set_layout(2).await));
+    let election = open::<DistributedLeaderElection>(&sessions[0], "/e", ());
+    forget((election.on_election_with(&80).await?, election.leader_with_data().await?));
     Ok(())
 }
 

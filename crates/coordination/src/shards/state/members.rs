@@ -17,8 +17,8 @@ impl Process {
         Row::Process { name: self.name.clone(), data: self.data.clone() }
     }
 
-    fn bytes(&self) -> usize {
-        self.name.len() + self.data.len()
+    fn bytes(&self) -> u32 {
+        (self.name.len() + self.data.len()) as u32
     }
 }
 

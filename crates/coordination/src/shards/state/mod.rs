@@ -73,9 +73,9 @@ pub struct Shards {
     /// Set by a forced deletion: nothing is granted any more, and the resource goes with the last grant.
     is_deleting: bool,
     /// Bytes of the names of the shards.
-    name_bytes: usize,
+    name_bytes: u32,
     /// Bytes of the names and data of the processes.
-    process_bytes: usize,
+    process_bytes: u32,
 }
 
 /// The assignment of one shard.
@@ -121,7 +121,7 @@ impl Shards {
     fn lay_out(&mut self, layout: Layout, since: Index) {
         self.count = layout.count();
         let shards = layout.into_shards();
-        self.name_bytes = shards.iter().filter_map(ShardId::name).map(str::len).sum();
+        self.name_bytes = shards.iter().filter_map(ShardId::name).map(|name| name.len() as u32).sum();
         let slot = |shard: &ShardId| self.slots.get(shard).copied().unwrap_or(Slot { member: None, since });
         self.slots = shards.into_iter().map(|shard| (shard.clone(), slot(&shard))).collect();
     }
@@ -165,7 +165,7 @@ impl Resource for Shards {
     }
 
     fn state_size(&self) -> Option<StateSize> {
-        let bytes = (self.slots.len() * SLOT_BYTES + self.name_bytes).saturating_add(self.process_bytes);
+        let bytes = self.slots.len() * SLOT_BYTES + self.name_bytes as usize + self.process_bytes as usize;
         let requests = self.members.len() + self.processes.len() + self.grants.len() + self.watchers.len();
         Some(StateSize::new(self.slots.len(), bytes).with_requests(requests))
     }
