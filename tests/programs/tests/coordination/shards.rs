@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use atomix::shards::{Departure, HandlerResult, MOST_SHARDS, Shard, ShardId};
-use atomix::{DistributedMap, Fencing, FencingToken};
+use atomix::{DistributedMap, Fencing, FencingToken, Transaction};
 use atomix_programs::simulate;
 use atomix_sim::{Fault, Process, Result, World, mark, now};
 use tokio::time::{sleep, timeout};
@@ -293,15 +293,32 @@ async fn work(
     let _reliance = Reliance(model, shard);
     let key = shard.id().to_string();
     if let Some(former) = former {
-        assert!(progress.fenced(&former).put(&key, &0).await.is_err(), "a former token of {shard:?} passes");
+        assert!(write(process, progress, &key, former).await.is_err(), "a former token of {shard:?} passes");
         mark("shards: former token refused");
     }
-    progress.fenced(shard).put(&key, &shard.token().into()).await?;
+    write(process, progress, &key, shard.fencing_token()).await?;
     while !shard.is_stopping() {
         model.relies(shard);
         let _ = timeout(SECOND, shard.stopping()).await;
     }
     sleep(Duration::from_millis(process.random(0..700))).await;
     model.relies(shard);
+    Ok(())
+}
+
+/// Writes with a token: as a fenced command, or in a transaction.
+async fn write(
+    process: Process,
+    progress: &DistributedMap<String, u64>,
+    key: &str,
+    token: FencingToken,
+) -> HandlerResult {
+    if process.random(0..2) == 0 {
+        progress.fenced(&token).put(key, &token.token.0).await?;
+    } else {
+        let txn = Transaction::new();
+        progress.within(txn.require_held(&token)).put(key, &token.token.0);
+        txn.commit().await?;
+    }
     Ok(())
 }
