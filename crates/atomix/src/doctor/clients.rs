@@ -61,7 +61,8 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
 
 /// Returns whether a participant waits for something that should come. A standby and an idle worker do not.
 fn is_waiting(participant: &&Participant) -> bool {
-    let is_standby = participant.kind == "election";
+    let is_standby = participant.kind == "election"
+        || (participant.kind == "shards" && participant.detail.starts_with("the name"));
     let is_idle_worker = participant.kind == "queue" && !participant.detail.starts_with("the outcome");
     participant.role == Role::Waiter && !is_standby && !is_idle_worker
 }

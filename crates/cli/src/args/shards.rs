@@ -63,7 +63,7 @@ ATOMIX_SHARD_TOKEN, ATOMIX_SHARDS_PATH and ATOMIX_MEMBER_ID. For numbered shards
 
 When a shard moves or is lost, its command and all processes that it started get SIGTERM, and SIGKILL after --grace. They have ended before
 another member gets the shard. A command that ends by itself starts again, after a pause of up to 10 s. After an outage of the cluster, this
-process joins again. If another process has the same --member, this one waits until that one has gone.
+process joins again. If another process has the same --member, this one waits until that one leaves.
 
 SIGINT, SIGTERM, SIGHUP and SIGQUIT end all commands, and `shards run` exits with 0. The shards then wait for --restart-grace, so that a
 restart moves nothing. With --hand-over, they move at once.")]

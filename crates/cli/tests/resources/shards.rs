@@ -73,6 +73,10 @@ async fn mistakes_are_named_and_the_layout_can_change() {
     let (cluster, shell) = served().await;
     shell.run("shards run /s --member a -- true").await.check(1, &["--shards or --names"]);
     shell.run("shards run /s --shards 0 --member a -- true").await.check(1, &["from 1 to 16384"]);
+    shell
+        .run("shards run /s --shards 2 --member a --command-only -- true")
+        .await
+        .check(2, &["--command-only"]);
     shell.run("shards status /s").await.check(1, &["no shards at /s"]);
     shell.run("shards run /s --names eu,us --member a -- ./missing").await.check(2, &["can't be started"]);
     shell.run("shards run /s --shards 3 --member a -- true").await.check(1, &["atomix shards set"]);

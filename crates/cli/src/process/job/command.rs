@@ -3,6 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 use std::{env, io};
 
@@ -95,7 +96,13 @@ impl SupervisedCommand {
         if let Some(stderr) = &job.stderr {
             supervisor.stderr(stderr.try_clone()?);
         }
-        let strangers = Descendants::strangers();
+        // A search reads all of `/proc`. Without `--command-only`, no command adds a stranger.
+        static FIRST_STRANGERS: OnceLock<Vec<Pid>> = OnceLock::new();
+        let strangers = if job.is_alone || job.args.command_only {
+            Descendants::strangers()
+        } else {
+            FIRST_STRANGERS.get_or_init(Descendants::strangers).clone()
+        };
         let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
         let pid = signals::pid(&supervisor)?;
         Ok(SupervisedCommand {

@@ -1,12 +1,15 @@
 //! `atomix shards run`: a member that runs a command for each of its shards.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use atomix::resource::encoding::Any;
 use atomix::shards::{Departure, HandlerResult, Shard};
 use atomix::{Atomix, Error, ResourceError};
 use rustix::process::Signal;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::{AnyShards, layout_of};
@@ -21,6 +24,12 @@ use crate::process::signals::Signals;
 const WARNINGS: &str = "atomix_coordination::shards=warn";
 
 pub(super) async fn run(args: &ShardRun) -> Result {
+    if args.job.command_only {
+        bail!(
+            Usage,
+            "`shards run` can't take --command-only: each process that it left would work on a shard that has moved"
+        );
+    }
     let data = args.data.as_ref().map_or(Ok(Any::Null), |data| typed(data, args.json))?;
     let grace = job::grace(args.job.grace, args.job.session_timeout)?;
     // These signals are for the commands. They must not end a member without shards.
@@ -31,18 +40,18 @@ pub(super) async fn run(args: &ShardRun) -> Result {
         signals.interrupt(session::connect(&args.at.cluster, args.job.session_timeout, true)).await?;
     let result = async {
         let shards = signals.interrupt(open(&atomix, args)).await?;
-        let unstartable = Notify::new();
+        let starts = Starts::default();
         let mut can_start = true;
         let stop = async {
             tokio::select! {
                 _ = signals.next() => {}
-                () = unstartable.notified() => can_start = false,
+                () = starts.impossible.notified() => can_start = false,
             }
             if args.hand_over || !can_start { Departure::HandOver } else { Departure::Restart }
         };
         // The command must have ended before its shard is released, also after a loss.
         let member = shards.member(&args.member, &data).grace(args.restart_grace).never_drop_handlers();
-        member.run_until(stop, async |shard| run_command(args, grace, &shard, &unstartable).await).await?;
+        member.run_until(stop, async |shard| run_command(args, grace, &shard, &starts).await).await?;
         if !can_start {
             bail!(Usage, "the command can't be started; this member has left");
         }
@@ -69,8 +78,25 @@ async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result
     }
 }
 
+/// What the commands of all shards share.
+#[derive(Default)]
+struct Starts {
+    /// One command starts at a time. Between two starts, those that run learn their next deadline.
+    turn: Mutex<()>,
+    /// Whether a command is known to have started. After that, a failed start may pass.
+    has_worked: AtomicBool,
+    /// Tells that the command can't be started at all.
+    impossible: Notify,
+}
+
 /// Runs the command for one shard, until it ends or must stop.
-async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, unstartable: &Notify) -> HandlerResult {
+async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &Starts) -> HandlerResult {
+    let turn = starts.turn.lock().await;
+    yield_now().await;
+    drop(turn);
+    if shard.is_stopping() {
+        return Ok(());
+    }
     if shard.valid_for() <= grace {
         return Err("the cluster has not confirmed the session lately".into());
     }
@@ -83,15 +109,24 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, unstartabl
     ];
     let job = Job { is_alone: false, ..Job::new(&args.at, &args.job, grace, environment) };
     let interrupt = async || {
+        // This is polled only after the command has started.
+        starts.has_worked.store(true, Relaxed);
         shard.stopping().await;
         Interrupt::End
     };
-    match job::watch(&job, || shard.valid_for(), shard.lost(), interrupt).await {
+    let ending = job::watch(&job, || shard.valid_for(), shard.lost(), interrupt).await;
+    if matches!(&ending, Ok(Ending::Exited(status)) if status.is_started) {
+        starts.has_worked.store(true, Relaxed);
+    }
+    match ending {
         Err(error) => Err(job::unsupervised(&error).message.into()),
         Ok(Ending::Interrupted) => Ok(()),
         Ok(Ending::Lost) => Err("the command was ended, because the cluster was out of reach".into()),
         Ok(Ending::Exited(status)) if !status.is_started && status.code == Exit::Usage as u8 => {
-            unstartable.notify_one();
+            if starts.has_worked.load(Relaxed) {
+                return Err("the command could not be started".into());
+            }
+            starts.impossible.notify_one();
             // The member stops this handler now. Otherwise each shard would report the same failure again.
             let _ = timeout(grace, shard.stopping()).await;
             Ok(())

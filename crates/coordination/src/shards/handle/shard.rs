@@ -36,6 +36,8 @@ struct Inner {
     hold: Weak<Hold>,
     session: Arc<dyn Session>,
     signals: watch::Sender<Signals>,
+    /// Each call of [`Shard::run`] has a receiver.
+    runs: watch::Sender<()>,
 }
 
 impl Shard {
@@ -47,7 +49,13 @@ impl Shard {
     ) -> Self {
         let token = hold.fencing_token();
         let session = hold.session().clone();
-        Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), session, signals }))
+        let runs = watch::Sender::new(());
+        Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), session, signals, runs }))
+    }
+
+    /// Resolves when no call of [`Shard::run`] is under way.
+    pub(super) async fn runs_ended(&self) {
+        self.0.runs.closed().await;
     }
 
     /// Returns the number or the name of the shard.
@@ -119,11 +127,14 @@ impl Shard {
     }
 
     /// Runs a future as long as the guard is valid. Use it in the tasks that a handler spawns, so that they
-    /// end with the handler.
+    /// end with the handler. The member releases the shard only after this call has dropped the future.
     ///
     /// # Errors
     /// [`Lost`], also if the guard has ended before the call. Then the future is not polled.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
+        let _run = self.0.runs.subscribe();
+        // The future of the member may be dropped while another thread is still in `work`.
+        let _hold = self.0.hold.upgrade();
         unless(self.lost(), work).await.ok_or(Lost)
     }
 

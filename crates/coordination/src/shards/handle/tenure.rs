@@ -124,6 +124,8 @@ impl Tenure {
             (Some(Ok(())), _) => tracing::debug!(path, %shard, ?backoff, "the handler has returned"),
             (None, _) => tracing::info!(path, %shard, "the handler did not stop in time, and was dropped"),
         }
+        held.end_guards();
+        guard.runs_ended().await;
         backoff
     }
 

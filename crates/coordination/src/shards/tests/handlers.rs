@@ -60,6 +60,23 @@ fn a_handler_that_ends_by_itself_starts_again_with_a_backoff() {
 }
 
 #[test]
+fn a_shard_waits_for_the_work_of_a_spawned_task() {
+    let mut team = Team::new(2);
+    let slow = team.start_with("a", |member| member.stop_timeout(SECOND), deaf);
+    let [_, moving] = team.guards(slow).try_into().unwrap();
+    // The task is busy on another thread, and so is not polled.
+    let mut work = Box::pin(moving.run(std::future::pending::<()>()));
+    let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(work.as_mut().poll(&mut cx).is_pending());
+    let newcomer = team.start("b");
+    team.advance(2 * SECOND);
+    assert!(team.guards(newcomer).is_empty());
+    assert_eq!(ready(work), Err(crate::Lost));
+    team.advance(SECOND);
+    assert_eq!(team.guards(newcomer).len(), 1);
+}
+
+#[test]
 fn a_stopping_handler_can_still_write_and_is_dropped_after_its_time() {
     let mut team = Team::new(2);
     let slow = team.start_with("a", |member| member.stop_timeout(3 * SECOND), deaf);
