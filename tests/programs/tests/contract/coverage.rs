@@ -20,6 +20,8 @@ const SOURCES: &[&str] = &[
     "resource/src/client/value_watch.rs",
     "resource/src/permissions/handle.rs",
     "resource/src/client/stream",
+    "resource/src/transaction/deferred.rs",
+    "resource/src/transaction/mod.rs",
 ];
 
 /// The source file of the handle that `#[resource]` generates.
@@ -48,6 +50,8 @@ const EXEMPT: &[(&str, &str)] = &[
          ShardMember::never_drop_handlers LeaderWithData::session LeaderWithData::epoch",
     ),
     ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
+    ("is a part of each row of transactions", "Transaction::new *::within"),
+    ("only reads or converts the result of a commit", "Deferred::is_ready Deferred::and_then"),
     ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),
     ("is what `Atomix::bus` calls", "DistributedMessageBus::find DistributedMessageBus::find_on"),

@@ -14,6 +14,7 @@ mod sets;
 mod shards;
 mod tasks;
 mod topic;
+mod transactions;
 mod variables;
 
 use std::time::Duration;
@@ -51,6 +52,15 @@ pub(crate) fn all() -> Vec<Table> {
         bus::closed_bus(),
         permissions::permissions(),
         permissions::cleared_permissions(),
+        transactions::builder(),
+        transactions::closure(),
+        transactions::map(),
+        transactions::set(),
+        transactions::multimap(),
+        transactions::queue(),
+        transactions::value(),
+        transactions::long(),
+        transactions::topic(),
         own::shelf(),
         client::openings(),
         client::management(),
