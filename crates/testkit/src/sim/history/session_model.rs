@@ -15,7 +15,7 @@ use atomix_protocol::{
 };
 use atomix_resource::Operation;
 use atomix_session::table::Limits;
-use atomix_session::{Intervention, Outcome};
+use atomix_session::{Intervention, Outcome, TRANSACTIONS};
 use bytes::Bytes;
 
 use crate::sim::checks::{Check, Failure, Invariant, Subject};
@@ -326,6 +326,11 @@ impl Model {
             return fail!(Invariant::AtMostOnce, "the reference copy has not executed it");
         };
         self.note(Situation::LevelRefused, is_refusal(&reply, OperationStatus::UnknownOperation));
+        if matches!(Envelope::decode(body), Ok(Envelope::Open(open)) if open.kind == TRANSACTIONS) {
+            // The reply is a tag and a `Result`.
+            self.note(Situation::TransactionApplied, reply.get(1) == Some(&0));
+            self.note(Situation::TransactionRefused, reply.get(1) == Some(&1));
+        }
         if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
             && operation.number == Acquire::NUMBER
             && let Some(lock) = self.reference.lock_of(operation.instance)

@@ -113,6 +113,10 @@ situations! {
     SessionEndedByOperator "session ended by an operator" FULL;
     /// Another leader than the one that expelled a session let it expire.
     ExpulsionAcrossLeaders "expulsion across a leader change" FULL;
+    /// A transaction took effect.
+    TransactionApplied "transaction applied" FULL;
+    /// A part of a transaction failed, so servers applied none of them.
+    TransactionRefused "transaction refused" FULL;
     /// A client had seen a later state than that of a restored backup.
     ClientOutlivedRestore "client ahead of a restored cluster" FULL;
     /// A majority worked alone, while the other servers were stopped or cut off.

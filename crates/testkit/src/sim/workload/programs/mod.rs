@@ -21,6 +21,7 @@ mod revocation;
 mod shards;
 mod tasks;
 mod topic;
+mod transactions;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -220,6 +221,7 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         tasks.push(user().repeat(User::route));
     }
     tasks.push(user().repeat(User::intervene));
+    tasks.extend(settings.demand.current.then(|| user().repeat(User::transact)));
     tasks
 }
 
