@@ -20,7 +20,7 @@ use atomix::{
     AccessToken, Delivery, DistributedBarrier, DistributedCountDownLatch, DistributedIdGenerator,
     DistributedLeaderElection, DistributedLock, DistributedLong, DistributedMap, DistributedMembershipGroup,
     DistributedMultiMap, DistributedPermissions, DistributedQueue, DistributedSemaphore, DistributedSet,
-    DistributedShards, DistributedTaskQueue, DistributedTopic, DistributedValue, Right, Session,
+    DistributedShards, DistributedTaskQueue, DistributedTopic, DistributedValue, Right, Session, Transaction,
 };
 use atomix_protocol::codec;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation};
@@ -52,6 +52,7 @@ pub(crate) static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(|| {
         Scene::of(topic),
         Scene::of(permissions),
         Scene::of(own),
+        Scene::of(transactions),
     ];
     scenes.extend(
         registry().kinds().iter().map(|kind| Scene::of(async |sessions| guessed(sessions, kind).await)),
@@ -227,6 +228,32 @@ async fn own([session, _]: &Sessions) -> Played {
     let notes = open::<DistributedNotes>(session, PATH, ());
     notes.add("tea".into(), Some(3)).await?;
     notes.echo(Any::List(vec![Any::Null])).await?;
+    Ok(())
+}
+
+/// Reads and commits with each form of condition. The last commit is refused after its first effect.
+async fn transactions(sessions: &Sessions) -> Played {
+    let [map, theirs] = sessions.each_ref().map(|it| open::<DistributedMap<u8, String>>(it, PATH, ()));
+    let long = open::<DistributedLong>(&sessions[0], "/n", ());
+    let queue = open::<DistributedQueue<u8>>(&sessions[0], "/q", None);
+    let guard = open::<DistributedLock>(&sessions[0], "/l", ()).lock().await?;
+    forget(theirs.watch().await?);
+
+    let txn = Transaction::new();
+    // A later request has only the hash of so long a value.
+    map.within(&txn).require_absent(&1).put(&1, &"x".repeat(50)).put_for(&2, "b", HOUR);
+    let version = txn.commit().await?.into();
+
+    let txn = Transaction::new();
+    forget((map.within(&txn).get(&1).await?, long.within(&txn).get().await?));
+    map.fenced(&guard).within(&txn).require_version(&1, version).require_value(&2, "b").put(&3, "c");
+    forget((queue.within(&txn).push(&4).pop(), long.within(&txn).add(1)));
+    txn.commit().await?;
+
+    let txn = Transaction::new();
+    map.within(&txn).clear();
+    long.within(&txn).add(i64::MAX);
+    forget((guard, txn.commit().await.expect_err("the number overflows")));
     Ok(())
 }
 

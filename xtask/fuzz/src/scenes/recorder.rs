@@ -13,6 +13,9 @@ use bytes::Bytes;
 
 use super::{Played, Sessions, registry};
 
+/// First byte of the reply to a request of a transaction.
+const DECISION: u8 = 61;
+
 /// A state with two open sessions, and the calls that made it.
 pub(crate) struct Scene {
     pub(crate) snapshot: Bytes,
@@ -53,7 +56,7 @@ struct Recorder {
 
 impl Recorder {
     fn record(&self, session: SessionId, is_query: bool, envelope: &Bytes, reply: Bytes) -> Bytes {
-        if reply.starts_with(&codec::to_bytes(&OperationStatus::Ok)) {
+        if reply.starts_with(&codec::to_bytes(&OperationStatus::Ok)) || reply.starts_with(&[DECISION]) {
             // The receiver is gone once the scene has ended.
             let _ = self.sender.send((session, is_query, envelope.clone()));
         }
