@@ -11,6 +11,8 @@ use atomix_sim::{Process, Result, Simulation, World, mark};
 
 /// The machines on which [`deploy`] starts the program.
 pub const PROGRAMS: [&str; 3] = ["alice", "bob", "carol"];
+/// The default of clients.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a scenario for the seeds below `seeds`, and prints how often each mark was reached.
 ///
@@ -35,12 +37,26 @@ pub fn deploy_with(
     kinds: fn(Registry) -> Registry,
     program: impl AsyncFn(Process, Atomix) -> Result + 'static,
 ) {
+    deploy_with_timeout(world, kinds, SESSION_TIMEOUT, program);
+}
+
+/// As [`deploy_with`], with this session timeout. Returns the machines of the servers.
+pub fn deploy_with_timeout(
+    world: &mut World,
+    kinds: fn(Registry) -> Registry,
+    timeout: Duration,
+    program: impl AsyncFn(Process, Atomix) -> Result + 'static,
+) -> Vec<String> {
     let recovers = world.random(0..2) == 0;
     let lease = Duration::from_millis(if world.random(0..4) == 0 { 250 } else { 0 });
-    let settings = move |replica: ReplicaBuilder| replica.registry(kinds).lease_reads(lease);
+    let settings =
+        move |replica: ReplicaBuilder| replica.registry(kinds).lease_reads(lease).session_timeout(timeout);
     mark(if recovers { "deployment: clients recover" } else { "deployment: programs restart" });
     let servers = match world.random(0..8) {
-        0..3 => return embed(world, settings, recovers, program),
+        0..3 => {
+            embed(world, settings, recovers, program);
+            return PROGRAMS.map(String::from).into();
+        }
         3..5 => 1,
         5..7 => 3,
         _ => 5,
@@ -54,8 +70,9 @@ pub fn deploy_with(
             (true, false) => process.client().recover(),
             (false, _) => process.client(),
         };
-        program(process, client.connect(process.servers()).await?).await
+        program(process, client.session_timeout(timeout).connect(process.servers()).await?).await
     });
+    (1..=servers).map(|number| format!("server-{number}")).collect()
 }
 
 fn embed(

@@ -7,6 +7,7 @@
 //! | [`expiry`] | Entries with a time to live are not gone early, and are gone in the end. |
 //! | [`delivery`] | Each item of a queue has one holder, and each task is done or dead. |
 //! | [`tasks`] | Through a rolling deployment, each task has one valid owner and one end, and each tick has one task. |
+//! | [`transactions`] | Transactions are strictly serializable, complete each task once, and reach views as a whole. |
 //! | [`management`] | Creating, listing and deleting resources, closing a client, and ids. |
 
 mod bulk;
@@ -18,3 +19,4 @@ mod management;
 mod program;
 mod subjects;
 mod tasks;
+mod transactions;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use atomix::{Atomix, ClientState, Error, NotDone, ResourceError};
+use atomix::{Atomix, ClientState, Error, NotDone, ResourceError, TransactionError};
 use atomix_programs::{PROGRAMS, deploy_with, simulate};
 use atomix_sim::{Process, World, now};
 use tokio::time::{sleep, timeout};
@@ -90,6 +90,7 @@ pub(crate) fn excuse(error: &Error) {
         // A new cluster opens resources only after all its servers have reported their kinds.
         Error::Resource(ResourceError::UnknownKind(_)) => true,
         Error::SessionEnded | Error::Unreachable { .. } | Error::Lost(_) | Error::StreamEnded(_) => true,
+        Error::Transaction(TransactionError::Failed(_, cause)) => return excuse(&cause.clone().into()),
         _ => false,
     };
     assert!(is_excused, "no fault explains this error: {error:?}");
