@@ -4,13 +4,11 @@ use atomix_collections::{DistributedMap, DistributedQueue};
 use atomix_resource::{Handle, ResourceHandle, Sharing, Transaction, TransactionError};
 use atomix_variables::DistributedLong;
 
-use super::{Pass, Stop, User};
+use super::{Pass, User};
 use crate::sim::checks::Invariant;
 
-/// Probability that a pass does something. Other workloads must keep their share of the cluster.
-const ACTIVE: f64 = 0.3;
 /// Number of transactions before a client opens the resources again.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 15;
 /// Number of accounts in each map.
 const ACCOUNTS: u64 = 3;
 
@@ -49,9 +47,6 @@ impl Bank {
 impl User {
     /// Transfers, audits, and commits transactions that the servers must refuse.
     pub(super) async fn transact(&mut self) -> Pass {
-        if !self.random.chance(ACTIVE) {
-            return Ok(());
-        }
         let legacy =
             Handle::open(&self.session, "/sim/current/legacy-accounts", &(), Sharing::Shared).await?;
         let bank = Bank {
@@ -67,13 +62,13 @@ impl User {
             match self.random.below(4) {
                 0 => self.audit(&bank).await?,
                 1 => self.counterfeit(&bank).await?,
-                _ => self.transfer(&bank).await?,
+                _ => self.transfer(&bank).await,
             }
         }
         Ok(())
     }
 
-    async fn transfer(&mut self, bank: &Bank) -> Pass {
+    async fn transfer(&mut self, bank: &Bank) {
         let keys = [self.random.below(ACCOUNTS), self.random.below(ACCOUNTS)];
         let amount = 1 + self.random.below(100) as i64;
         let guard = self.board.borrow().held.last().copied().filter(|_| self.random.chance(0.3));
@@ -83,7 +78,8 @@ impl User {
             }
             bank.transfer(&txn, keys, amount).await
         });
-        Ok(self.briefly(transfer).await.ok_or(Stop::Failed)??)
+        // An audit finds a transfer that has taken effect in part.
+        self.patiently(transfer).await;
     }
 
     async fn audit(&mut self, bank: &Bank) -> Pass {
