@@ -231,7 +231,7 @@ async fn own([session, _]: &Sessions) -> Played {
     Ok(())
 }
 
-/// Reads and commits with each form of condition. The last commit is refused after its first effect.
+/// Reads, and commits with several conditions. The last commit is refused after its first effect.
 async fn transactions(sessions: &Sessions) -> Played {
     let [map, theirs] = sessions.each_ref().map(|it| open::<DistributedMap<u8, String>>(it, PATH, ()));
     let long = open::<DistributedLong>(&sessions[0], "/n", ());
