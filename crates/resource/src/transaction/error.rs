@@ -136,6 +136,11 @@ impl Part {
         self.0.path.as_deref()
     }
 
+    /// Returns the bytes of the part's key. They are empty if it has none.
+    pub(super) fn encoded_key(&self) -> &[u8] {
+        self.0.label.key.as_deref().unwrap_or_default()
+    }
+
     /// Returns the part's key as JSON, if it has one.
     #[must_use]
     pub fn key(&self) -> Option<String> {

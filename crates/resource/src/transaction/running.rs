@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use rand::{Rng, SeedableRng};
 use super::Transaction;
 use super::draft::{Draft, SharedDraft};
 use super::error::TransactionError;
+use crate::turns::Updates;
 
-/// Time from the first conflict after which no further attempt begins.
+/// Time after which no further attempt begins. It counts from the first conflict, or from the first turn.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Longest pause between two attempts.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -27,6 +29,8 @@ where
 {
     let mut draft = Draft::default();
     let mut conflicts = Conflicts::default();
+    let queue = OnceLock::new();
+    let mut turn = None;
     loop {
         draft.runner = Some(Waker::noop().clone());
         let shared = SharedDraft::new(draft);
@@ -45,6 +49,17 @@ where
             }
             (None, _) => unreachable!("only a conflict ends an attempt early"),
         };
+        // Closures of one client that collide wait for each other. Otherwise their attempts would grow with the
+        // square of their number.
+        if turn.is_none()
+            && draft.reads.is_old
+            && let Some((part, session)) = error.part().zip(draft.targets.clock())
+        {
+            let path = part.path().unwrap_or_default();
+            let (updates, session) = queue.get_or_init(|| (Updates::at(&*session, path), session));
+            turn = Some(updates.begin(session, part.encoded_key()).await);
+            conflicts = Conflicts::default();
+        }
         if !conflicts.outlast(&mut draft).await {
             return Err(error.into());
         }

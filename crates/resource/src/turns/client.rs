@@ -95,8 +95,13 @@ impl Updates {
     /// Returns the updates that all handles of this resource share in their client.
     #[must_use]
     pub fn of<R: Resource>(handle: &Handle<R>) -> Arc<Self> {
-        match handle.session().locals() {
-            Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
+        Self::at(&**handle.session(), handle.path())
+    }
+
+    /// As [`Updates::of`], for the resource at a path.
+    pub(crate) fn at(session: &dyn Session, path: &str) -> Arc<Self> {
+        match session.locals() {
+            Some(locals) => locals.get_or_create(&path.into(), |_| true, Arc::default),
             None => Arc::default(),
         }
     }

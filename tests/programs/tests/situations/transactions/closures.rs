@@ -1,6 +1,9 @@
 //! Closures that read, decide and write.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use atomix::{Error, Transaction, TransactionError};
@@ -95,6 +98,28 @@ async fn many_tasks_on_one_key_all_get_through() -> Result {
     }
     tasks.join_all().await.into_iter().collect::<std::result::Result<(), _>>()?;
     assert_eq!(own.get("count").await?, Some(40));
+    Ok(())
+}
+
+#[tokio::test]
+async fn closures_of_one_client_need_two_attempts_each() -> Result {
+    let long = atomix_sim::atomix().await.long("/long").await?;
+    let attempts = Arc::new(AtomicU32::new(0));
+    let mut tasks = JoinSet::new();
+    for _ in 0..300 {
+        let (long, attempts) = (long.clone(), attempts.clone());
+        tasks.spawn(async move {
+            Transaction::run(async |txn| {
+                attempts.fetch_add(1, Relaxed);
+                long.within(&txn).set(long.within(&txn).get().await? + 1);
+                Ok(())
+            })
+            .await
+        });
+    }
+    tasks.join_all().await.into_iter().collect::<std::result::Result<(), _>>()?;
+    assert_eq!(long.get().await?, 300);
+    assert!(attempts.load(Relaxed) <= 600, "{attempts:?}");
     Ok(())
 }
 
