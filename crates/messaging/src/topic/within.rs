@@ -21,7 +21,8 @@ impl<T> DistributedTopic<T> {
     }
 }
 
-/// A topic as a part of a [transaction](atomix_resource::transaction). [`DistributedTopic::within`] returns it.
+/// A topic as a part of a [transaction](atomix_resource::transaction). [`DistributedTopic::within`] returns
+/// it.
 pub struct TopicWithin<'a, T> {
     topic: &'a DistributedTopic<T>,
     scope: Scope<'a, Topic>,

@@ -122,7 +122,8 @@ impl Registry {
         operation: Operation,
         is_query: bool,
     ) -> bool {
-        // A client can guess the id of an instance whose opening is not applied yet. Its path is still unknown.
+        // A client can guess the id of an instance whose opening is not applied yet. Its path is still
+        // unknown.
         let Some(resource) = self.state.instance_of(session, operation.instance) else { return false };
         // The reply only reports the deletion.
         let Some(slot) = self.state.resources.get(&resource) else { return true };

@@ -6,6 +6,7 @@ mod calls;
 mod comparison;
 pub(crate) mod digest;
 mod journal;
+mod levels;
 pub(crate) mod machine;
 mod participants;
 mod reconfiguration;
@@ -21,21 +22,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::envelope::{
     self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
 };
-use atomix_protocol::expulsion::{Expulsion, REVOCATIONS};
-use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::expulsion::Expulsion;
 use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trouble::FindTroubles;
-use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
+use atomix_protocol::{InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
-    Access, CLIENTS, Context as EntryContext, EVENT_ROOM, KindLevel, QueryContext as EntryQueryContext,
-    ResourceParticipants, RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
+    Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
+    RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
@@ -52,7 +51,6 @@ use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, kind_name};
 use crate::state::size::StateSize;
 use crate::transaction::wire::{self as transactions, Reading};
-use crate::unwritten;
 
 /// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
 /// instance.
@@ -80,11 +78,11 @@ pub struct Registry {
     is_before_fencing: bool,
     /// Set by [`Registry::as_of`]: the registry is that of a binary that keeps unwritten resources.
     keeps_unwritten: bool,
-    /// Whether this registry stands for a version without the level [`EVENT_ROOM`].
+    /// Whether this registry stands for a version without the level `(event room)`.
     is_before_event_room: bool,
-    /// Whether this registry stands for a version without the level [`CLIENTS`].
+    /// Whether this registry stands for a version without the level `(clients)`.
     is_before_clients: bool,
-    /// Whether this registry stands for a version without the level [`REVOCATIONS`].
+    /// Whether this registry stands for a version without the level `(revocations)`.
     is_before_revocations: bool,
     /// Whether this registry stands for a version without transactions.
     is_before_transactions: bool,
@@ -107,46 +105,6 @@ impl Registry {
         let earlier = self.kinds.insert(R::KIND, Kind::of::<R>());
         assert!(earlier.is_none(), "two kinds of resources are named {:?}", R::KIND);
         self
-    }
-
-    /// Makes the registry behave like that of an older binary, which knows a kind's operations only up to
-    /// `level`. Level zero removes the kind.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn as_of(mut self, kind: &str, level: u16) -> Self {
-        if level == 0 {
-            self.kinds.remove(kind);
-            self.is_before_fencing |= kind == wire::LEVEL;
-            self.keeps_unwritten |= kind == unwritten::LEVEL;
-            self.is_before_event_room |= kind == EVENT_ROOM;
-            self.is_before_clients |= kind == CLIENTS;
-            self.is_before_revocations |= kind == REVOCATIONS;
-            self.is_before_transactions |= kind == transactions::LEVEL;
-        }
-        if let Some(kind) = self.kinds.get_mut(kind) {
-            kind.level = level.min(kind.level);
-        }
-        self
-    }
-
-    /// Returns whether this registry offers the level at which fenced commands ask locks.
-    pub(crate) fn can_ask_locks(&self) -> bool {
-        !self.is_before_fencing && !self.kinds.is_empty()
-    }
-
-    /// Returns whether this registry offers the level at which unwritten resources are removed.
-    pub(crate) fn can_remove_unwritten(&self) -> bool {
-        !self.keeps_unwritten && self.kinds.values().any(|kind| kind.is_removed_unwritten)
-    }
-
-    /// Returns whether this registry offers the level at which operators revoke grants and end sessions.
-    pub(crate) fn can_revoke(&self) -> bool {
-        !self.is_before_revocations && !self.kinds.is_empty()
-    }
-
-    /// Returns whether this registry offers the level of transactions.
-    pub(crate) fn has_transactions(&self) -> bool {
-        !self.is_before_transactions && !self.kinds.is_empty()
     }
 
     pub(crate) fn open(
@@ -201,14 +159,6 @@ impl Registry {
         let instance = InstanceId(cx.index().0);
         self.state.add_instance(instance, Instance { session, resource, sharing: open.sharing });
         OpenReply::Opened { instance, resource }
-    }
-
-    /// Returns whether a name has a level, but is no kind and has no command. Its opening would stop all servers,
-    /// as if they lacked a kind (M2).
-    fn is_only_a_level(&self, name: &str) -> bool {
-        let has_command = [wire::LEVEL, unwritten::LEVEL, REVOCATIONS, transactions::LEVEL].contains(&name);
-        let is_level = (name.starts_with('(') && !has_command) || name.ends_with(&revision_of(""));
-        is_level && !self.kinds.contains_key(name)
     }
 
     fn closes(&self, kind: &str, number: u16) -> bool {
@@ -297,16 +247,6 @@ impl Registry {
         // A query changes nothing, so the resource goes on.
         with_query_revision(revision, || guarded(answer))
             .unwrap_or_else(|message| Reply::stopped(&format!("{QUERY_PANICKED}{message}")))
-    }
-
-    /// Panics if this binary lacks an operation that the kind's level allows, which stops the replica (M2).
-    /// Commands and queries share one range of numbers and one level.
-    fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) {
-        let known = self.kinds.get(kind).map_or(0, |kind| kind.level);
-        assert!(
-            number <= known,
-            "index {index}: operation {number} of a {kind} of level {level}, but this binary knows level {known}"
-        );
     }
 
     /// Deletes the resource at a path, if the resource allows it.
@@ -476,27 +416,7 @@ impl StateMachine for Registry {
     }
 
     fn further_levels(&self) -> Vec<KindLevel> {
-        let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
-        let mut levels: Vec<_> = self.kinds.values().filter_map(revision).collect();
-        let has_revisions = !levels.is_empty();
-        let has_event_room = !self.is_before_event_room && !self.kinds.is_empty();
-        let features = [
-            (EVENT_ROOM, has_event_room),
-            (CLIENTS, !self.is_before_clients && !self.kinds.is_empty()),
-            (DIGESTS, has_revisions),
-            (OVERSIZE, has_revisions),
-            (releases::RELEASES, has_revisions),
-            (wire::LEVEL, self.can_ask_locks()),
-            (unwritten::LEVEL, self.can_remove_unwritten()),
-            (REVOCATIONS, self.can_revoke()),
-            (transactions::LEVEL, self.has_transactions()),
-        ];
-        for (feature, is_offered) in features {
-            if is_offered {
-                levels.push(KindLevel { kind: feature.into(), level: 1 });
-            }
-        }
-        levels
+        self.revisions_and_features()
     }
 
     fn participants(

@@ -403,8 +403,8 @@ thread_local! {
     static QUERY_REVISION: Cell<u16> = const { Cell::new(u16::MAX) };
 }
 
-/// Calls code of a resource with this revision in each [`QueryContext`]. A command may build one too, to reuse
-/// a query.
+/// Calls code of a resource with this revision in each [`QueryContext`]. A command may build one too, to
+/// reuse a query.
 pub(crate) fn with_query_revision<T>(revision: u16, call: impl FnOnce() -> T) -> T {
     struct Outer(u16);
 

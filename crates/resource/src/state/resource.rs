@@ -87,15 +87,15 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     #[doc(hidden)]
     const COMMANDS_WITHOUT_DATA: &'static [u16] = &[];
 
-    /// Numbers of the commands that one [transaction](crate::transaction) may have several times. Of the other
-    /// commands, it takes one at most for each resource.
+    /// Numbers of the commands that one [transaction](crate::transaction) may have several times. Of the
+    /// other commands, it takes one at most for each resource.
     ///
     /// All commands of a transaction have the same [index](Context::index) and the same
     /// [caller](crate::CommandContext::caller). So list no command that uses one of these as an id.
     const REPEATABLE_COMMANDS: &'static [u16] = &[];
 
-    /// Numbers of the operations that a transaction may have, if this is one of Atomix's own kinds. All servers
-    /// must decide alike, so only a new operation can join a released list.
+    /// Numbers of the operations that a transaction may have, if this is one of Atomix's own kinds. All
+    /// servers must decide alike, so only a new operation can join a released list.
     #[doc(hidden)]
     const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[];
 

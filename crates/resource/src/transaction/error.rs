@@ -24,8 +24,8 @@ pub enum TransactionError {
     /// A resource has refused an effect. For example, a queue is full, or the task in hand is lost.
     #[error("not done: {0} was refused: {1}")]
     Refused(Part, Refusal),
-    /// Another client has changed what the transaction has read. [`Transaction::run`](super::Transaction::run)
-    /// returns this only after 30 s of such conflicts.
+    /// Another client has changed what the transaction has read.
+    /// [`Transaction::run`](super::Transaction::run) returns this only after 30 s of such conflicts.
     #[error("not done: the result of {0} has changed since the transaction has read it")]
     Conflict(Part),
     /// A part can't be carried out. For example, the client lacks a right, or the resource was deleted.
@@ -89,7 +89,8 @@ pub struct Label {
 }
 
 impl Label {
-    /// Names a part that is about one key. The key has the form of [`encode_key`](crate::encoding::encode_key).
+    /// Names a part that is about one key. The key has the form of
+    /// [`encode_key`](crate::encoding::encode_key).
     #[must_use]
     pub fn with_key(method: &'static str, key: Bytes) -> Self {
         Label { method, key: Some(key) }

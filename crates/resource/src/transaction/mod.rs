@@ -54,15 +54,15 @@
 //!
 //! **All reads show one point in time**, so the program never sees a state that did not exist. Reads of maps,
 //! sets, multimaps, values and numbers also see the earlier effects of their transaction. Reads that begin
-//! before the first of them is awaited share one round trip. They are linearizable, also if their handle has a
-//! weaker consistency.
+//! before the first of them is awaited share one round trip. They are linearizable, also if their handle has
+//! a weaker consistency.
 //!
 //! **Events** of a transaction have one index. A view shows all changes of its resource or none.
 //!
 //! **Limits.** All handles must belong to one client. A transaction has at most [`MOST_PARTS`] parts, and
 //! 1 MiB of keys and values, as any command has. It reads at most [`READ_BYTES`], and gets at most
-//! [`RESULT_BYTES`] in one round trip. Each part needs the right that its operation needs alone. While a server
-//! has an earlier version, transactions fail as *not done*.
+//! [`RESULT_BYTES`] in one round trip. Each part needs the right that its operation needs alone. While a
+//! server has an earlier version, transactions fail as *not done*.
 //!
 //! A handle of your own uses [`Scope`], and implements [`Within`].
 
@@ -110,10 +110,11 @@ impl Transaction {
         Self::default()
     }
 
-    /// Runs a closure that reads, decides and writes, and commits its transaction. Returns the closure's value.
+    /// Runs a closure that reads, decides and writes, and commits its transaction. Returns the closure's
+    /// value.
     ///
-    /// If another client changes what the closure has read, the closure runs again with a new transaction. Its
-    /// future may be dropped at any read for that. So it should change nothing outside its transaction.
+    /// If another client changes what the closure has read, the closure runs again with a new transaction.
+    /// Its future may be dropped at any read for that. So it should change nothing outside its transaction.
     ///
     /// If this future is dropped during the commit, the commit still takes effect.
     ///
@@ -139,8 +140,8 @@ impl Transaction {
         running::run(closure).await
     }
 
-    /// Requires that a guard is still held at the commit. The guard may be of a lock, a permit, a leadership, a
-    /// shard or a task.
+    /// Requires that a guard is still held at the commit. The guard may be of a lock, a permit, a leadership,
+    /// a shard or a task.
     pub fn require_held(&self, guard: &impl Held) -> &Self {
         let Proof(condition) = guard.proof();
         let mut draft = self.draft.lock();
@@ -149,9 +150,9 @@ impl Transaction {
         self
     }
 
-    /// Submits the transaction immediately. Returns the index of its log entry, which is the version of all its
-    /// writes. A transaction without effects makes no entry, and returns the index of the state that it has read.
-    /// If it has only reads, it took place at its last request, and the commit asks nothing.
+    /// Submits the transaction immediately. Returns the index of its log entry, which is the version of all
+    /// its writes. A transaction without effects makes no entry, and returns the index of the state that it
+    /// has read. If it has only reads, it took place at its last request, and the commit asks nothing.
     ///
     /// If the future is dropped, the transaction still takes effect.
     ///

@@ -49,7 +49,8 @@ pub(super) struct Reads {
     pub(super) is_old: bool,
     /// The request that is under way, with its reads in order.
     request: Option<(Completion, Vec<Key>)>,
-    /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no other.
+    /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
+    /// other.
     waiters: Arc<Waiters>,
 }
 

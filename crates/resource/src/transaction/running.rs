@@ -49,8 +49,8 @@ where
             }
             (None, _) => unreachable!("only a conflict ends an attempt early"),
         };
-        // Closures of one client that collide wait for each other. Otherwise their attempts would grow with the
-        // square of their number.
+        // Closures of one client that collide wait for each other. Otherwise their attempts would grow with
+        // the square of their number.
         if turn.is_none()
             && draft.reads.is_old
             && let Some((part, session)) = error.part().zip(draft.targets.clock())
@@ -106,7 +106,8 @@ impl Conflicts {
             self.commits += 1;
             let attempt = self.attempted_at.map_or(Duration::ZERO, |begin| now.since(begin));
             let window = attempt.saturating_mul(1 << self.commits.min(MOST_DOUBLINGS)).min(LONGEST_PAUSE);
-            // Attempts that have collided must pause for different times. Each commit has an index of its own.
+            // Attempts that have collided must pause for different times. Each commit has an index of its
+            // own.
             let share = Xoshiro256PlusPlus::seed_from_u64(draft.reads.index.0).next_u32();
             if !window.is_zero() {
                 clock.sleep_until(now + window * share / u32::MAX).await;

@@ -64,8 +64,8 @@ pub struct Scope<'a, R> {
 }
 
 impl<R: Resource> Handle<R> {
-    /// Returns this resource as a part of a transaction. If the handle is [fenced](Handle::fenced), its effects
-    /// require that the guard is held.
+    /// Returns this resource as a part of a transaction. If the handle is [fenced](Handle::fenced), its
+    /// effects require that the guard is held.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> Scope<'a, R> {
         Scope { transaction, target: self.target(), handle: self }
@@ -253,8 +253,8 @@ impl<R: Resource> Scope<'_, R> {
         result
     }
 
-    /// Adds a command that returns a `Result`. An `Err` refuses the transaction, and `explain` makes its text.
-    /// [`describe`] does so for an error without `Display`.
+    /// Adds a command that returns a `Result`. An `Err` refuses the transaction, and `explain` makes its
+    /// text. [`describe`] does so for an error without `Display`.
     pub fn try_effect<O, T, E>(
         &self,
         label: impl Into<Label>,

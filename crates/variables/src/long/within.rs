@@ -8,8 +8,8 @@ use super::op::{Add, Get, Overflow, Set};
 use super::state::Long;
 
 impl DistributedLong {
-    /// Returns this number as a part of a [transaction](atomix_resource::transaction). If the handle is fenced,
-    /// its writes require that the guard is held.
+    /// Returns this number as a part of a [transaction](atomix_resource::transaction). If the handle is
+    /// fenced, its writes require that the guard is held.
     ///
     #[doc = example!(r#"
 let orders = DistributedLong::open(&session, "/orders").await?;
@@ -24,7 +24,8 @@ assert_eq!(sum.get()?, 5);
     }
 }
 
-/// A number as a part of a [transaction](atomix_resource::transaction). [`DistributedLong::within`] returns it.
+/// A number as a part of a [transaction](atomix_resource::transaction). [`DistributedLong::within`] returns
+/// it.
 ///
 /// Reads see the earlier writes of their transaction. Conditions are about the number before the transaction.
 #[derive(Debug)]

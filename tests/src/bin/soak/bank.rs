@@ -1,8 +1,8 @@
 //! A bank with 100 accounts in two maps, whose tellers and leaders are killed.
 //!
-//! Each teller is a process that moves money and audits the bank. Each audit must find the same sum. A transfer
-//! between the maps also changes the clearing entry of each map. So the sum of one map never changes either,
-//! and a thread checks that in the maps' views.
+//! Each teller is a process that moves money and audits the bank. Each audit must find the same sum. A
+//! transfer between the maps also changes the clearing entry of each map. So the sum of one map never changes
+//! either, and a thread checks that in the maps' views.
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
@@ -212,7 +212,8 @@ pub(crate) async fn run(binary: &Path, length: Duration, pause: Duration) -> Res
     Ok(cluster.stop().await?)
 }
 
-/// Checks that each acknowledged transfer was applied, and none twice. A killed teller may have one under way.
+/// Checks that each acknowledged transfer was applied, and none twice. A killed teller may have one under
+/// way.
 fn check_transfers(applied: u64, tellers: &Clients) -> Result {
     let acknowledged = tellers.count(TRANSFER);
     let possible = acknowledged..=acknowledged + tellers.count(UNKNOWN) + tellers.kills;

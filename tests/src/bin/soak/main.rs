@@ -6,9 +6,9 @@
 //! | `soak bank BINARY MINUTES PAUSE_MS` | Transfers keep the sum of a bank. A pause of 0 is full speed. |
 //! | `soak counter BINARY TASKS` | Each task raises a counter exactly once. |
 //!
-//! In the first run, the service makes bursts of calls, and cancels calls at any moment. Every half minute, the
-//! leader is killed. A restart would hide a leak, so one server is never killed: it leads in turn, and hands
-//! over.
+//! In the first run, the service makes bursts of calls, and cancels calls at any moment. Every half minute,
+//! the leader is killed. A restart would hide a leak, so one server is never killed: it leads in turn, and
+//! hands over.
 
 #![forbid(unsafe_code)]
 

@@ -60,7 +60,8 @@ pub(super) struct Handles {
 }
 
 impl Handles {
-    /// Opens the resource of a part. Returns `false` if the part is about a grant of a path without a resource.
+    /// Opens the resource of a part. Returns `false` if the part is about a grant of a path without a
+    /// resource.
     pub(super) async fn open(&mut self, atomix: &Atomix, Place { kind, path, .. }: &Place) -> Result<bool> {
         let grants = &mut self.grants;
         match kind {

@@ -101,7 +101,8 @@ impl Plan {
         conditions.chain(reads).chain(self.effects.iter().map(|(place, _)| place))
     }
 
-    /// Returns the place of a part of the library. Each further page of a long list is a part after all others.
+    /// Returns the place of a part of the library. Each further page of a long list is a part after all
+    /// others.
     pub(super) fn place_of(&self, part: &Part) -> Option<&Place> {
         let has_page = |(place, read): &&(Place, Read)| read.has_pages() && part.path() == Some(&place.path);
         let of_page = || self.reads.iter().find(has_page).map(|(place, _)| place);

@@ -110,8 +110,8 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
 }
 
 impl<T> DistributedTaskQueue<T> {
-    /// Returns this queue as a part of a [transaction](atomix_resource::transaction). So a service can store an
-    /// order together with its task.
+    /// Returns this queue as a part of a [transaction](atomix_resource::transaction). So a service can store
+    /// an order together with its task.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TaskQueueWithin<'a, T> {
         TaskQueueWithin(self.queue.within(transaction))
@@ -132,7 +132,8 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.enqueue("submit", task, TaskOptions::new())
     }
 
-    /// Adds a task with a delay, a priority or a key. If its key is taken, the transaction goes on without it.
+    /// Adds a task with a delay, a priority or a key. If its key is taken, the transaction goes on without
+    /// it.
     pub fn submit_with<Q>(&self, task: &Q, options: TaskOptions) -> Deferred<Submitted>
     where
         T: Borrow<Q>,

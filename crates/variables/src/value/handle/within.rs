@@ -15,8 +15,8 @@ use crate::value::op::{Get, Set, SetKeeping, When};
 use crate::value::state::Value;
 
 impl<T> DistributedValue<T> {
-    /// Returns this value as a part of a [transaction](atomix_resource::transaction). Its writes have the time
-    /// to live of this handle. If the handle is fenced, they require that the guard is held.
+    /// Returns this value as a part of a [transaction](atomix_resource::transaction). Its writes have the
+    /// time to live of this handle. If the handle is fenced, they require that the guard is held.
     ///
     #[doc = example!(r#"
 let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
@@ -33,7 +33,8 @@ assert_eq!(changes.get().await?, 1);
     }
 }
 
-/// A value as a part of a [transaction](atomix_resource::transaction). [`DistributedValue::within`] returns it.
+/// A value as a part of a [transaction](atomix_resource::transaction). [`DistributedValue::within`] returns
+/// it.
 ///
 /// Reads see the earlier writes of their transaction. Conditions are about the value before the transaction.
 /// If a condition or a write fails, the commit returns the error.

@@ -231,9 +231,18 @@ async fn a_conflict_in_a_large_range_is_no_error() -> Result {
 async fn a_read_of_another_task_ends_with_its_transaction() -> Result {
     let map = atomix_sim::atomix().await.map::<u8, u8>("/map").await?;
     let txn = Transaction::new();
-    let read = tokio::spawn(map.within(&txn).get(&1));
-    tokio::task::yield_now().await;
-    txn.commit().await?;
-    assert_eq!(refusal(read.await?), "not done: the transaction has ended");
+    let read = map.within(&txn).get(&1);
+    let mut txn = Some(txn);
+    // The read waits in a task of its own, and its transaction ends before the answer can arrive.
+    let reader = tokio::spawn(async move {
+        let mut read = std::pin::pin!(read);
+        std::future::poll_fn(|cx| {
+            let polled = read.as_mut().poll(cx);
+            drop(txn.take().map(Transaction::commit));
+            polled
+        })
+        .await
+    });
+    assert_eq!(refusal(reader.await?), "not done: the transaction has ended");
     Ok(())
 }

@@ -30,8 +30,8 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
     /// Reads a key linearizably. Returns the length of its value.
     fn get(&self, key: &str) -> impl Future<Output = Result<usize>> + Send;
 
-    /// Overwrites two different keys in one transaction, if both have the expected value. Returns whether they
-    /// had it.
+    /// Overwrites two different keys in one transaction, if both have the expected value. Returns whether
+    /// they had it.
     fn put_both_if(
         &self,
         _keys: [&str; 2],

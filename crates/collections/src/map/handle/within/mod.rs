@@ -23,8 +23,8 @@ use crate::map::table::op::{Entry, Write};
 use crate::map::table::{Span, When};
 
 impl<K, V> DistributedMap<K, V> {
-    /// Returns this map as a part of a [transaction](atomix_resource::transaction). Its writes have the time to
-    /// live of this handle. If the handle is fenced, they require that the guard is held.
+    /// Returns this map as a part of a [transaction](atomix_resource::transaction). Its writes have the time
+    /// to live of this handle. If the handle is fenced, they require that the guard is held.
     ///
     #[doc = example!(r#"
 # use atomix_resource::Transaction;
@@ -135,8 +135,8 @@ where
         self.of_span("entries", Ok(Span::default()), read_pair)
     }
 
-    /// Returns the entries of a range, in the order of their keys. Each change within the range is a conflict,
-    /// also a new key.
+    /// Returns the entries of a range, in the order of their keys. Each change within the range is a
+    /// conflict, also a new key.
     pub fn range<R: KeyRange>(
         &self,
         keys: R,

@@ -109,8 +109,8 @@ impl Attempt {
         self.0.queue.reserved().command(&Extend { request: self.0.request, by_ms: milliseconds(by) }).reply()
     }
 
-    /// Returns this attempt as a part of a [transaction](atomix_resource::transaction), which can complete the
-    /// task. So a handler records its result exactly once.
+    /// Returns this attempt as a part of a [transaction](atomix_resource::transaction), which can complete
+    /// the task. So a handler records its result exactly once.
     ///
     /// ```
     /// # use atomix_collections::queue::{Attempt, Failure};

@@ -138,8 +138,8 @@ impl<T> TakenTask<T> {
         &self.claim.get().attempt
     }
 
-    /// Returns this task as a part of a [transaction](atomix_resource::transaction), which can complete it. Keep
-    /// the task until the commit has returned.
+    /// Returns this task as a part of a [transaction](atomix_resource::transaction), which can complete it.
+    /// Keep the task until the commit has returned.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TakenWithin<'a> {
         self.attempt().within(transaction)
