@@ -62,6 +62,21 @@ fn l24_a_watch_begins_with_the_leader_and_reports_each_vacancy() {
 }
 
 #[test]
+fn the_successor_of_an_evicted_leader_waits_for_its_guard() {
+    let loopback = Loopback::new(register(Registry::new()));
+    let [first, second] = [0; 2].map(|_| open(&loopback.session()));
+    let mut elections = ready(first.on_election()).unwrap();
+    let evicted = ready(elections.next()).unwrap();
+    let mut successor = ready(second.on_election()).unwrap();
+    let mut next = std::pin::pin!(successor.next());
+    assert_eq!(ready(second.evict(evicted.epoch())), Ok(true));
+    let is_elected = next.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
+    assert!(!is_elected, "two leaders have their guards");
+    drop(evicted);
+    assert!(ready(next).is_ok());
+}
+
+#[test]
 fn a_slow_watch_names_neither_a_waiting_candidate_nor_a_former_leader() {
     let loopback = Loopback::new(register(Registry::new()));
     let mut leaders = ready(open(&loopback.session()).watch_with_data()).unwrap();
