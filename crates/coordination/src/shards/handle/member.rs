@@ -9,8 +9,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_resource::{Bytes, Handle, ResourceError};
-use futures_util::stream::{FuturesUnordered, StreamExt};
 
+use super::in_order::InOrder;
 use super::membership::Membership;
 use super::shard::Shard;
 use crate::shards::DATA_BYTES;
@@ -194,7 +194,7 @@ impl ShardMember {
     where
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
     {
-        let mut tenures = FuturesUnordered::new();
+        let mut tenures = InOrder::default();
         let end = loop {
             for tenure in membership.begin_tenures(self.stop_timeout, self.location) {
                 tenures.push(tenure.run(handler.clone()));
@@ -206,7 +206,7 @@ impl ShardMember {
                 if let Poll::Ready(event) = membership.poll_event(cx) {
                     return Poll::Ready(Step::Event(event));
                 }
-                match tenures.poll_next_unpin(cx) {
+                match tenures.poll_next(cx) {
                     Poll::Ready(Some((shard, ended))) => Poll::Ready(Step::TenureEnded(shard, ended)),
                     Poll::Ready(None) | Poll::Pending => Poll::Pending,
                 }
@@ -225,7 +225,7 @@ impl ShardMember {
             membership.leave(Departure::HandOver);
         }
         membership.stop_tenures();
-        while tenures.next().await.is_some() {}
+        while poll_fn(|cx| tenures.poll_next(cx)).await.is_some() {}
         end.map(drop)
     }
 }

@@ -1,5 +1,6 @@
 //! Runs on clients: the handle of shards.
 
+mod in_order;
 pub(super) mod member;
 mod membership;
 pub(super) mod owner;
