@@ -65,12 +65,13 @@ impl Credentials {
         &self,
         endpoint: Endpoint,
         host: ServerName<'static>,
+        is_anonymous: bool,
     ) -> Result<rustls::Connection, Failure> {
         let builder = ClientConfig::builder_with_provider(self.verifier.provider.clone())
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Verifier { endpoint, ..self.verifier.clone() }));
-        let mut config = match &self.own {
+        let mut config = match self.own.as_ref().filter(|_| !is_anonymous) {
             Some((_, key)) => builder.with_client_cert_resolver(key.clone()),
             None => builder.with_no_client_auth(),
         };

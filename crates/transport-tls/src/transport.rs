@@ -56,6 +56,8 @@ pub struct TlsTransport {
     pub(crate) store: Arc<Store>,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) workers: Workers,
+    /// Whether the transport dials without its certificate.
+    is_anonymous: bool,
 }
 
 impl TlsTransport {
@@ -68,7 +70,15 @@ impl TlsTransport {
         let store = Arc::new(Store::open(files)?);
         let workers = Workers::default();
         FailureLog::register();
-        Ok(TlsTransport { inner, endpoint: Endpoint::Server, store, failures: Arc::default(), workers })
+        let failures = Arc::default();
+        Ok(TlsTransport { inner, endpoint: Endpoint::Server, store, failures, workers, is_anonymous: false })
+    }
+
+    /// Returns a transport that trusts the same CA, also after a renewal, but dials without a certificate.
+    /// Its connections have only the rights of a token that is shown on them.
+    #[must_use]
+    pub fn anonymous(&self) -> Self {
+        TlsTransport { is_anonymous: true, ..self.clone() }
     }
 
     /// Uses `files` for new connections. Files that change on disk need no call.
@@ -118,7 +128,12 @@ impl Transport for TlsTransport {
         let name = expected_name(endpoint, host(address)).map_err(failed)?;
         // The first flight is ready before the connection exists, because a busy listener drops silent
         // connections.
-        let tls = self.workers.run(move || store.refresh().dial(endpoint, name)).await.map_err(failed)?;
+        let is_anonymous = self.is_anonymous;
+        let tls = self
+            .workers
+            .run(move || store.refresh().dial(endpoint, name, is_anonymous))
+            .await
+            .map_err(failed)?;
         let mut handshake =
             Handshake::new(self.inner.connect(address).await?, endpoint, self.workers.clone());
         match timeout(HANDSHAKE_TIME, handshake.dial(tls))

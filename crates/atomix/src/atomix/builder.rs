@@ -8,6 +8,7 @@ use atomix_client::ClientOptions;
 use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
+use crate::guests::Ways;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
 /// Settings of a client: timeouts, credentials, and recovery after a lost session.
@@ -179,12 +180,21 @@ impl AtomixBuilder {
     /// # Errors
     /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
     /// belong to different clusters.
-    pub async fn connect<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Atomix, Error> {
-        self.options.servers = servers.into_addresses();
-        let transport = self.credentials.transport()?;
-        let atomix = Atomix::lazy(self.options, transport);
+    pub async fn connect<A>(self, servers: impl IntoAddresses<A>) -> Result<Atomix, Error> {
+        let atomix = self.lazy(servers.into_addresses())?;
         atomix.client().await?;
         Ok(atomix)
+    }
+
+    /// Returns a client that connects when it is first used.
+    pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
+        self.options.servers = servers;
+        let (transport, renewal) = self.credentials.renewable()?;
+        Ok(Atomix::lazy(self.options, transport, Ways::of(&renewal)))
+    }
+
+    pub(crate) fn with_options(options: ClientOptions) -> Self {
+        AtomixBuilder { options, credentials: Credentials::new() }
     }
 }
 

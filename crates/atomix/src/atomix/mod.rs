@@ -19,6 +19,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 
 pub use self::builder::AtomixBuilder;
+use crate::guests::Ways;
 use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 
 /// A client of a cluster: it opens resources, and keeps their session alive.
@@ -47,6 +48,7 @@ pub struct Atomix {
 struct Inner {
     options: ClientOptions,
     transport: Arc<dyn Transport>,
+    ways: Ways,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,
 }
@@ -78,9 +80,9 @@ impl Atomix {
     }
 
     /// Returns a client that connects when it is first used.
-    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>) -> Self {
+    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, ways: Ways) -> Self {
         let states = watch::Sender::new(ClientState::Suspended);
-        Atomix { inner: Arc::new(Inner { options, transport, client: OnceCell::new(), states }) }
+        Atomix { inner: Arc::new(Inner { options, transport, ways, client: OnceCell::new(), states }) }
     }
 
     #[cfg(feature = "messaging")]
@@ -98,8 +100,12 @@ impl Atomix {
         (&self.inner.options, self.inner.transport.clone())
     }
 
+    pub(crate) fn ways(&self) -> &Ways {
+        &self.inner.ways
+    }
+
     pub(crate) async fn client(&self) -> Result<&Client, Error> {
-        let Inner { options, transport, client, states } = &*self.inner;
+        let Inner { options, transport, client, states, .. } = &*self.inner;
         let connect = || {
             let mut options = options.clone();
             options.flush_on_drop = join::is_current_runtime();

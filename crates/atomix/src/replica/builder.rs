@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::Replica;
 use crate::families::families;
+use crate::guests::Ways;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses, Limit};
 
 /// Settings of a [`Replica`], and its start.
@@ -347,7 +348,9 @@ impl ReplicaBuilder {
         };
         let asked = self.server.address.clone();
         let mut servers = [self.server.bootstrap.as_slice(), &self.server.join].concat();
-        let server = Server::start(self.server, transport.clone(), storage, Box::new(self.registry)).await;
+        let mut ways = Ways::of(&renewal);
+        let (listening, door) = ways.with_door(transport.clone());
+        let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
         let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
         // The replica's own server comes first, with the address at which it really listens.
         servers.retain(|address| *address != asked);
@@ -356,7 +359,8 @@ impl ReplicaBuilder {
         client_options.servers = servers;
         // After a restart, the server knows its cluster.
         client_options.cluster = server.status().cluster;
-        let atomix = Atomix::lazy(client_options.clone(), transport.clone());
+        ways.entrance = door.map(|door| (server.address().clone(), door));
+        let atomix = Atomix::lazy(client_options.clone(), transport.clone(), ways);
         Ok(Replica {
             server,
             data_dir: self.data_dir,

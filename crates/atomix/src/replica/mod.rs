@@ -131,7 +131,8 @@ impl Replica {
     pub fn atomix(&self) -> Atomix {
         let mut atomix = self.atomix.lock();
         if atomix.is_over() {
-            *atomix = Atomix::lazy(self.client_options.clone(), self.transport.clone());
+            *atomix =
+                Atomix::lazy(self.client_options.clone(), self.transport.clone(), atomix.ways().clone());
         }
         atomix.clone()
     }

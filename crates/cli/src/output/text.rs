@@ -1,12 +1,12 @@
 //! Keys and values on the command line and in the output.
 
-use std::collections::HashSet;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
 use atomix::host::files::{self, Need};
+use atomix::json::{repeated_key, too_long_integer};
 use atomix::resource::encoding::Any;
 use atomix::resource::limits;
 use atomix::resource::text::{escape_controls, shortened};
@@ -148,37 +148,6 @@ pub(crate) fn raw(value: &Any) -> Result<&[u8]> {
         Any::Bytes(bytes) => Ok(bytes),
         _ => Err(failure!("the value is neither text nor bytes: leave out --raw")),
     }
-}
-
-/// Returns a key that an object has twice.
-pub(crate) fn repeated_key(value: &Any) -> Option<&str> {
-    match value {
-        Any::List(elements) => elements.iter().find_map(repeated_key),
-        Any::Map(entries) => {
-            let mut keys = HashSet::new();
-            entries.iter().find_map(|(key, value)| match key {
-                Any::Text(key) if !keys.insert(key) => Some(key.as_str()),
-                _ => repeated_key(value),
-            })
-        }
-        _ => None,
-    }
-}
-
-/// Returns an integer outside of quotes that fits neither an `i64` nor a `u64`.
-pub(crate) fn too_long_integer(json: &str) -> Option<&str> {
-    let mut is_quoted = false;
-    let mut before = ' ';
-    let outside = json.split(|character: char| {
-        is_quoted ^= character == '"' && before != '\\';
-        before = if before == '\\' { ' ' } else { character };
-        is_quoted || !character.is_ascii_digit() && !matches!(character, '.' | 'e' | 'E' | '+' | '-')
-    });
-    let is_integer = |part: &&str| {
-        let digits = part.strip_prefix('-').unwrap_or(part);
-        !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    outside.filter(is_integer).find(|part| part.parse::<i64>().is_err() && part.parse::<u64>().is_err())
 }
 
 #[cfg(test)]

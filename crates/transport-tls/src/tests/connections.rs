@@ -58,7 +58,7 @@ async fn incomplete_oversized_and_changed_frames_end_the_connection() {
             client.endpoint,
             client.workers.clone(),
         );
-        let tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap()).unwrap();
+        let tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap(), false).unwrap();
         let mut tls = near.dial(tls).await.unwrap();
         let mut far = listener.accept().await.unwrap();
         assert!(
@@ -125,7 +125,7 @@ async fn connections_that_stop_after_their_first_flight_make_room_too() {
     let world = World::new();
     let client = world.client();
     let mut listener = world.server().listen(ADDRESS).await.unwrap();
-    let mut tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap()).unwrap();
+    let mut tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap(), false).unwrap();
     let start = Instant::now();
     let hello = outgoing(&mut tls).unwrap();
     let mut stopped = Vec::new();

@@ -5,8 +5,10 @@ use std::path::Path;
 use atomix::resource::encoding::Any;
 use serde_json::error::Category;
 
+use atomix::json::too_long_integer;
+
 use crate::exit::{Result, bail, failure};
-use crate::output::text::{JSON_BYTES, excerpt, too_long_integer};
+use crate::output::text::{JSON_BYTES, excerpt};
 use crate::resources::tasks::input as text_file;
 
 /// Reads JSON from the argument, a file or standard input.

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use atomix::json::repeated_key;
 use atomix::resource::encoding::Any;
 use atomix::resource::full_path;
 use atomix::transaction::{MOST_PARTS, Part};
@@ -13,7 +14,7 @@ use super::fields::{Fields, Parsed, object, unknown};
 use super::handles::Kind;
 use super::reads::{READS, Read};
 use crate::exit::{Exit, Failure, Result, bail};
-use crate::output::text::{excerpt, repeated_key};
+use crate::output::text::excerpt;
 
 const IF: &str = "if";
 const READ: &str = "read";

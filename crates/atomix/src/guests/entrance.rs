@@ -1,0 +1,136 @@
+//! Connections into the server of this process, under a name that the gateway has verified.
+
+use async_trait::async_trait;
+use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, TransportError};
+use tokio::sync::mpsc;
+
+#[cfg(all(unix, feature = "tls"))]
+pub(super) use self::listening::with_door;
+use crate::Address;
+
+/// The address that operators see for such a connection.
+const REMOTE: &str = "gateway";
+
+/// Hands connections to the listener of a server.
+#[derive(Clone)]
+#[cfg_attr(not(all(unix, feature = "tls")), allow(dead_code, reason = "only a server with TLS has a door"))]
+pub(crate) struct Door(mpsc::Sender<Connection>);
+
+/// The transport of a guest with a certificate. It reaches only the own server, so its client asks that one
+/// for a relay.
+pub(super) struct Vouched {
+    pub(super) name: String,
+    pub(super) server: Address,
+    pub(super) door: Door,
+}
+
+#[async_trait]
+impl Transport for Vouched {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let unreachable =
+            |reason: &str| TransportError::Unreachable { address: address.into(), reason: reason.into() };
+        if address != self.server.as_str() {
+            return Err(unreachable("a caller with a certificate needs a relay to that server"));
+        }
+        let network = MemoryNetwork::new();
+        let mut listener = network.listen(address).await?;
+        let near = network.connect(address).await?;
+        let far = listener.accept().await?;
+        let far = Connection { peer: Some(self.name.clone()), remote: REMOTE.into(), ..far };
+        self.door.0.send(far).await.map_err(|_| unreachable("the server has stopped"))?;
+        Ok(near)
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        Err(no_listener(address))
+    }
+}
+
+pub(super) fn no_listener(address: &str) -> TransportError {
+    TransportError::CannotListen { address: address.into(), reason: "a guest only dials".into() }
+}
+
+#[cfg(all(unix, feature = "tls"))]
+mod listening {
+    use std::sync::Arc;
+    use std::time::SystemTime;
+
+    use parking_lot::Mutex;
+    use tokio::sync::watch;
+
+    use super::*;
+
+    /// Connections that may wait for the server.
+    const BACKLOG: usize = 128;
+
+    /// Returns a transport whose first listener also takes the connections of the door.
+    pub(in crate::guests) fn with_door(inner: Arc<dyn Transport>) -> (Arc<dyn Transport>, Door) {
+        let (sender, guests) = mpsc::channel(BACKLOG);
+        (Arc::new(WithDoor { inner, guests: Mutex::new(Some(guests)) }), Door(sender))
+    }
+
+    struct WithDoor {
+        inner: Arc<dyn Transport>,
+        guests: Mutex<Option<mpsc::Receiver<Connection>>>,
+    }
+
+    #[async_trait]
+    impl Transport for WithDoor {
+        async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+            self.inner.connect(address).await
+        }
+
+        async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+            let inner = self.inner.listen(address).await?;
+            Ok(match self.guests.lock().take() {
+                Some(guests) => Box::new(DoorListener { inner, guests }),
+                None => inner,
+            })
+        }
+
+        fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+            self.inner.addresses(written)
+        }
+
+        async fn is_shared(&self, address: &str) -> bool {
+            self.inner.is_shared(address).await
+        }
+
+        fn frame_bytes(&self) -> usize {
+            self.inner.frame_bytes()
+        }
+    }
+
+    struct DoorListener {
+        inner: Box<dyn Listener>,
+        guests: mpsc::Receiver<Connection>,
+    }
+
+    #[async_trait]
+    impl Listener for DoorListener {
+        /// The listener of TLS reads from a channel, so it loses no connection when a guest comes first.
+        async fn accept(&mut self) -> Result<Connection, TransportError> {
+            tokio::select! {
+                biased;
+                Some(guest) = self.guests.recv() => Ok(guest),
+                accepted = self.inner.accept() => accepted,
+            }
+        }
+
+        fn address(&self) -> String {
+            self.inner.address()
+        }
+
+        fn is_exposed(&self) -> Option<bool> {
+            self.inner.is_exposed()
+        }
+
+        fn authenticated_name(&self) -> Option<String> {
+            self.inner.authenticated_name()
+        }
+
+        fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
+            self.inner.certificate_expiry()
+        }
+    }
+}

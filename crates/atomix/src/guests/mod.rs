@@ -1,0 +1,168 @@
+//! Clients for the callers of a gateway. Each has the rights of its caller, and never those of the gateway.
+//!
+//! A program that serves other programs, for example over HTTP, must not answer them through its own client.
+//! A [`Reception`] makes a client for each [`Guest`] instead. The cluster then checks its rules itself.
+//!
+//! ```
+//! # #[cfg(all(unix, feature = "tcp"))]
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), atomix::Error> {
+//! # let cluster = atomix::Cluster::dev(1).await?;
+//! # let atomix = cluster.client().await?;
+//! use atomix::guests::{Guest, Reception};
+//! use atomix::{AccessToken, Denial, Error};
+//!
+//! let reception = Reception::from(&atomix);
+//! let stranger = Guest::Token(AccessToken::new("a guess"));
+//! let connected = reception.builder(&stranger)?.connect(reception.servers()).await;
+//! assert_eq!(connected.err(), Some(Error::Denied(Denial::UnknownToken)));
+//! # Ok(())
+//! # }
+//! # #[cfg(not(all(unix, feature = "tcp")))]
+//! # fn main() {}
+//! ```
+
+mod entrance;
+mod unproven;
+
+use std::fmt;
+use std::sync::Arc;
+
+use atomix_client::{ClientOptions, with_token};
+use atomix_transport::Transport;
+
+use self::entrance::{Door, Vouched};
+use self::unproven::Unproven;
+use crate::credentials::Renewal;
+use crate::{AccessToken, Address, Atomix, AtomixBuilder, Error, IntoAddresses};
+
+/// What a caller has shown to the gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Guest {
+    /// Nothing. With TLS, the cluster refuses such a client.
+    Anonymous,
+    /// A token. The cluster checks it.
+    Token(AccessToken),
+    /// A certificate of the cluster, by its name, such as `atomix://prod/client/billing`. **The gateway must
+    /// have verified it** in its own TLS handshake, because the cluster can't.
+    Certificate(String),
+}
+
+/// The ways to the cluster that a client offers to guests, beside its own transport.
+#[derive(Clone, Default)]
+pub(crate) struct Ways {
+    #[cfg(feature = "tls")]
+    tls: Option<crate::tls::TlsTransport>,
+    /// The server in this process, with its address. Only a member may vouch for a certificate.
+    pub(crate) entrance: Option<(Address, Door)>,
+}
+
+impl Ways {
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS adds a way"))]
+    pub(crate) fn of(renewal: &Renewal) -> Self {
+        Ways {
+            #[cfg(feature = "tls")]
+            tls: renewal.tls.clone(),
+            entrance: None,
+        }
+    }
+
+    /// Returns the transport for a server. With TLS, its listener also takes the connections of a door.
+    #[cfg(unix)]
+    pub(crate) fn with_door(&self, transport: Arc<dyn Transport>) -> (Arc<dyn Transport>, Option<Door>) {
+        #[cfg(feature = "tls")]
+        if self.tls.is_some() {
+            let (transport, door) = entrance::with_door(transport);
+            return (transport, Some(door));
+        }
+        (transport, None)
+    }
+}
+
+/// Makes clients for guests. It takes addresses, CA and transport from a client of the gateway, but neither
+/// that client's certificate nor its token.
+#[derive(Clone)]
+pub struct Reception {
+    /// Settings that all guests begin with.
+    options: ClientOptions,
+    /// A transport that proves no name.
+    bare: Arc<dyn Transport>,
+    ways: Ways,
+}
+
+impl Reception {
+    /// Takes the settings from a builder, so the gateway needs no session and no rights of its own.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if a certificate or a key can't be used.
+    pub fn new<A>(builder: AtomixBuilder, servers: impl IntoAddresses<A>) -> Result<Self, Error> {
+        Ok(Self::from(&builder.lazy(servers.into_addresses())?))
+    }
+
+    /// Returns the addresses to which guests connect.
+    #[must_use]
+    pub fn servers(&self) -> Vec<Address> {
+        self.options.servers.clone()
+    }
+
+    /// Returns the gateway's own TLS, if it was given as files. A gateway checks its callers' certificates
+    /// with it.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn tls(&self) -> Option<&crate::tls::TlsTransport> {
+        self.ways.tls.as_ref()
+    }
+
+    /// Returns a transport whose connections have the rights of `guest`.
+    ///
+    /// The connections of a certificate enter the server in this process, which relays them to the leader.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] for a certificate, unless this reception is that of a [`Replica`](crate::Replica)
+    /// with TLS.
+    pub fn transport(&self, guest: &Guest) -> Result<Arc<dyn Transport>, Error> {
+        match (guest, &self.ways.entrance) {
+            (Guest::Anonymous, _) => Ok(self.bare.clone()),
+            (Guest::Token(token), _) => Ok(with_token(self.bare.clone(), token.clone())),
+            (Guest::Certificate(name), Some((server, door))) => {
+                let vouched = Vouched { name: name.clone(), server: server.clone(), door: door.clone() };
+                Ok(Arc::new(vouched))
+            }
+            (Guest::Certificate(_), None) => Err(Error::Settings(
+                "only a server of the cluster can pass a certificate on: use a token here".into(),
+            )),
+        }
+    }
+
+    /// Returns a builder for a client of `guest`. Connect it to [`Reception::servers`].
+    ///
+    /// # Errors
+    /// As [`Reception::transport`].
+    pub fn builder(&self, guest: &Guest) -> Result<AtomixBuilder, Error> {
+        Ok(AtomixBuilder::with_options(self.options.clone()).transport(self.transport(guest)?))
+    }
+}
+
+impl From<&Atomix> for Reception {
+    fn from(atomix: &Atomix) -> Self {
+        let (own, transport) = atomix.reach();
+        // The own client id would let a guest's session replace the gateway's.
+        let mut options = ClientOptions::new(own.servers.clone());
+        options.cluster = own.cluster;
+        options.host = own.host.clone();
+        options.clock_drift = own.clock_drift;
+        let ways = atomix.ways().clone();
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &ways.tls {
+            return Reception { options, bare: Arc::new(tls.anonymous()), ways };
+        }
+        Reception { options, bare: Arc::new(Unproven::of(transport)), ways }
+    }
+}
+
+impl fmt::Debug for Reception {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reception").field("servers", &self.options.servers).finish_non_exhaustive()
+    }
+}

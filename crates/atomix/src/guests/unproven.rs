@@ -1,0 +1,43 @@
+//! A program's transport, without the token and the certificate that it may contain.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use atomix_transport::{Connection, Listener, Transport, TransportError};
+
+pub(super) struct Unproven(Arc<dyn Transport>);
+
+impl Unproven {
+    /// A transport shows no token to other clients, so that form of it has none.
+    pub(super) fn of(transport: Arc<dyn Transport>) -> Self {
+        Unproven(transport.between_clients().unwrap_or(transport))
+    }
+}
+
+#[async_trait]
+impl Transport for Unproven {
+    /// Refuses a connection that is authenticated, because the server may know it by the gateway's name.
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let connection = self.0.connect(address).await?;
+        if connection.peer.is_none() {
+            return Ok(connection);
+        }
+        Err(TransportError::Unreachable {
+            address: address.into(),
+            reason: "the gateway's transport may lend its certificate: give TLS with `.tls(files)` instead"
+                .into(),
+        })
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        Err(super::entrance::no_listener(address))
+    }
+
+    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+        self.0.addresses(written)
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.0.frame_bytes()
+    }
+}
