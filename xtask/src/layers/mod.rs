@@ -46,6 +46,7 @@ const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-
 const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
+const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding serde serde_json socket2 thiserror tokio tokio-rustls tracing utoipa utoipa-axum";
 const XTASK: &str = "atomix cli harness macros protocol server storage storage-file testkit transport";
 
 /// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our
@@ -77,9 +78,10 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
-    ("atomix", AllBut("cli sim storage-redb testkit tests xtask"), Full(DRIVER)),
-    ("cli", Only("atomix"), Any),
-    ("testkit", AllBut("atomix cli sim tests xtask"), Any),
+    ("atomix", AllBut("cli http sim storage-redb testkit tests xtask"), Full(DRIVER)),
+    ("http", Only("atomix transport"), Full(HTTP)),
+    ("cli", Only("atomix http"), Any),
+    ("testkit", AllBut("atomix cli http sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
     ("xtask", Only(XTASK), Any),
     ("harness", Only("atomix cli"), Any),

@@ -147,10 +147,14 @@ pub use self::error::{MapError, Unreadable, WatchEnd};
 pub use self::handle::changes::{MapChange, MapStream};
 pub use self::handle::migration::Copying;
 pub use self::handle::range::{Entries, KeyRange, Prefix};
+#[doc(hidden)]
+pub use self::handle::versioned::{range_versioned, write_versioned};
 pub use self::handle::view::MapView;
 pub use self::handle::within::MapWithin;
 pub use self::handle::{DistributedMap, Versioned};
 pub(crate) use self::handle::{read::read_key, table_map};
+#[doc(hidden)]
+pub use self::table::op::When;
 pub use self::table::op::{KEY_BYTES, MOST_WATCHES, MapRefusal};
 
 #[doc(hidden)]

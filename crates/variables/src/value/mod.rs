@@ -35,5 +35,7 @@ mod tests;
 pub use self::error::ValueError;
 pub use self::handle::DistributedValue;
 pub use self::handle::values::Values;
+#[doc(hidden)]
+pub use self::handle::versioned::write_versioned;
 pub use self::handle::within::ValueWithin;
 pub use self::state::Value;

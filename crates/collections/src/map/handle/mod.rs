@@ -11,6 +11,7 @@ mod opening;
 pub(super) mod range;
 pub(super) mod read;
 mod ttl;
+pub(super) mod versioned;
 pub(super) mod view;
 mod watch;
 pub(super) mod within;

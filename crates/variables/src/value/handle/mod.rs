@@ -1,6 +1,7 @@
 //! Runs on clients: the handle of a value.
 
 pub(super) mod values;
+pub(super) mod versioned;
 pub(super) mod within;
 
 use std::borrow::Borrow;

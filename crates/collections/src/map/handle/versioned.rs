@@ -1,0 +1,40 @@
+//! Calls that return the version beside each result, for gateways. HTTP needs it for its `ETag`.
+
+use atomix_resource::encoding::Any;
+use atomix_resource::{Version, Versioned};
+
+use super::DistributedMap;
+use super::range::{Entries, KeyRange};
+use super::read::read_pair;
+use crate::map::MapError;
+use crate::map::table::op::When;
+
+/// Writes a value, or removes the key. Returns the version of the write, and whether the key had a value
+/// before. `None` if the key was not as `when` demands.
+///
+/// # Errors
+/// As [`DistributedMap::put`].
+pub async fn write_versioned(
+    map: &DistributedMap<Any, Any>,
+    key: &Any,
+    value: Option<&Any>,
+    when: When,
+) -> Result<Option<(Version, bool)>, MapError> {
+    let write = match value {
+        Some(value) => map.set(key, value, when)?,
+        None => map.unset(key, when)?,
+    };
+    let (index, written) = write.reply.await?;
+    Ok(written.done.then(|| (index.into(), written.before.is_some())))
+}
+
+/// As [`DistributedMap::range`], with the version of each entry.
+pub fn range_versioned(
+    map: &DistributedMap<Any, Any>,
+    keys: impl KeyRange,
+) -> Entries<(Any, Versioned<Any>)> {
+    map.of_span(keys.span(), |encoding, key, entry| {
+        let (key, value) = read_pair(encoding, key, entry)?;
+        Ok((key, Versioned { value, version: entry.version.into() }))
+    })
+}

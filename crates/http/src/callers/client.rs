@@ -1,0 +1,173 @@
+//! The client of a caller, with the resources that it has open.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use atomix::resource::{Resource, ResourceHandle};
+use atomix::{Atomix, ClientState};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::problem::{Code, Problem, Result};
+
+/// Time without a request after which a handle closes. Opening one costs a write.
+const IDLE: Duration = Duration::from_secs(10);
+/// Most idle handles of a caller. A further one closes the older half.
+const KEPT: usize = 512;
+
+pub(crate) struct Client {
+    pub(crate) atomix: Atomix,
+    states: watch::Receiver<ClientState>,
+    kept: Mutex<HashMap<(TypeId, String), Kept>>,
+}
+
+struct Kept {
+    value: Arc<dyn Any + Send + Sync>,
+    used: Instant,
+}
+
+impl Kept {
+    fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.value) > 1
+    }
+}
+
+/// A handle that opens without a configuration.
+pub(crate) trait Plain:
+    ResourceHandle<State: Resource<Configuration: Default + Sync>> + Clone + Send + Sync + 'static
+{
+}
+
+impl<H: ResourceHandle<State: Resource<Configuration: Default + Sync>> + Clone + Send + Sync + 'static> Plain
+    for H
+{
+}
+
+impl Client {
+    pub(super) fn new(atomix: Atomix) -> Self {
+        Client { states: atomix.states(), atomix, kept: Mutex::default() }
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        matches!(*self.states.borrow(), ClientState::Connected { .. })
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        *self.states.borrow() == ClientState::Ended
+    }
+
+    /// Runs `call` with the resource at `path`, and creates that if there is none.
+    pub(crate) async fn create<H: Plain, T, F>(&self, path: &str, call: impl Fn(H) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        self.call(path, || async { Ok(self.atomix.get(path).await?) }, call).await
+    }
+
+    /// Runs `call` with the resource at `path`. `None` if there is none: a read must not occupy the path.
+    pub(crate) async fn find<H: Plain, T, F>(&self, path: &str, call: impl Fn(H) -> F) -> Result<Option<T>>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        self.find_with(path, || async { Ok(self.atomix.get(path).await?) }, call).await
+    }
+
+    /// As [`Client::find`], for a handle that `open` opens.
+    pub(crate) async fn find_with<H, T, O, F>(
+        &self,
+        path: &str,
+        open: impl Fn() -> O,
+        call: impl Fn(H) -> F,
+    ) -> Result<Option<T>>
+    where
+        H: Clone + Send + Sync + 'static,
+        O: Future<Output = Result<H>>,
+        F: Future<Output = Result<T>>,
+    {
+        let open = &open;
+        let is_missing = &AtomicBool::new(false);
+        let existing = || async move {
+            if self.atomix.exists(path).await?.is_some() {
+                return open().await;
+            }
+            is_missing.store(true, Ordering::Relaxed);
+            Err(Problem::new(Code::NotFound, path))
+        };
+        match self.call(path, existing, call).await {
+            Err(_) if is_missing.load(Ordering::Relaxed) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Runs `call` with a handle that is kept, or that `open` opens. If the resource of a kept handle was
+    /// deleted, the call runs again with the present one.
+    pub(crate) async fn call<H, T, O, F>(
+        &self,
+        path: &str,
+        open: impl Fn() -> O,
+        call: impl Fn(H) -> F,
+    ) -> Result<T>
+    where
+        H: Clone + Send + Sync + 'static,
+        O: Future<Output = Result<H>>,
+        F: Future<Output = Result<T>>,
+    {
+        if let Some(handle) = self.kept::<H>(path) {
+            match call(H::clone(&handle)).await {
+                Err(problem) if problem.code == Code::Deleted => self.forget::<H>(path),
+                result => return result.map_err(|problem| self.explain(path, problem)),
+            }
+        }
+        // An opening changes nothing that the caller has asked for, so its failure is *not done*.
+        let handle = open().await.map_err(|problem| self.explain(path, problem.of_read()))?;
+        let handle = self.keep(path, handle);
+        call(H::clone(&handle)).await.map_err(|problem| self.explain(path, problem))
+    }
+
+    /// Names the right that the caller lacks.
+    fn explain(&self, path: &str, problem: Problem) -> Problem {
+        match self.atomix.missing_right().filter(|_| problem.code == Code::Forbidden) {
+            Some(missing) if missing.path() == path => Problem::new(Code::Forbidden, missing),
+            _ => problem,
+        }
+    }
+
+    pub(crate) fn kept<T: Send + Sync + 'static>(&self, name: &str) -> Option<Arc<T>> {
+        let mut all = self.kept.lock();
+        let kept = all.get_mut(&(TypeId::of::<T>(), name.into()))?;
+        kept.used = Instant::now();
+        kept.value.clone().downcast().ok()
+    }
+
+    /// Keeps a value until it is idle. If another request was faster, returns the value of that one.
+    pub(crate) fn keep<T: Send + Sync + 'static>(&self, name: &str, value: T) -> Arc<T> {
+        let value = Arc::new(value);
+        let mut all = self.kept.lock();
+        let mut idle = Vec::from_iter(all.values().filter(|kept| !kept.is_in_use()).map(|kept| kept.used));
+        if idle.len() >= KEPT {
+            let median = *idle.select_nth_unstable(KEPT / 2).1;
+            all.retain(|_, kept| kept.is_in_use() || kept.used > median);
+        }
+        let new = || Kept { value: value.clone(), used: Instant::now() };
+        let kept = all.entry((TypeId::of::<T>(), name.into())).or_insert_with(new);
+        kept.value.clone().downcast().unwrap_or(value)
+    }
+
+    pub(crate) fn forget<T: 'static>(&self, name: &str) {
+        self.kept.lock().remove(&(TypeId::of::<T>(), name.into()));
+    }
+
+    pub(super) fn close_idle(&self) {
+        let now = Instant::now();
+        self.kept.lock().retain(|_, kept| {
+            if kept.is_in_use() {
+                kept.used = now;
+            }
+            now.saturating_duration_since(kept.used) < IDLE
+        });
+    }
+}

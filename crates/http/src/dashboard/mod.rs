@@ -1,0 +1,7 @@
+//! The files of the dashboard.
+
+use axum::Router;
+
+pub(crate) fn files() -> Router {
+    Router::new()
+}

@@ -1,0 +1,185 @@
+//! Maps: single entries.
+
+mod ranges;
+
+use atomix::collections::map::{When, write_versioned};
+use atomix::resource::encoding::Any;
+use atomix::resource::text::brief;
+use atomix::{DistributedMap, MapError, Version};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::routes;
+
+use super::{Freshness, Lifetime, Written, consistency, time_to_live, written};
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::{Data, Json, parse};
+use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, Params, entity_tag};
+
+type Map = DistributedMap<Any, Any>;
+
+pub(super) fn routes() -> Routes {
+    let entries = Routes::new().routes(routes!(get_entry, put_entry, remove_entry));
+    entries.routes(routes!(get_entry_ttl, set_entry_ttl)).merge(ranges::routes())
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Key {
+    /// The key, as text.
+    key: String,
+    /// Reads the key as JSON, for a map whose keys are numbers, tuples or structs.
+    json_key: Option<bool>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Get {
+    /// The key, as text.
+    key: String,
+    /// Reads the key as JSON, for a map whose keys are numbers, tuples or structs.
+    json_key: Option<bool>,
+    #[param(inline)]
+    consistency: Option<Freshness>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Put {
+    /// The key, as text.
+    key: String,
+    /// Reads the key as JSON, for a map whose keys are numbers, tuples or structs.
+    json_key: Option<bool>,
+    /// Milliseconds until the cluster removes the entry. Without it, the entry stays.
+    #[param(minimum = 1)]
+    ttl_ms: Option<u64>,
+}
+
+fn key_of(text: &str, is_json: Option<bool>) -> Result<Any> {
+    if is_json == Some(true) { parse("the key", text) } else { Ok(Any::Text(text.into())) }
+}
+
+fn absent(path: &str, key: &Any) -> Problem {
+    Problem::new(Code::NotFound, format!("{path} has no key {}", brief(key)))
+}
+
+fn fenced(map: Map, fence: Option<Fence>) -> Map {
+    fence.map(|Fence(token)| map.fenced(&token)).unwrap_or(map)
+}
+
+fn problem(error: MapError) -> Problem {
+    match error {
+        MapError::Fenced(refusal) => refusal.into(),
+        error => error.into(),
+    }
+}
+
+async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -> Result<(Version, bool)> {
+    let when = match condition {
+        Condition::None => When::Always,
+        Condition::Absent => When::Absent,
+        Condition::Present => When::Present,
+        Condition::Version(version) => When::Version(version),
+    };
+    write_versioned(&map, key, value, when).await.map_err(problem)?.ok_or_else(|| condition.failed())
+}
+
+/// Returns the value of a key.
+#[utoipa::path(get, path = "/v1/maps/entry/{*path}", tag = "maps", params(At, Get), responses(
+    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
+    (status = 404, description = "The key has no value"),
+))]
+async fn get_entry(caller: Caller, At(path): At, Params(params): Params<Get>) -> Result<Response> {
+    let key = &key_of(&params.key, params.json_key)?;
+    let consistency = consistency(params.consistency);
+    let get = |map: Map| async move { Ok(map.with_consistency(consistency).get_versioned(key).await?) };
+    let entry = caller.client().await?.find(&path, get).await?.flatten().ok_or_else(|| absent(&path, key))?;
+    Ok((entity_tag(entry.version), Json(Data(entry.value))).into_response())
+}
+
+/// Sets the value of a key. Creates the map if there is none.
+#[utoipa::path(put, path = "/v1/maps/entry/{*path}", tag = "maps", request_body = Data,
+    params(At, Put, ConditionHeaders, FenceHeader), responses(
+    (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
+    (status = 201, description = "The key is new", body = Written, headers(("ETag" = String))),
+    (status = 412, description = "The condition does not hold"),
+))]
+async fn put_entry(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Put>,
+    condition: Condition,
+    fence: Option<Fence>,
+    Json(Data(value)): Json<Data>,
+) -> Result<Response> {
+    let key = key_of(&params.key, params.json_key)?;
+    let ttl = time_to_live(params.ttl_ms)?;
+    let put = |map: Map| {
+        let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
+        write(fenced(map, fence), &key, Some(&value), condition)
+    };
+    caller.client().await?.create(&path, put).await.map(written)
+}
+
+/// Removes a key.
+#[utoipa::path(delete, path = "/v1/maps/entry/{*path}", tag = "maps",
+    params(At, Key, ConditionHeaders, FenceHeader), responses(
+    (status = 204, description = "The key is removed"),
+    (status = 404, description = "The key had no value"),
+    (status = 412, description = "The condition does not hold"),
+))]
+async fn remove_entry(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Key>,
+    condition: Condition,
+    fence: Option<Fence>,
+) -> Result<StatusCode> {
+    let key = key_of(&params.key, params.json_key)?;
+    let remove = |map: Map| write(fenced(map, fence), &key, None, condition);
+    let (_, had_value) = caller.client().await?.create(&path, remove).await?;
+    if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, &key)) }
+}
+
+/// Returns how long an entry will still live.
+#[utoipa::path(get, path = "/v1/maps/ttl/{*path}", tag = "maps", params(At, Key), responses(
+    (status = 200, description = "The time that is left", body = Lifetime),
+    (status = 404, description = "The key has no value"),
+))]
+async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>) -> Result<Json<Lifetime>> {
+    let key = &key_of(&params.key, params.json_key)?;
+    let ttl = caller.client().await?.find(&path, |map: Map| async move { Ok(map.ttl(key).await?) }).await?;
+    ttl.and_then(Lifetime::of).map(Json).ok_or_else(|| absent(&path, key))
+}
+
+/// Lets an entry live for a time from now, or for ever. Value and version stay.
+#[utoipa::path(put, path = "/v1/maps/ttl/{*path}", tag = "maps", request_body = Lifetime,
+    params(At, Key, FenceHeader), responses(
+    (status = 204, description = "The entry has the new time"),
+    (status = 404, description = "The key has no value"),
+))]
+async fn set_entry_ttl(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Key>,
+    fence: Option<Fence>,
+    Json(lifetime): Json<Lifetime>,
+) -> Result<StatusCode> {
+    let key = &key_of(&params.key, params.json_key)?;
+    let ttl = time_to_live(lifetime.ttl_ms)?;
+    let renew = |map: Map| async move {
+        let map = fenced(map, fence);
+        match ttl {
+            Some(ttl) => map.renew(key, ttl).await.map_err(problem),
+            None => map.persist(key).await.map_err(problem),
+        }
+    };
+    let has_value = caller.client().await?.create(&path, renew).await?;
+    if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, key)) }
+}

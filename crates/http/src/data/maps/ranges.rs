@@ -1,0 +1,254 @@
+//! Maps: pages of entries, and their changes.
+
+use std::ops::Bound;
+
+use atomix::collections::map::{Prefix, range_versioned};
+use atomix::resource::encoding::Any;
+use atomix::{MapChange, MapStream};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::stream::unfold;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::{Map, fenced, key_of, problem};
+use crate::callers::Caller;
+use crate::data::{Freshness, consistency};
+use crate::events::{self, Content, Event, Resume};
+use crate::gateway::Routes;
+use crate::problem::{Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, Fence, FenceHeader, Params};
+
+const PAGE_ENTRIES: u64 = 100;
+const MOST_PAGE_ENTRIES: u64 = 10_000;
+/// A page ends after the entry with which it reaches this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(list_entries, clear_map)).routes(routes!(watch_map))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Range {
+    /// Selects the keys that are text, and begin with this. It excludes `from` and `to`.
+    prefix: Option<String>,
+    /// The lowest key.
+    from: Option<String>,
+    /// The key above the highest one.
+    to: Option<String>,
+    /// Reads `from` and `to` as JSON.
+    json_key: Option<bool>,
+    /// Begins with the highest key.
+    backwards: Option<bool>,
+    /// Most entries, 100 by default.
+    #[param(minimum = 1, maximum = 10_000)]
+    limit: Option<u64>,
+    /// The `next` of the page before. The other parameters stay the same.
+    page: Option<String>,
+    #[param(inline)]
+    consistency: Option<Freshness>,
+}
+
+/// Entries in the order of their keys.
+#[derive(Default, Serialize, ToSchema)]
+struct EntryPage {
+    entries: Vec<Entry>,
+    /// The parameter `page` for the next page. `null` on the last one.
+    #[schema(required)]
+    next: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Entry {
+    key: Data,
+    value: Data,
+    version: u64,
+}
+
+type Bounds = (Bound<Any>, Bound<Any>);
+
+impl Range {
+    fn bounds(&self) -> Result<Bounds> {
+        let bound = |text: &Option<String>, bound: fn(Any) -> Bound<Any>| {
+            text.as_deref().map_or(Ok(Bound::Unbounded), |text| key_of(text, self.json_key).map(bound))
+        };
+        let (mut low, mut high) = match &self.prefix {
+            None => (bound(&self.from, Bound::Included)?, bound(&self.to, Bound::Excluded)?),
+            Some(prefix) if self.from.is_none() && self.to.is_none() => bounds_of(prefix),
+            Some(_) => return Err(Problem::malformed("give either `prefix`, or `from` and `to`")),
+        };
+        if let Some(page) = &self.page {
+            let last = Bound::Excluded(cursor::decode(page)?);
+            *(if self.backwards == Some(true) { &mut high } else { &mut low }) = last;
+        }
+        Ok((low, high))
+    }
+}
+
+/// Returns the range of the texts that begin with `prefix`. Keys sort by the bytes of their UTF-8.
+fn bounds_of(prefix: &str) -> Bounds {
+    let mut above = prefix.trim_end_matches(char::MAX).to_owned();
+    let high = match above.pop().and_then(|last| (last..=char::MAX).nth(1)) {
+        Some(next) => Bound::Excluded(Any::Text(format!("{above}{next}"))),
+        None => Bound::Unbounded,
+    };
+    (Bound::Included(Any::Text(prefix.into())), high)
+}
+
+/// The last key of a page, as hexadecimal digits. Its JSON would not tell all keys apart.
+mod cursor {
+    use atomix::resource::encoding::{Any, decode_value, encode_value};
+
+    use crate::problem::{Problem, Result};
+
+    pub(super) fn encode(key: &Any) -> Result<String> {
+        Ok(encode_value(key)?.iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+
+    pub(super) fn decode(text: &str) -> Result<Any> {
+        let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
+        let key = bytes.and_then(|bytes| decode_value(&bytes).ok());
+        key.ok_or_else(|| Problem::malformed("`page` takes the `next` of an earlier page"))
+    }
+}
+
+/// Returns a page of entries. Pages are no snapshot, but an entry that does not change is on exactly one.
+#[utoipa::path(get, path = "/v1/maps/entries/{*path}", tag = "maps", params(At, Range), responses(
+    (status = 200, description = "The page, which is empty if there is no map", body = EntryPage),
+))]
+async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
+    let limit = range.limit.unwrap_or(PAGE_ENTRIES);
+    if !(1..=MOST_PAGE_ENTRIES).contains(&limit) {
+        return Err(Problem::malformed(format!("`limit` must be from 1 to {MOST_PAGE_ENTRIES}")));
+    }
+    let bounds = range.bounds()?;
+    let read = |map: Map| read_page(map, &range, bounds.clone(), limit);
+    Ok(Json(caller.client().await?.find(&path, read).await?.unwrap_or_default()))
+}
+
+async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
+    // One more entry shows whether a page follows.
+    let entries =
+        range_versioned(&map.with_consistency(consistency(range.consistency)), bounds).limit(limit + 1);
+    let mut entries = if range.backwards == Some(true) { entries.backwards() } else { entries };
+    let mut page = EntryPage::default();
+    let mut bytes = 0;
+    while let Some(entry) = entries.next().await {
+        let (key, entry) = entry?;
+        // A prefix without an upper bound reaches the keys that are no text.
+        if range.prefix.is_some() && !matches!(key, Any::Text(_)) {
+            continue;
+        }
+        if let Some(last) = page.entries.last()
+            && (page.entries.len() as u64 == limit || bytes >= PAGE_BYTES)
+        {
+            page.next = Some(cursor::encode(&last.key.0)?);
+            break;
+        }
+        bytes += key.to_string().len() + entry.value.to_string().len();
+        page.entries.push(Entry {
+            key: Data(key),
+            value: Data(entry.value),
+            version: entry.version.index().0,
+        });
+    }
+    Ok(page)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Clear {
+    /// Must be `true`. So a caller that has mistaken this route for that of one entry loses nothing.
+    all: bool,
+}
+
+/// Removes all entries.
+#[utoipa::path(delete, path = "/v1/maps/entries/{*path}", tag = "maps", params(At, Clear, FenceHeader), responses(
+    (status = 204, description = "The map is empty"),
+))]
+async fn clear_map(
+    caller: Caller,
+    At(path): At,
+    Params(clear): Params<Clear>,
+    fence: Option<Fence>,
+) -> Result<StatusCode> {
+    if !clear.all {
+        return Err(Problem::malformed("this removes all entries: confirm it with `all=true`"));
+    }
+    let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };
+    caller.client().await?.create(&path, clear).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Watch {
+    /// Selects one key.
+    key: Option<String>,
+    /// Reads the key as JSON.
+    json_key: Option<bool>,
+    /// Selects the keys that are text, and begin with this.
+    prefix: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Change {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Data>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Data>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    old: Option<Data>,
+    version: u64,
+}
+
+fn event_of(change: MapChange<Any, Any>) -> Result<Event> {
+    let (name, key, value, old, version) = match change {
+        MapChange::Current { key, entry } | MapChange::Added { key, entry } => {
+            ("added", Some(key), Some(entry.value), None, entry.version)
+        }
+        MapChange::Updated { key, old, new } => {
+            ("updated", Some(key), Some(new.value), Some(old.value), new.version)
+        }
+        MapChange::Removed { key, old, version } => ("removed", Some(key), None, Some(old.value), version),
+        MapChange::Cleared { version } => ("cleared", None, None, None, version),
+    };
+    let [key, value, old] = [key, value, old].map(|any| any.map(Data));
+    Event::new(name, &Change { key, value, old, version: version.index().0 })
+}
+
+/// Streams the changes: `added`, `updated`, `removed` and `cleared`, with `key`, `value`, `old` and `version`.
+///
+/// Read the entries after the event `ready`, and again after each `gap`.
+#[utoipa::path(get, path = "/v1/maps/events/{*path}", tag = "maps", params(At, Watch, Resume), responses(
+    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
+))]
+async fn watch_map(
+    caller: Caller,
+    At(path): At,
+    Params(watch): Params<Watch>,
+    resume: Resume,
+) -> Result<Response> {
+    let key = &watch.key.as_deref().map(|key| key_of(key, watch.json_key)).transpose()?;
+    let prefix = watch.prefix.as_deref();
+    let subscribe = async {
+        let map: Map = caller.client().await?.atomix.get(&path).await?;
+        let changes = match (key, prefix) {
+            (None, None) => map.watch().await?,
+            (Some(key), None) => map.watch_key(key).await?,
+            (None, Some(prefix)) => map.watch_range(Prefix(prefix)).await?,
+            (Some(_), Some(_)) => return Err(Problem::malformed("give either `key` or `prefix`")),
+        };
+        Ok(unfold(changes, |mut changes: MapStream<Any, Any>| async move {
+            Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))
+        }))
+    };
+    events::stream(caller.clone(), &format!("map {path} {watch:?}"), (Content::Changes, resume), subscribe)
+        .await
+}

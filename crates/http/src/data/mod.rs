@@ -1,0 +1,88 @@
+//! Resources whose calls need no session of the caller.
+
+mod maps;
+mod numbers;
+mod topics;
+mod values;
+
+use std::time::Duration;
+
+use atomix::{Consistency, Ttl, Version};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::gateway::Routes;
+use crate::problem::{Problem, Result};
+use crate::request::entity_tag;
+use crate::request::json::Json;
+
+pub(crate) fn routes() -> Routes {
+    maps::routes().merge(values::routes()).merge(numbers::routes()).merge(topics::routes())
+}
+
+/// How new a read must be. A `sequential` one is cheaper, and sees the caller's writes through this server.
+#[derive(Clone, Copy, Debug, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+enum Freshness {
+    #[default]
+    Linearizable,
+    Sequential,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Read {
+    #[param(inline)]
+    consistency: Option<Freshness>,
+}
+
+fn consistency(freshness: Option<Freshness>) -> Consistency {
+    match freshness.unwrap_or_default() {
+        Freshness::Linearizable => Consistency::Linearizable,
+        Freshness::Sequential => Consistency::Sequential,
+    }
+}
+
+/// The result of a write.
+#[derive(Serialize, ToSchema)]
+struct Written {
+    /// The new version, which is also the `ETag`.
+    version: u64,
+}
+
+/// Answers a write that has set a value: 201 if there was none before.
+fn written((version, had_value): (Version, bool)) -> Response {
+    let status = if had_value { StatusCode::OK } else { StatusCode::CREATED };
+    (status, entity_tag(version), Json(Written { version: version.index().0 })).into_response()
+}
+
+/// A time to live.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Lifetime {
+    /// Milliseconds until the cluster removes the value. `null` if it never does.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required, minimum = 0)]
+    ttl_ms: Option<u64>,
+}
+
+impl Lifetime {
+    /// `None` if there is no value.
+    fn of(ttl: Ttl) -> Option<Self> {
+        let ttl_ms = ttl.remaining().map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        (ttl != Ttl::Absent).then_some(Lifetime { ttl_ms })
+    }
+}
+
+/// Reads a time to live. Some systems take zero for "for ever", and others for "at once", so it is refused.
+fn time_to_live(ttl_ms: Option<u64>) -> Result<Option<Duration>> {
+    match ttl_ms {
+        Some(0) => {
+            Err(Problem::malformed("`ttl_ms` is zero: give at least 1, or no time for a value that stays"))
+        }
+        ttl_ms => Ok(ttl_ms.map(Duration::from_millis)),
+    }
+}

@@ -1,0 +1,104 @@
+//! Numbers of 64 bits, which Rust programs know as `DistributedLong`.
+
+use atomix::{DistributedLong, ValueWatch};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::stream::unfold;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::routes;
+
+use super::{Read, consistency};
+use crate::callers::Caller;
+use crate::events::{self, Content, Event, Resume};
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::Json;
+use crate::request::{At, Fence, FenceHeader, NoParams, Params};
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(get_number, set_number))
+        .routes(routes!(add_to_number))
+        .routes(routes!(watch_number))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Set {
+    /// Writes only if the number is this one.
+    if_equals: Option<i64>,
+}
+
+fn fenced(number: DistributedLong, fence: Option<Fence>) -> DistributedLong {
+    fence.map(|Fence(token)| number.fenced(&token)).unwrap_or(number)
+}
+
+/// Returns the number. It is 0 before the first write.
+#[utoipa::path(get, path = "/v1/numbers/value/{*path}", tag = "numbers", params(At, Read), responses(
+    (status = 200, description = "The number", body = i64, content_type = "application/json"),
+))]
+async fn get_number(caller: Caller, At(path): At, Params(read): Params<Read>) -> Result<Json<i64>> {
+    let consistency = consistency(read.consistency);
+    let get = |number: DistributedLong| async move { Ok(number.with_consistency(consistency).get().await?) };
+    Ok(Json(caller.client().await?.find(&path, get).await?.unwrap_or(0)))
+}
+
+/// Sets the number.
+#[utoipa::path(put, path = "/v1/numbers/value/{*path}", tag = "numbers", params(At, Set, FenceHeader),
+    request_body(content = i64, content_type = "application/json"), responses(
+    (status = 204, description = "The number is set"),
+    (status = 412, description = "The number is not `if_equals`"),
+))]
+async fn set_number(
+    caller: Caller,
+    At(path): At,
+    Params(Set { if_equals }): Params<Set>,
+    fence: Option<Fence>,
+    Json(new): Json<i64>,
+) -> Result<StatusCode> {
+    let set = |number: DistributedLong| async move {
+        let number = fenced(number, fence);
+        match if_equals {
+            None => Ok(number.set(new).await?),
+            Some(old) if number.compare_and_set(old, new).await? => Ok(()),
+            Some(old) => {
+                Err(Problem::new(Code::ConditionFailed, format!("not done: the number is not {old}")))
+            }
+        }
+    };
+    caller.client().await?.create(&path, set).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Adds to the number, and returns the sum.
+#[utoipa::path(post, path = "/v1/numbers/add/{*path}", tag = "numbers", params(At, FenceHeader),
+    request_body(content = i64, content_type = "application/json"), responses(
+    (status = 200, description = "The sum", body = i64, content_type = "application/json"),
+    (status = 409, description = "The sum would have more than 64 bits"),
+))]
+async fn add_to_number(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    fence: Option<Fence>,
+    Json(delta): Json<i64>,
+) -> Result<Json<i64>> {
+    let add = |number: DistributedLong| async move { Ok(fenced(number, fence).add_and_get(delta).await?) };
+    caller.client().await?.create(&path, add).await.map(Json)
+}
+
+/// Streams the present number and each later one, as the event `value`.
+#[utoipa::path(get, path = "/v1/numbers/events/{*path}", tag = "numbers", params(At, Resume), responses(
+    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
+))]
+async fn watch_number(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
+    let subscribe = async {
+        let number: DistributedLong = caller.client().await?.atomix.get(&path).await?;
+        Ok(unfold(number.watch().await?, |mut numbers: ValueWatch<i64>| async move {
+            let number = numbers.next().await.map_err(Problem::from);
+            Some((number.and_then(|number| Event::new("value", &number)), numbers))
+        }))
+    };
+    events::stream(caller.clone(), &format!("number {path}"), (Content::States, resume), subscribe).await
+}

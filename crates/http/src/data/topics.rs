@@ -1,0 +1,60 @@
+//! Topics.
+
+use atomix::resource::encoding::Any;
+use atomix::{Delivery, DistributedTopic, Messages};
+use axum::response::Response;
+use futures_util::stream::unfold;
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use crate::callers::Caller;
+use crate::events::{self, Content, Event, Resume};
+use crate::gateway::Routes;
+use crate::problem::{Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, NoParams};
+
+type Topic = DistributedTopic<Any>;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(publish)).routes(routes!(follow_topic))
+}
+
+/// The result of a publication.
+#[derive(Serialize, ToSchema)]
+struct Published {
+    /// Subscriptions that get the message. The streams of one caller at one server count as one.
+    subscriptions: u64,
+}
+
+/// Sends a message to the present subscribers.
+#[utoipa::path(post, path = "/v1/topics/messages/{*path}", tag = "topics", params(At), request_body = Data, responses(
+    (status = 200, description = "The message is in the log", body = Published),
+))]
+async fn publish(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    Json(message): Json<Data>,
+) -> Result<Json<Published>> {
+    let message = &message.0;
+    let publish = |topic: Topic| async move { Ok(topic.with(Delivery::Sequential).publish(message).await?) };
+    let subscriptions = caller.client().await?.create(&path, publish).await?;
+    Ok(Json(Published { subscriptions }))
+}
+
+/// Streams each message that is published after the event `ready`, as the event `message`.
+#[utoipa::path(get, path = "/v1/topics/events/{*path}", tag = "topics", params(At, Resume), responses(
+    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
+))]
+async fn follow_topic(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
+    let subscribe = async {
+        let topic: Topic = caller.client().await?.atomix.get(&path).await?;
+        Ok(unfold(topic.on_message().await?, |mut messages: Messages<Any>| async move {
+            let message = messages.next().await.map_err(Problem::from);
+            Some((message.and_then(|message| Event::new("message", &Data(message))), messages))
+        }))
+    };
+    events::stream(caller.clone(), &format!("topic {path}"), (Content::Changes, resume), subscribe).await
+}

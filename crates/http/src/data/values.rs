@@ -1,0 +1,173 @@
+//! Values.
+
+use atomix::resource::encoding::Any;
+use atomix::variables::value::op::When;
+use atomix::variables::value::write_versioned;
+use atomix::{DistributedValue, ValueError, Values, Version};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures_util::stream::unfold;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::routes;
+
+use super::{Lifetime, Read, Written, consistency, time_to_live, written};
+use crate::callers::Caller;
+use crate::events::{self, Content, Event, Resume};
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, NoParams, Params, entity_tag};
+
+type Variable = DistributedValue<Any>;
+
+pub(super) fn routes() -> Routes {
+    let values = Routes::new().routes(routes!(get_value, set_value, clear_value));
+    values.routes(routes!(get_value_ttl, set_value_ttl)).routes(routes!(watch_value))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Set {
+    /// Milliseconds until the cluster removes the value. Without it, the value stays.
+    #[param(minimum = 1)]
+    ttl_ms: Option<u64>,
+}
+
+fn absent(path: &str) -> Problem {
+    Problem::new(Code::NotFound, format!("{path} has no value"))
+}
+
+fn fenced(variable: Variable, fence: Option<Fence>) -> Variable {
+    fence.map(|Fence(token)| variable.fenced(&token)).unwrap_or(variable)
+}
+
+fn problem(error: ValueError) -> Problem {
+    match error {
+        ValueError::Fenced(refusal) => refusal.into(),
+        error => error.into(),
+    }
+}
+
+async fn write(variable: Variable, value: Option<&Any>, condition: Condition) -> Result<(Version, bool)> {
+    let when = match condition {
+        Condition::None => When::Always,
+        Condition::Absent => When::Absent,
+        Condition::Version(version) => When::Version(version),
+        Condition::Present => {
+            return Err(Problem::malformed("for a value, `If-Match` takes an `ETag`, not *"));
+        }
+    };
+    write_versioned(&variable, value, when).await.map_err(problem)?.ok_or_else(|| condition.failed())
+}
+
+/// Returns the value.
+#[utoipa::path(get, path = "/v1/values/value/{*path}", tag = "values", params(At, Read), responses(
+    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
+    (status = 404, description = "There is no value"),
+))]
+async fn get_value(caller: Caller, At(path): At, Params(read): Params<Read>) -> Result<Response> {
+    let consistency = consistency(read.consistency);
+    let get =
+        |variable: Variable| async move { Ok(variable.with_consistency(consistency).get_versioned().await?) };
+    let held = caller.client().await?.find(&path, get).await?.flatten().ok_or_else(|| absent(&path))?;
+    Ok((entity_tag(held.version), Json(Data(held.value))).into_response())
+}
+
+/// Sets the value.
+#[utoipa::path(put, path = "/v1/values/value/{*path}", tag = "values", request_body = Data,
+    params(At, Set, ConditionHeaders, FenceHeader), responses(
+    (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
+    (status = 201, description = "There was no value", body = Written, headers(("ETag" = String))),
+    (status = 412, description = "The condition does not hold"),
+))]
+async fn set_value(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Set>,
+    condition: Condition,
+    fence: Option<Fence>,
+    Json(Data(value)): Json<Data>,
+) -> Result<Response> {
+    let ttl = time_to_live(params.ttl_ms)?;
+    let set = |variable: Variable| {
+        let variable = ttl.map(|ttl| variable.with_ttl(ttl)).unwrap_or(variable);
+        write(fenced(variable, fence), Some(&value), condition)
+    };
+    caller.client().await?.create(&path, set).await.map(written)
+}
+
+/// Removes the value.
+#[utoipa::path(delete, path = "/v1/values/value/{*path}", tag = "values",
+    params(At, ConditionHeaders, FenceHeader), responses(
+    (status = 204, description = "The value is removed"),
+    (status = 404, description = "There was no value"),
+    (status = 412, description = "The condition does not hold"),
+))]
+async fn clear_value(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    condition: Condition,
+    fence: Option<Fence>,
+) -> Result<StatusCode> {
+    let clear = |variable: Variable| write(fenced(variable, fence), None, condition);
+    let (_, had_value) = caller.client().await?.create(&path, clear).await?;
+    if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
+}
+
+/// Returns how long the value will still live.
+#[utoipa::path(get, path = "/v1/values/ttl/{*path}", tag = "values", params(At), responses(
+    (status = 200, description = "The time that is left", body = Lifetime),
+    (status = 404, description = "There is no value"),
+))]
+async fn get_value_ttl(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Lifetime>> {
+    let get = |variable: Variable| async move { Ok(variable.ttl().await?) };
+    let ttl = caller.client().await?.find(&path, get).await?;
+    ttl.and_then(Lifetime::of).map(Json).ok_or_else(|| absent(&path))
+}
+
+/// Lets the value live for a time from now, or for ever. Its version stays.
+#[utoipa::path(put, path = "/v1/values/ttl/{*path}", tag = "values", request_body = Lifetime,
+    params(At, FenceHeader), responses(
+    (status = 204, description = "The value has the new time"),
+    (status = 404, description = "There is no value"),
+))]
+async fn set_value_ttl(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    fence: Option<Fence>,
+    Json(lifetime): Json<Lifetime>,
+) -> Result<StatusCode> {
+    let ttl = time_to_live(lifetime.ttl_ms)?;
+    let renew = |variable: Variable| async move {
+        let variable = fenced(variable, fence);
+        match ttl {
+            Some(ttl) => variable.renew(ttl).await.map_err(problem),
+            None => variable.persist().await.map_err(problem),
+        }
+    };
+    let has_value = caller.client().await?.create(&path, renew).await?;
+    if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
+}
+
+/// Streams the present value and each later one: the event `value`, or `none` while there is no value.
+#[utoipa::path(get, path = "/v1/values/events/{*path}", tag = "values", params(At, Resume), responses(
+    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
+))]
+async fn watch_value(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
+    let subscribe = async {
+        let variable: Variable = caller.client().await?.atomix.get(&path).await?;
+        Ok(unfold(variable.watch().await?, |mut values: Values<Any>| async move {
+            let event = match values.next().await {
+                Ok(Some(value)) => Event::new("value", &Data(value)),
+                Ok(None) => Event::new("none", &()),
+                Err(error) => Err(error.into()),
+            };
+            Some((event, values))
+        }))
+    };
+    events::stream(caller.clone(), &format!("value {path}"), (Content::States, resume), subscribe).await
+}

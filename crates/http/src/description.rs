@@ -1,0 +1,74 @@
+//! The OpenAPI description, which the routes generate.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::{Extension, Router};
+use bytes::Bytes;
+use serde_json::{Map, Value, json};
+use utoipa::OpenApi;
+use utoipa_axum::routes;
+
+use crate::gateway::{Routes, Shared};
+use crate::problem::{PROBLEM_JSON, ProblemBody};
+
+const SUMMARY: &str = "Replicated maps, values, numbers, topics, queues, locks, elections and groups. `{path}` is \
+    the path of a resource, and may contain slashes. Each error states its `effect`: not done, unknown or done.";
+
+#[derive(OpenApi)]
+#[openapi(components(schemas(ProblemBody)))]
+struct Common;
+
+/// The description as JSON. It is complete only after its own route is registered.
+#[derive(Clone, Default)]
+struct Description(Arc<OnceLock<Bytes>>);
+
+/// Returns this description.
+#[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", responses(
+    (status = 200, description = "OpenAPI 3.1", body = Object),
+))]
+async fn get_description(Extension(description): Extension<Description>) -> impl IntoResponse {
+    ([(CONTENT_TYPE, "application/json")], description.0.get().cloned().unwrap_or_default())
+}
+
+/// Returns the router of these routes, and of their description.
+pub(crate) fn serve(routes: Routes) -> Router<Arc<Shared>> {
+    let description = Description::default();
+    let own = Routes::with_openapi(Common::openapi()).routes(routes!(get_description));
+    let (router, generated) = own.layer(Extension(description.clone())).merge(routes).split_for_parts();
+    description.0.get_or_init(|| completed(json!(generated)).to_string().into());
+    router
+}
+
+/// Adds what all routes share.
+fn completed(mut document: Value) -> Value {
+    document["info"] =
+        json!({ "title": "Atomix", "version": env!("CARGO_PKG_VERSION"), "description": SUMMARY });
+    // The address is relative to this document, because a program may nest the router.
+    document["servers"] = json!([{ "url": ".." }]);
+    document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
+    document["security"] = json!([{ "token": [] }, {}]);
+    let mut paths = Map::new();
+    for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
+        for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
+            add_problems(&mut operation["responses"]);
+        }
+        // OpenAPI has no notation for a parameter with slashes.
+        paths.insert(path.replace("{*", "{"), item.take());
+    }
+    document["paths"] = paths.into();
+    document
+}
+
+/// Gives each error the schema of a problem, also those that a route names itself.
+fn add_problems(responses: &mut Value) {
+    responses["4XX"]["description"] = "The request is not done, and the same request will fail again.".into();
+    responses["5XX"]["description"] = "The cluster has not answered. `effect` tells what may follow.".into();
+    for (status, response) in responses.as_object_mut().into_iter().flatten() {
+        if status.starts_with(['4', '5']) {
+            response["content"] =
+                json!({ PROBLEM_JSON: { "schema": { "$ref": "#/components/schemas/Problem" } } });
+        }
+    }
+}

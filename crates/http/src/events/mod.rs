@@ -1,0 +1,153 @@
+//! Server-sent events, without silent gaps and with bounded memory.
+//!
+//! The readers of one caller and one resource share a [`Feed`]. Its task takes each event from the cluster at
+//! once, and appends it to a ring. A reader is only a position in that ring. So a reader that stands still
+//! holds up neither the cluster nor other readers, and costs no more than its connection.
+
+mod reader;
+mod ring;
+
+use std::hash::{BuildHasher, RandomState};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::ClientState;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::response::Response;
+use futures_util::{Stream, StreamExt};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::interval;
+use utoipa::IntoParams;
+
+pub(crate) use self::ring::Budget;
+use self::ring::Ring;
+use crate::callers::Caller;
+use crate::problem::{Code, Problem, Result};
+
+/// Time between two comments on a stream without events. Proxies close silent connections.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+/// An event of a resource.
+pub(crate) struct Event {
+    name: &'static str,
+    /// One line of JSON. So no text of a user can end the event, or begin another.
+    data: String,
+}
+
+impl Event {
+    pub(crate) fn new(name: &'static str, data: &impl Serialize) -> Result<Self> {
+        let data = serde_json::to_string(data).map_err(|error| Problem::new(Code::Unreadable, error))?;
+        Ok(Event { name, data })
+    }
+}
+
+/// What the events of a feed stand for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// Each is a change or a message. A new reader begins after the last one.
+    Changes,
+    /// Each is the whole state. A new reader begins with the last one.
+    States,
+}
+
+/// The position of a reader that connects again.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+pub(crate) struct Resume {
+    /// The `id` of the last event received. The stream goes on after it, or begins with the event `gap`.
+    #[param(rename = "Last-Event-ID", nullable = false)]
+    last: Option<String>,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Resume {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let header = parts.headers.get("last-event-id").filter(|id| !id.is_empty());
+        Ok(Resume { last: header.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()) })
+    }
+}
+
+/// Answers with a stream of events. `name` identifies resource and filter. `subscribe` runs only if the
+/// caller has no feed of that name.
+pub(crate) async fn stream<S>(
+    caller: Caller,
+    name: &str,
+    (content, resume): (Content, Resume),
+    subscribe: impl Future<Output = Result<S>>,
+) -> Result<Response>
+where
+    S: Stream<Item = Result<Event>> + Send + 'static,
+{
+    let place = caller.shared.events.admit_reader()?;
+    let client = caller.client().await?;
+    let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
+        Some(feed) => feed,
+        None => {
+            let source = subscribe.await?;
+            if client.kept::<Feed>(name).is_some_and(|feed| feed.ring.lock().has_ended()) {
+                client.forget::<Feed>(name);
+            }
+            let ring = Ring::new(caller.shared.events.clone(), RandomState::new().hash_one(name), content);
+            client.keep(name, Feed::start(ring, source, client.atomix.states()))
+        }
+    };
+    Ok(reader::respond(feed, resume.last.as_deref(), place, caller))
+}
+
+/// One subscription in the cluster, and its latest events.
+struct Feed {
+    ring: Arc<Mutex<Ring>>,
+    task: AbortHandle,
+}
+
+impl Feed {
+    fn start<S>(ring: Ring, source: S, states: watch::Receiver<ClientState>) -> Self
+    where
+        S: Stream<Item = Result<Event>> + Send + 'static,
+    {
+        let ring = Arc::new(Mutex::new(ring));
+        let task = tokio::spawn(fill(ring.clone(), source, states)).abort_handle();
+        Feed { ring, task }
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Appends the events of `source` until it ends.
+async fn fill(
+    ring: Arc<Mutex<Ring>>,
+    source: impl Stream<Item = Result<Event>>,
+    mut states: watch::Receiver<ClientState>,
+) {
+    let mut source = pin!(source);
+    let mut upkeep = interval(HEARTBEAT);
+    states.mark_changed();
+    let end = loop {
+        tokio::select! {
+            biased;
+            Ok(()) = states.changed() => {
+                let is_suspended = *states.borrow_and_update() == ClientState::Suspended;
+                ring.lock().set_suspended(is_suspended);
+            }
+            _ = upkeep.tick() => ring.lock().drop_old(),
+            event = source.next() => match event {
+                Some(Ok(event)) => ring.lock().push(&event),
+                Some(Err(problem)) => break problem.of_read(),
+                None => break Problem::new(Code::Unavailable, "the subscription has ended"),
+            },
+        }
+        // A source with many events at hand would otherwise overrun the readers on this thread.
+        tokio::task::consume_budget().await;
+    };
+    ring.lock().end(&end);
+}

@@ -1,0 +1,190 @@
+//! One reader of a feed: the body of its response.
+
+use std::io;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::HeaderName;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::stream::unfold;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::sleep;
+
+use super::ring::{Ring, last_event};
+use super::{Feed, HEARTBEAT};
+use crate::callers::Caller;
+use crate::problem::Problem;
+
+/// Most bytes that a reader copies at once. It holds no event of the ring, however large.
+const CHUNK_BYTES: usize = 8 << 10;
+
+/// Returns the response of a reader that has last got the event with the id `last`.
+pub(super) fn respond(
+    feed: Arc<Feed>,
+    last: Option<&str>,
+    place: OwnedSemaphorePermit,
+    caller: Caller,
+) -> Response {
+    let ring = feed.ring.lock();
+    let resumed = last.and_then(|id| ring.position_of(id));
+    let position = resumed.unwrap_or(ring.beginning());
+    let name = if last.is_some() && resumed.is_none() { "gap" } else { "ready" };
+    let first = format!("retry: 1000\n{}", ring.text(name, "{}", position));
+    let changes = ring.changes();
+    drop(ring);
+    let cursor = Cursor { position, offset: 0, is_suspended: false, has_ended: false };
+    let is_stopping = caller.shared.is_stopping.subscribe();
+    let reader = Reader { feed, first: Some(first), cursor, changes, is_stopping, _held: (place, caller) };
+    let chunks = unfold(reader, async |mut reader| Some((reader.next().await?, reader)));
+    // nginx would otherwise hold events back until its buffer is full.
+    let headers = [(CONTENT_TYPE, "text/event-stream"), (HeaderName::from_static("x-accel-buffering"), "no")];
+    (headers, Body::from_stream(chunks)).into_response()
+}
+
+struct Reader {
+    feed: Arc<Feed>,
+    first: Option<String>,
+    cursor: Cursor,
+    changes: watch::Receiver<()>,
+    is_stopping: watch::Receiver<bool>,
+    /// The caller keeps its session open.
+    _held: (OwnedSemaphorePermit, Caller),
+}
+
+/// What a reader has got so far.
+struct Cursor {
+    position: u64,
+    /// Bytes of the event at `position`.
+    offset: usize,
+    is_suspended: bool,
+    has_ended: bool,
+}
+
+impl Reader {
+    async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        if let Some(first) = self.first.take() {
+            return Some(Ok(first.into()));
+        }
+        while !self.cursor.has_ended {
+            if self.cursor.offset == 0 && *self.is_stopping.borrow_and_update() {
+                self.cursor.has_ended = true;
+                return Some(Ok(last_event(&Problem::stopping()).into()));
+            }
+            self.changes.mark_unchanged();
+            match self.cursor.read(&self.feed.ring.lock()) {
+                Ok(chunk) if chunk.is_empty() => {}
+                read => return Some(read.map(Bytes::from)),
+            }
+            tokio::select! {
+                _ = self.changes.changed() => {}
+                _ = self.is_stopping.changed() => {}
+                () = sleep(HEARTBEAT) => return Some(Ok(Bytes::from_static(b":\n\n"))),
+            }
+        }
+        None
+    }
+}
+
+impl Cursor {
+    /// Returns the next bytes of the stream, or none if the reader has all.
+    fn read(&mut self, ring: &Ring) -> io::Result<Vec<u8>> {
+        let mut chunk = Vec::new();
+        if self.position < ring.next() && ring.get(self.position).is_none() {
+            if self.offset > 0 {
+                // No further text could cancel the half event. A reader drops it when the connection breaks.
+                self.has_ended = true;
+                return Err(io::Error::other("the reader was too slow for a large event"));
+            }
+            self.position = ring.beginning();
+            chunk.extend(ring.text("gap", "{}", self.position).bytes());
+        }
+        while let Some(event) = ring.get(self.position) {
+            let rest = &event.as_bytes()[self.offset..];
+            if chunk.len() + rest.len() > CHUNK_BYTES {
+                // Only an event that is larger than a chunk is split.
+                if chunk.is_empty() {
+                    chunk.extend_from_slice(&rest[..CHUNK_BYTES]);
+                    self.offset += CHUNK_BYTES;
+                }
+                return Ok(chunk);
+            }
+            chunk.extend_from_slice(rest);
+            self.position += 1;
+            self.offset = 0;
+        }
+        if let Some(last) = ring.last_event() {
+            self.has_ended = true;
+            chunk.extend(last.bytes());
+        } else if self.is_suspended != ring.is_suspended() {
+            self.is_suspended = ring.is_suspended();
+            let name = if self.is_suspended { "suspended" } else { "connected" };
+            chunk.extend(ring.text(name, "{}", self.position).bytes());
+        }
+        Ok(chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Budget, Content, Event};
+    use super::*;
+    use crate::Limits;
+
+    fn ring(event_bytes: usize, content: Content) -> Ring {
+        Ring::new(Arc::new(Budget::new(&Limits { event_bytes, ..Limits::default() })), 7, content)
+    }
+
+    fn cursor() -> Cursor {
+        Cursor { position: 0, offset: 0, is_suspended: false, has_ended: false }
+    }
+
+    fn push(ring: &mut Ring, data: &str) {
+        ring.push(&Event::new("message", &data).unwrap());
+    }
+
+    #[test]
+    fn a_reader_that_is_overrun_gets_a_gap_and_then_the_present_state() {
+        for (content, expected) in [
+            (Content::Changes, "id: 7-100\nevent: gap\ndata: {}\n\n"),
+            (
+                Content::States,
+                "id: 7-99\nevent: gap\ndata: {}\n\nid: 7-100\nevent: message\ndata: \"99\"\n\n",
+            ),
+        ] {
+            let mut ring = ring(4_000, content);
+            (0..100).for_each(|number| push(&mut ring, &number.to_string()));
+            assert_eq!(String::from_utf8(cursor().read(&ring).unwrap()).unwrap(), expected);
+            assert_eq!(
+                ["7-0", "7-99", "7-101", "8-99"].map(|id| ring.position_of(id)),
+                [None, Some(99), None, None]
+            );
+        }
+    }
+
+    #[test]
+    fn a_large_event_arrives_whole_or_breaks_the_connection() {
+        let mut ring = ring(4_000, Content::Changes);
+        push(&mut ring, &"é".repeat(3 * CHUNK_BYTES));
+        let (mut fast, mut slow) = (cursor(), cursor());
+        let chunks = Vec::from_iter((0..8).map(|_| fast.read(&ring).unwrap()));
+        assert!(chunks.iter().all(|chunk| chunk.len() <= CHUNK_BYTES));
+        assert_eq!(chunks.concat(), ring.get(0).unwrap().as_bytes());
+        slow.read(&ring).unwrap();
+        push(&mut ring, "next");
+        assert!(slow.read(&ring).is_err());
+        assert!(fast.read(&ring).unwrap().starts_with(b"id: 7-2\nevent: message"));
+    }
+
+    #[test]
+    fn many_rings_stay_near_their_common_budget() {
+        let budget = Arc::new(Budget::new(&Limits { event_bytes: 100_000, ..Limits::default() }));
+        let mut rings = Vec::from_iter((0..50).map(|feed| Ring::new(budget.clone(), feed, Content::Changes)));
+        for ring in &mut rings {
+            (0..1_000).for_each(|_| push(ring, "an event"));
+        }
+        let bytes = |ring: &Ring| (0..ring.next()).filter_map(|at| ring.get(at)).map(str::len).sum::<usize>();
+        assert!(rings.iter().map(bytes).sum::<usize>() <= 100_000);
+    }
+}

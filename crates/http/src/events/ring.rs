@@ -1,0 +1,179 @@
+//! The latest events of a feed, as the text that readers get.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
+
+use super::{Content, Event};
+use crate::Limits;
+use crate::problem::{Code, Problem, Result};
+
+/// Time for which a ring keeps an event for readers that are slow, or that connect again.
+const KEPT: Duration = Duration::from_secs(60);
+/// Bytes that an event takes beside its text.
+const OVERHEAD: usize = 48;
+/// One ring may take this part of the budget.
+const LARGEST_PART: usize = 4;
+
+/// What all streams of a gateway may use.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    readers: Arc<Semaphore>,
+    most_readers: usize,
+    most_bytes: usize,
+    bytes: AtomicUsize,
+    rings: AtomicUsize,
+}
+
+impl Budget {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Budget {
+            readers: Arc::new(Semaphore::new(limits.streams.min(Semaphore::MAX_PERMITS))),
+            most_readers: limits.streams,
+            most_bytes: limits.event_bytes,
+            bytes: AtomicUsize::new(0),
+            rings: AtomicUsize::new(0),
+        }
+    }
+
+    pub(super) fn admit_reader(&self) -> Result<OwnedSemaphorePermit> {
+        let refusal =
+            format!("this server has {} streams open: close one, or use another", self.most_readers);
+        self.readers.clone().try_acquire_owned().map_err(|_| Problem::new(Code::Limit, refusal))
+    }
+
+    /// Returns the bytes that a ring may keep now. While the budget is used up, that is an equal part.
+    fn allowance(&self) -> usize {
+        let is_used_up = self.bytes.load(Ordering::Relaxed) > self.most_bytes;
+        let parts = if is_used_up { self.rings.load(Ordering::Relaxed) } else { 1 };
+        self.most_bytes / parts.max(LARGEST_PART)
+    }
+}
+
+/// Events have positions, which count from zero. The id of an event names the position after it.
+pub(super) struct Ring {
+    budget: Arc<Budget>,
+    /// A random number, so that no id of another feed fits this one.
+    feed: u64,
+    content: Content,
+    /// Position of the oldest event.
+    first: u64,
+    events: VecDeque<(Instant, Box<str>)>,
+    bytes: usize,
+    is_suspended: bool,
+    /// The last event, once the source has ended.
+    end: Option<String>,
+    changed: watch::Sender<()>,
+}
+
+impl Ring {
+    pub(super) fn new(budget: Arc<Budget>, feed: u64, content: Content) -> Self {
+        budget.rings.fetch_add(1, Ordering::Relaxed);
+        let changed = watch::Sender::new(());
+        let events = VecDeque::new();
+        Ring { budget, feed, content, first: 0, events, bytes: 0, is_suspended: false, end: None, changed }
+    }
+
+    pub(super) fn push(&mut self, event: &Event) {
+        let text = self.text(event.name, &event.data, self.next() + 1);
+        self.bytes += text.len() + OVERHEAD;
+        self.budget.bytes.fetch_add(text.len() + OVERHEAD, Ordering::Relaxed);
+        self.events.push_back((Instant::now(), text.into()));
+        self.trim();
+        self.changed.send_replace(());
+    }
+
+    /// Drops the oldest events while the ring is too large. The newest one stays, so that each can be read.
+    fn trim(&mut self) {
+        while self.events.len() > 1 && self.bytes > self.budget.allowance() {
+            self.drop_oldest();
+        }
+    }
+
+    pub(super) fn drop_old(&mut self) {
+        let fewest = usize::from(self.content == Content::States);
+        while self.events.len() > fewest && self.events[0].0.elapsed() > KEPT {
+            self.drop_oldest();
+        }
+        self.trim();
+        self.events.shrink_to(2 * self.events.len());
+    }
+
+    fn drop_oldest(&mut self) {
+        let Some((_, text)) = self.events.pop_front() else { return };
+        self.first += 1;
+        self.bytes -= text.len() + OVERHEAD;
+        self.budget.bytes.fetch_sub(text.len() + OVERHEAD, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_suspended(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
+        self.changed.send_replace(());
+    }
+
+    pub(super) fn end(&mut self, problem: &Problem) {
+        self.end = Some(last_event(problem));
+        self.changed.send_replace(());
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.end.is_some()
+    }
+
+    pub(super) fn last_event(&self) -> Option<&str> {
+        self.end.as_deref()
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// Returns the position of the next event.
+    pub(super) fn next(&self) -> u64 {
+        self.first + self.events.len() as u64
+    }
+
+    /// Returns the position at which a reader begins, also after a gap.
+    pub(super) fn beginning(&self) -> u64 {
+        self.next() - u64::from(self.content == Content::States && !self.events.is_empty())
+    }
+
+    /// Returns the position that an id names, unless events after it are gone.
+    pub(super) fn position_of(&self, id: &str) -> Option<u64> {
+        let (feed, position) = id.trim().split_once('-')?;
+        let position = position.parse().ok()?;
+        let is_kept = (self.first..=self.next()).contains(&position);
+        (u64::from_str_radix(feed, 16) == Ok(self.feed) && is_kept).then_some(position)
+    }
+
+    /// Returns the text of an event. `None` if it is gone, or has not come yet.
+    pub(super) fn get(&self, position: u64) -> Option<&str> {
+        let place = usize::try_from(position.checked_sub(self.first)?).ok()?;
+        self.events.get(place).map(|(_, text)| &**text)
+    }
+
+    /// Returns the text of an event after which a reader goes on at `position`.
+    pub(super) fn text(&self, name: &str, data: &str, position: u64) -> String {
+        format!("id: {:x}-{position}\nevent: {name}\ndata: {data}\n\n", self.feed)
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        self.budget.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.rings.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Returns the event that ends a stream. It has no id, so a reader that connects again gets a gap.
+pub(super) fn last_event(problem: &Problem) -> String {
+    format!("event: end\ndata: {}\n\n", serde_json::json!(problem.body()))
+}

@@ -1,0 +1,7 @@
+//! Sessions of callers, and what they hold.
+
+use crate::gateway::Routes;
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+}

@@ -1,0 +1,43 @@
+//! The HTTP API and the dashboard of Atomix, as an axum [`Router`](axum::Router).
+//!
+//! `atomix serve --http` and `atomix dev` serve this router. A program can also nest it in its own service:
+//!
+//! ```no_run
+//! use atomix::Atomix;
+//! use atomix_http::Gateway;
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let atomix = Atomix::connect("127.0.0.1:8701").await?;
+//! let gateway = Gateway::builder(&atomix).host("shop.example.org").build();
+//! let service = axum::Router::new().nest("/atomix", gateway.router());
+//! axum::serve(tokio::net::TcpListener::bind("127.0.0.1:8080").await?, service).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The gateway takes addresses, CA and transport from `atomix`, but never its rights. Each caller gets a
+//! client of its own, with the token or the certificate that it has shown.
+//!
+//! `GET /v1/openapi.json` describes all routes. The manual has the rules that they share, in
+//! `docs/guide/http.md`.
+
+#![allow(unused_qualifications, reason = "`utoipa::path` generates them")]
+
+mod callers;
+mod dashboard;
+mod data;
+mod description;
+mod events;
+mod gateway;
+mod holding;
+mod limits;
+mod operators;
+mod problem;
+mod queues;
+mod request;
+#[cfg(feature = "server")]
+pub mod server;
+
+pub use crate::gateway::{Gateway, GatewayBuilder};
+pub use crate::limits::Limits;
+pub use crate::request::Peer;

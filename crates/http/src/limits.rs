@@ -1,0 +1,42 @@
+//! The limits of a gateway.
+
+use std::time::Duration;
+
+/// The limits of a gateway. A request beyond one gets a problem that names it.
+///
+/// ```
+/// let mut limits = atomix_http::Limits::default();
+/// limits.streams = 20_000;
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Limits {
+    /// Most bytes of a request's body: 4 MiB. The cluster takes 1 MiB of it, after encoding.
+    pub body_bytes: usize,
+    /// Most bytes of all bodies that arrive at one time: 256 MiB.
+    pub arriving_bytes: usize,
+    /// Longest time in which a body must arrive: 30 s.
+    pub body_time: Duration,
+    /// Longest wait for the cluster: 10 s. A write is then *unknown*, if it was sent.
+    pub operation_time: Duration,
+    /// Most callers with different tokens or certificates: 1,024. Each has a session in the cluster.
+    pub callers: usize,
+    /// Most open streams of events: 8,192.
+    pub streams: usize,
+    /// Most bytes of events that all streams keep for slow readers: 32 MiB.
+    pub event_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Limits {
+            body_bytes: 4 << 20,
+            arriving_bytes: 256 << 20,
+            body_time: Duration::from_secs(30),
+            operation_time: Duration::from_secs(10),
+            callers: 1_024,
+            streams: 8_192,
+            event_bytes: 32 << 20,
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Errors, as `application/problem+json` (RFC 9457).
+
+use std::fmt::Display;
+
+use atomix::resource::text::brief;
+use atomix::transaction::TransactionError;
+use atomix::{Denial, Effect, Error, HasEffect, NotDone, ResourceError};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
+
+pub(crate) type Result<T, E = Problem> = std::result::Result<T, E>;
+
+/// The cause of a problem, for programs. Later versions may add codes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Code {
+    Malformed,
+    Unauthenticated,
+    Forbidden,
+    ForeignOrigin,
+    NoRoute,
+    NotFound,
+    WrongMethod,
+    SlowBody,
+    Refused,
+    WrongKind,
+    Fenced,
+    Deleted,
+    Unreadable,
+    ConditionFailed,
+    TooLarge,
+    UnknownHost,
+    Limit,
+    NeedsUpgrade,
+    Unavailable,
+    OutcomeUnknown,
+    ResultLost,
+    Full,
+}
+
+impl Code {
+    fn status(self) -> StatusCode {
+        match self {
+            Code::Malformed => StatusCode::BAD_REQUEST,
+            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Code::Forbidden | Code::ForeignOrigin => StatusCode::FORBIDDEN,
+            Code::NoRoute | Code::NotFound => StatusCode::NOT_FOUND,
+            Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Code::SlowBody => StatusCode::REQUEST_TIMEOUT,
+            Code::Refused | Code::WrongKind | Code::Fenced | Code::Deleted | Code::Unreadable => {
+                StatusCode::CONFLICT
+            }
+            Code::ConditionFailed => StatusCode::PRECONDITION_FAILED,
+            Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Code::UnknownHost => StatusCode::MISDIRECTED_REQUEST,
+            Code::Limit => StatusCode::TOO_MANY_REQUESTS,
+            Code::ResultLost => StatusCode::INTERNAL_SERVER_ERROR,
+            Code::NeedsUpgrade => StatusCode::NOT_IMPLEMENTED,
+            Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Code::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
+            Code::Full => StatusCode::INSUFFICIENT_STORAGE,
+        }
+    }
+
+    fn effect(self) -> Outcome {
+        match self {
+            Code::OutcomeUnknown => Outcome::Unknown,
+            Code::ResultLost => Outcome::Done,
+            _ => Outcome::NotDone,
+        }
+    }
+}
+
+/// What a failed request has changed. After `not-done`, nothing, and it never will. After `unknown`, it may
+/// have taken effect, or may yet. After `done`, only its result is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = Effect)]
+pub(crate) enum Outcome {
+    NotDone,
+    Unknown,
+    Done,
+}
+
+/// An error.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Problem)]
+pub(crate) struct ProblemBody<'a> {
+    /// The phrase of the status.
+    title: &'static str,
+    status: u16,
+    code: Code,
+    effect: Outcome,
+    /// Cause and remedy, for people.
+    detail: &'a str,
+}
+
+/// An error on its way to the caller.
+#[derive(Clone, Debug)]
+pub(crate) struct Problem {
+    pub(crate) code: Code,
+    pub(crate) detail: String,
+}
+
+impl Problem {
+    pub(crate) fn new(code: Code, detail: impl Display) -> Self {
+        Problem { code, detail: detail.to_string() }
+    }
+
+    /// Returns the problem of a wrong request. `detail` may repeat the caller's text, so it is shortened.
+    pub(crate) fn malformed(detail: impl Display) -> Self {
+        Problem::new(Code::Malformed, brief(detail))
+    }
+
+    pub(crate) fn stopping() -> Self {
+        Problem::new(Code::Unavailable, "this server is stopping: use another one")
+    }
+
+    /// Returns the problem of a call that changes nothing. Its outcome is never in doubt.
+    pub(crate) fn of_read(self) -> Self {
+        match self.code {
+            Code::OutcomeUnknown => Problem { code: Code::Unavailable, ..self },
+            Code::ResultLost => Problem { code: Code::Unreadable, ..self },
+            _ => self,
+        }
+    }
+
+    pub(crate) fn body(&self) -> ProblemBody<'_> {
+        let status = self.code.status();
+        ProblemBody {
+            title: status.canonical_reason().unwrap_or_default(),
+            status: status.as_u16(),
+            code: self.code,
+            effect: self.code.effect(),
+            detail: &self.detail,
+        }
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let body = serde_json::json!(self.body()).to_string() + "\n";
+        let mut response = (self.code.status(), [(CONTENT_TYPE, PROBLEM_JSON)], body).into_response();
+        let advice = match self.code {
+            Code::Unauthenticated => Some((WWW_AUTHENTICATE, "Bearer")),
+            Code::Unavailable | Code::Limit => Some((RETRY_AFTER, "1")),
+            _ => None,
+        };
+        response.headers_mut().extend(advice.map(|(name, value)| (name, HeaderValue::from_static(value))));
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// Each error of the library becomes a problem with the same effect.
+impl<E: Into<Error>> From<E> for Problem {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        let code = match (error.effect(), &error) {
+            (Effect::Unknown, _) => Code::OutcomeUnknown,
+            (Effect::Done, _) => Code::ResultLost,
+            (_, Error::Denied(Denial::Anonymous)) => {
+                let remedy =
+                    "the cluster serves only callers that it knows: send `Authorization: Bearer TOKEN`";
+                return Problem::new(Code::Unauthenticated, remedy);
+            }
+            (_, Error::Denied(Denial::UnknownToken)) => Code::Unauthenticated,
+            (_, Error::Denied(Denial::Limit(_))) => Code::Limit,
+            (_, Error::Denied(_)) => Code::Forbidden,
+            (_, Error::Resource(error) | Error::Transaction(TransactionError::Failed(_, error))) => {
+                code_of(error)
+            }
+            (_, Error::Refused(_) | Error::Transaction(_)) => Code::Refused,
+            _ => Code::Unavailable,
+        };
+        Problem::new(code, error)
+    }
+}
+
+/// Returns the code of an error that is *not done*.
+fn code_of(error: &ResourceError) -> Code {
+    use NotDone::{TooFast, TooManyBytes, TooManyHandles, TooManyResources};
+    match error {
+        ResourceError::NotDone(NotDone::Forbidden) => Code::Forbidden,
+        ResourceError::NotDone(NotDone::TooLarge) => Code::TooLarge,
+        ResourceError::NotDone(NotDone::Full | NotDone::OverQuota) => Code::Full,
+        ResourceError::NotDone(TooFast | TooManyBytes | TooManyHandles | TooManyResources) => Code::Limit,
+        ResourceError::NotDone(NotDone::UnknownKind)
+        | ResourceError::UnknownKind(_)
+        | ResourceError::NotUnderstood { .. } => Code::NeedsUpgrade,
+        ResourceError::NotDone(NotDone::Malformed)
+        | ResourceError::BadPath(_)
+        | ResourceError::BadConfiguration(_)
+        | ResourceError::Unencodable
+        | ResourceError::Refused(_) => Code::Malformed,
+        ResourceError::NotDone(_) | ResourceError::NotOpen | ResourceError::Lagged => Code::Unavailable,
+        ResourceError::WrongKind { .. } => Code::WrongKind,
+        ResourceError::NotConfigured(_) => Code::NotFound,
+        ResourceError::Fenced(_) => Code::Fenced,
+        ResourceError::Deleted => Code::Deleted,
+        _ => Code::Refused,
+    }
+}

@@ -1,0 +1,7 @@
+//! Queues and tasks, as far as they need no session.
+
+use crate::gateway::Routes;
+
+pub(crate) fn routes() -> Routes {
+    Routes::new()
+}

@@ -1,0 +1,120 @@
+//! The headers that make a write conditional: versions, and fencing tokens.
+
+use std::fmt;
+
+use atomix::resource::ResourceId;
+use atomix::{FencingToken, Index, Version};
+use axum::extract::FromRequestParts;
+use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName};
+use utoipa::IntoParams;
+
+use crate::problem::{Code, Problem, Result};
+
+const FENCE: HeaderName = HeaderName::from_static("atomix-fence");
+
+/// Returns the header with a version.
+pub(crate) fn entity_tag(version: Version) -> [(HeaderName, String); 1] {
+    [(ETAG, format!("\"{version}\""))]
+}
+
+/// What `If-Match` or `If-None-Match` demands of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    None,
+    Absent,
+    Present,
+    Version(Index),
+}
+
+/// The description of [`Condition`].
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "only the description uses the fields")]
+pub(crate) struct ConditionHeaders {
+    /// Writes only if the `ETag` is still this one. `*` demands any value.
+    #[param(rename = "If-Match", nullable = false, example = "\"17\"", pattern = r#"^(\*|"[0-9]+")$"#)]
+    if_match: Option<String>,
+    /// With `*`, writes only if there is no value.
+    #[param(rename = "If-None-Match", nullable = false, pattern = r"^\*$")]
+    if_none_match: Option<String>,
+}
+
+impl Condition {
+    /// Returns the problem of a write whose condition did not hold.
+    pub(crate) fn failed(self) -> Problem {
+        let cause = match self {
+            Condition::Absent => "there is a value already",
+            Condition::Version(_) => "the value has another version, or is gone: read it again",
+            Condition::None | Condition::Present => "there is no value",
+        };
+        Problem::new(Code::ConditionFailed, format!("not done: {cause}"))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Condition {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        match (single(&parts.headers, &IF_MATCH)?, single(&parts.headers, &IF_NONE_MATCH)?) {
+            (None, None) => Ok(Condition::None),
+            (None, Some("*")) => Ok(Condition::Absent),
+            (Some("*"), None) => Ok(Condition::Present),
+            // Shells eat the quotes, and proxies that compress add `W/`.
+            (Some(tag), None) => match tag.trim_start_matches("W/").trim_matches('"').parse() {
+                Ok(version) => Ok(Condition::Version(Index(version))),
+                Err(_) => Err(Problem::malformed("`If-Match` takes one `ETag`, such as \"17\", or *")),
+            },
+            _ => Err(Problem::malformed("send either `If-Match`, or `If-None-Match: *`")),
+        }
+    }
+}
+
+/// A fencing token, as the header `Atomix-Fence` and grants have it: the id of the lock, a dot, and the token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fence(pub(crate) FencingToken);
+
+/// The description of `Option<Fence>`.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "only the description uses the field")]
+pub(crate) struct FenceHeader {
+    /// The `fence` of a grant. The cluster refuses the write if the lock has had a later holder.
+    #[param(rename = "Atomix-Fence", nullable = false, pattern = r"^[0-9]+\.[0-9]+$")]
+    fence: Option<String>,
+}
+
+impl Fence {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let numbers =
+            text.split_once('.').and_then(|(lock, token)| lock.parse().ok().zip(token.parse().ok()));
+        let (lock, token) =
+            numbers.ok_or_else(|| Problem::malformed("a fence is the text `fence` of a grant"))?;
+        Ok(Fence(FencingToken { lock: ResourceId(lock), token: Index(token) }))
+    }
+}
+
+impl fmt::Display for Fence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.0.lock.0, self.0.token.0)
+    }
+}
+
+impl<S: Send + Sync> axum::extract::OptionalFromRequestParts<S> for Fence {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>> {
+        single(&parts.headers, &FENCE)?.map(Fence::parse).transpose()
+    }
+}
+
+/// Returns the text of a header that may occur once.
+pub(crate) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>> {
+    let mut values = headers.get_all(name).iter();
+    match (values.next().map(|value| value.to_str()), values.next()) {
+        (None, _) => Ok(None),
+        (Some(Ok(text)), None) => Ok(Some(text.trim())),
+        _ => Err(Problem::malformed(format!("send the header `{name}` once, in ASCII"))),
+    }
+}

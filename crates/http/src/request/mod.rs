@@ -1,0 +1,98 @@
+//! What every request passes, and the parts that routes take from it.
+
+mod conditions;
+pub(crate) mod json;
+mod origin;
+mod params;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use atomix::AccessToken;
+use atomix::guests::Guest;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderName, HeaderValue};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+pub(crate) use self::conditions::{Condition, ConditionHeaders, Fence, FenceHeader, entity_tag};
+pub(crate) use self::origin::Hosts;
+pub(crate) use self::params::{At, NoParams, Params};
+use crate::callers::Caller;
+use crate::gateway::Shared;
+use crate::problem::{Code, Problem, Result};
+
+/// What a server knows about a connection. It adds this to the extensions of each request.
+///
+/// Without it, the gateway takes a request as plain HTTP without a certificate.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Peer {
+    /// The caller's address. Operators see it with the caller's sessions.
+    pub address: Option<SocketAddr>,
+    /// Whether the connection uses TLS. The caller has then checked the host name itself.
+    pub is_https: bool,
+    /// The name in a certificate of the cluster, which the server has verified. See [`Guest::Certificate`].
+    pub certificate: Option<Arc<str>>,
+}
+
+/// Refuses other origins, and callers without any right. Gives each other request its [`Caller`].
+pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    let is_read = request.method().is_safe();
+    let mut response = match with_caller(shared, request).await {
+        Ok(request) => next.run(request).await,
+        Err(problem) => problem.into_response(),
+    };
+    if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {
+        response = problem.of_read().into_response();
+    }
+    let resource_policy = HeaderName::from_static("cross-origin-resource-policy");
+    let headers =
+        [(CACHE_CONTROL, "no-store"), (X_CONTENT_TYPE_OPTIONS, "nosniff"), (resource_policy, "same-origin")];
+    response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    response
+}
+
+/// Refuses a host name that another origin may have bound to this address.
+pub(crate) async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    match shared.hosts.check_host(&request) {
+        Ok(()) => next.run(request).await,
+        Err(problem) => problem.into_response(),
+    }
+}
+
+async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Request> {
+    shared.hosts.check_host(&request)?;
+    shared.hosts.check_origin(&request)?;
+    if *shared.is_stopping.borrow() {
+        return Err(Problem::stopping());
+    }
+    let mut peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
+    peer.address = peer.address.or_else(|| Some(request.extensions().get::<ConnectInfo<SocketAddr>>()?.0));
+    let guest = guest(&request, &peer)?;
+    let caller = Caller::admit(shared, guest, peer.address).await?;
+    request.extensions_mut().insert(caller);
+    Ok(request)
+}
+
+/// As in the cluster, a token takes the place of a certificate.
+fn guest(request: &Request, peer: &Peer) -> Result<Guest> {
+    let mut shown = request.headers().get_all(AUTHORIZATION).iter();
+    let Some(header) = shown.next() else {
+        return Ok(peer
+            .certificate
+            .as_deref()
+            .map_or(Guest::Anonymous, |name| Guest::Certificate(name.into())));
+    };
+    let words = header.to_str().ok().and_then(|text| text.trim().split_once(' '));
+    match words.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) {
+        Some((_, token)) if token.len() <= AccessToken::LONGEST && shown.next().is_none() => {
+            Ok(Guest::Token(AccessToken::new(token)))
+        }
+        _ => Err(Problem::new(
+            Code::Unauthenticated,
+            "send one header `Authorization: Bearer TOKEN`, with a token from `atomix permit token add`",
+        )),
+    }
+}

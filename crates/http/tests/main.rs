@@ -1,0 +1,5 @@
+//! Tests of the HTTP API, against clusters in the test's process.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod data;
+mod support;
