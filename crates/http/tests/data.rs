@@ -1,10 +1,16 @@
 //! Maps, values, numbers and topics.
 
-use atomix::DistributedMap;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use crate::support::World;
+use atomix::{DistributedMap, Fencing, FencingToken, LockGuard};
+use atomix_http::{Gateway, Limits};
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::support::{Http, World, serve};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Price {
@@ -26,4 +32,252 @@ async fn a_map_is_shared_with_rust() {
     let entry = prices.get_versioned("café au/lait").await.unwrap().unwrap();
     assert_eq!((put.status, put.header("etag")), (201, &*format!("\"{}\"", entry.version)));
     assert_eq!(entry.value, Price { cents: 4, note: None });
+}
+
+#[tokio::test]
+async fn a_conditional_write_needs_its_version() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    for uri in ["/v1/maps/entry/m?key=k", "/v1/values/value/v"] {
+        let if_absent = http.with("if-none-match", "*");
+        let first = if_absent.put(uri, 1).await;
+        assert_eq!(if_absent.put(uri, 2).await.problem(), (412, "condition-failed"));
+        let second = http.with("if-match", first.header("etag")).put(uri, 3).await;
+        assert_eq!((first.status, second.status), (201, 200));
+
+        let stale = http.with("if-match", first.header("etag"));
+        assert_eq!(stale.put(uri, 4).await.problem(), (412, "condition-failed"));
+        assert_eq!(stale.delete(uri).await.json["effect"], "not-done");
+        let read = http.get(uri).await;
+        assert_eq!((read.header("etag"), &read.json), (second.header("etag"), &json!(3)));
+
+        let unquoted = second.json["version"].to_string();
+        assert_eq!(http.with("if-match", &unquoted).delete(uri).await.status, 204);
+        assert_eq!(http.delete(uri).await.problem(), (404, "not-found"));
+        // A version of a removed value never fits a later one.
+        http.put(uri, 5).await.ok();
+        assert_eq!(http.with("if-match", &unquoted).put(uri, 6).await.status, 412);
+    }
+}
+
+#[tokio::test]
+async fn a_fence_of_an_earlier_holder_is_refused() {
+    let world = World::new(1).await;
+    let lock = world.atomix.lock("/lock").await.unwrap();
+    let fenced = |guard: &LockGuard| {
+        let FencingToken { lock, token } = guard.fencing_token();
+        world.http.with("atomix-fence", &format!("{}.{}", lock.0, token.0))
+    };
+    let guard = lock.lock().await.unwrap();
+    let earlier = fenced(&guard);
+    guard.unlock().await.unwrap();
+    let guard = lock.lock().await.unwrap();
+    for (method, uri, body) in [
+        ("PUT", "/v1/maps/entry/m?key=k", "1"),
+        ("PUT", "/v1/maps/ttl/m?key=k", r#"{"ttl_ms": 90000}"#),
+        ("DELETE", "/v1/maps/entry/m?key=k", ""),
+        ("DELETE", "/v1/maps/entries/m?all=true", ""),
+        ("PUT", "/v1/values/value/v", "1"),
+        ("PUT", "/v1/values/ttl/v", r#"{"ttl_ms": null}"#),
+        ("DELETE", "/v1/values/value/v", ""),
+        ("PUT", "/v1/numbers/value/n", "1"),
+        ("PUT", "/v1/numbers/value/n?if_equals=1", "2"),
+        ("POST", "/v1/numbers/add/n", "1"),
+    ] {
+        assert_eq!(earlier.send(method, uri, body).await.problem(), (409, "fenced"), "{method} {uri}");
+        fenced(&guard).send(method, uri, body).await.ok();
+    }
+}
+
+/// Returns the keys of all pages.
+async fn keys(http: &Http, query: &str) -> Vec<Value> {
+    let mut keys = Vec::new();
+    let mut page = String::new();
+    loop {
+        let found = http.get(&format!("/v1/maps/entries/m?{query}{page}")).await.ok();
+        keys.extend(found["entries"].as_array().unwrap().iter().map(|entry| entry["key"].clone()));
+        let Some(next) = found["next"].as_str() else { return keys };
+        page = format!("&page={next}");
+    }
+}
+
+#[tokio::test]
+async fn pages_have_each_key_of_their_range_once() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    for key in ["", "a", "a/1", "a/2", "a/%F4%8F%BF%BF", "a0", "b"] {
+        http.put(&format!("/v1/maps/entry/m?key={key}"), 0).await.ok();
+    }
+    for key in ["7", "10", "[1,2]"] {
+        http.put(&format!("/v1/maps/entry/m?json_key=true&key={key}"), 0).await.ok();
+    }
+    let all = keys(http, "").await;
+    assert_eq!((all.len(), &keys(http, "limit=1").await), (10, &all));
+    for (query, expected) in [
+        ("prefix=a/&limit=2", json!(["a/1", "a/2", "a/\u{10ffff}"])),
+        ("prefix=a/&limit=2&backwards=true", json!(["a/\u{10ffff}", "a/2", "a/1"])),
+        ("prefix=a/%F4%8F%BF%BF", json!(["a/\u{10ffff}"])),
+        ("prefix=&limit=3", json!(["", "a", "a/1", "a/2", "a/\u{10ffff}", "a0", "b"])),
+        ("from=a0&to=b", json!(["a0"])),
+        ("from=b&to=a", json!([])),
+        ("from=7&to=11&json_key=true&limit=1", json!([7, 10])),
+    ] {
+        assert_eq!(json!(keys(http, query).await), expected, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn a_page_of_large_values_ends_early() {
+    let world = World::new(1).await;
+    for key in 0..4 {
+        world.http.put(&format!("/v1/maps/entry/m?key={key}"), json!("x".repeat(600_000))).await.ok();
+    }
+    assert_eq!(world.http.get("/v1/maps/entries/m").await.ok()["entries"].as_array().unwrap().len(), 2);
+    assert_eq!(keys(&world.http, "").await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_time_to_live_is_set_read_and_ends() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    for (value, ttl, events, end) in [
+        ("/v1/maps/entry/m?key=k", "/v1/maps/ttl/m?key=k", "/v1/maps/events/m", "removed"),
+        ("/v1/values/value/v?", "/v1/values/ttl/v", "/v1/values/events/v", "none"),
+    ] {
+        assert_eq!(http.put(ttl, json!({"ttl_ms": 5})).await.status, 404);
+        http.put(&format!("{value}&ttl_ms=3600000"), 1).await.ok();
+        assert!((1..=3_600_001).contains(&http.get(ttl).await.ok()["ttl_ms"].as_u64().unwrap()));
+        http.put(ttl, json!({"ttl_ms": null})).await.ok();
+        assert_eq!(http.get(ttl).await.ok(), json!({"ttl_ms": null}));
+        http.put(ttl, json!({"ttl_ms": u64::MAX})).await.ok();
+
+        let mut events = http.events(events).await;
+        http.put(ttl, json!({"ttl_ms": 1})).await.ok();
+        while events.try_next().await.unwrap().0 != end {}
+        assert_eq!(http.get(value).await.status, 404);
+    }
+}
+
+#[tokio::test]
+async fn a_number_adds_and_compares() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    assert_eq!(http.get("/v1/numbers/value/n").await.ok(), 0);
+    assert_eq!(http.post("/v1/numbers/add/n", -5).await.ok(), -5);
+    assert_eq!(http.put("/v1/numbers/value/n?if_equals=0", 1).await.status, 412);
+    http.put("/v1/numbers/value/n?if_equals=-5", i64::MAX).await.ok();
+    assert_eq!(http.post("/v1/numbers/add/n", 1).await.problem(), (409, "refused"));
+    assert_eq!(world.atomix.long("/n").await.unwrap().get().await.unwrap(), i64::MAX);
+}
+
+#[tokio::test]
+async fn a_read_creates_nothing_and_a_deleted_resource_comes_anew() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    assert_eq!(http.get("/v1/maps/entry/p?key=k").await.status, 404);
+    assert_eq!(http.get("/v1/maps/entries/p").await.ok(), json!({"entries": [], "next": null}));
+    assert_eq!(world.atomix.exists("/p").await.unwrap(), None);
+
+    http.put("/v1/maps/entry/p?key=k", 1).await.ok();
+    assert_eq!(http.put("/v1/values/value/p", 1).await.problem(), (409, "wrong-kind"));
+    world.atomix.delete("/p").await.unwrap();
+    assert_eq!(http.put("/v1/maps/entry/p?key=k", 2).await.status, 201);
+    world.atomix.delete("/p").await.unwrap();
+    assert_eq!(http.get("/v1/maps/entry/p?key=k").await.status, 404);
+}
+
+#[tokio::test]
+async fn json_comes_back_as_it_was_written() {
+    let world = World::new(1).await;
+    let text = r#"{"z":18446744073709551615,"a":[-9223372036854775808,0.1,1.0,null,"\u0000\n<b>"]}"#;
+    world.http.put("/v1/values/value/v", format!("\u{feff}{text}\r\n")).await.ok();
+    let body = world.http.begin("GET", "/v1/values/value/v", Body::empty()).await.into_body();
+    assert_eq!(to_bytes(body, 1_000).await.unwrap(), format!("{text}\n"));
+
+    world.http.put("/v1/values/value/null", "null").await.ok();
+    assert_eq!(world.http.get("/v1/values/value/null").await.ok(), Value::Null);
+    let pairs = world.atomix.value::<BTreeMap<(u8, u8), f64>>("/pairs").await.unwrap();
+    pairs.set(&BTreeMap::from([((1, 2), f64::NAN)])).await.unwrap();
+    assert_eq!(world.http.get("/v1/values/value/pairs").await.ok(), json!({"[1,2]": null}));
+}
+
+#[tokio::test]
+async fn a_wrong_request_is_refused_with_its_cause() {
+    let world = World::new(1).await;
+    let entry = "/v1/maps/entry/m?key=k";
+    let deep = "[".repeat(100_000);
+    let large = json!("x".repeat(2 << 20)).to_string();
+    let too_large = " ".repeat(5 << 20);
+    for (method, uri, body, status, words) in [
+        ("PUT", entry, "tea", 400, "double quotes"),
+        ("PUT", entry, "", 400, "send JSON"),
+        ("PUT", entry, r#"{"a": 1, "a": 2}"#, 400, "twice"),
+        ("PUT", entry, "18446744073709551616", 400, "64 bits"),
+        ("PUT", entry, &deep, 400, "recursion"),
+        ("PUT", entry, &large, 413, "too large"),
+        ("PUT", "/v1/maps/entry/m", "1", 400, "`key`"),
+        ("PUT", "/v1/maps/entry/m?key=a&key=b", "1", 400, "duplicate"),
+        ("PUT", "/v1/maps/entry/m?key=%FF", "1", 400, "UTF-8"),
+        ("PUT", "/v1/maps/entry/m?key=k&ttl=5", "1", 400, "`ttl_ms`"),
+        ("PUT", "/v1/maps/entry/m?key=k&ttl_ms=0", "1", 400, "zero"),
+        ("PUT", "/v1/maps/entry/a//b?key=k", "1", 400, "not a path"),
+        ("PUT", "/v1/maps/ttl/m?key=k", "{}", 400, "`ttl_ms`"),
+        ("PUT", "/v1/numbers/value/n", "1.5", 400, "i64"),
+        ("DELETE", "/v1/maps/entries/m?key=k", "", 400, "`all`"),
+        ("GET", "/v1/maps/entries/m?page=x", "", 400, "`next`"),
+        ("GET", "/v1/maps/entries/m?limit=0", "", 400, "from 1"),
+        ("POST", entry, "1", 405, "Allow"),
+        ("GET", "/v1/map/m", "", 404, "openapi"),
+    ] {
+        let reply = world.http.send(method, uri, body.to_owned()).await;
+        assert_eq!((reply.problem().0, &reply.json["effect"]), (status, &json!("not-done")), "{reply:?}");
+        assert!(reply.json["detail"].as_str().unwrap().contains(words), "{uri}: {reply:?}");
+    }
+    // The gateway refuses by the length, so it needs none of the body.
+    let announced = world.http.with("content-length", &too_large.len().to_string());
+    let silent = Body::from_stream(futures_util::stream::pending::<std::io::Result<Vec<u8>>>());
+    assert_eq!(announced.send("PUT", entry, silent).await.problem(), (413, "too-large"));
+    assert_eq!(world.http.get("/v1/maps/entries/m").await.ok()["entries"], json!([]));
+}
+
+#[tokio::test]
+async fn a_slow_or_endless_body_is_refused() {
+    let mut limits = Limits::default();
+    limits.body_time = Duration::from_millis(50);
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let silent = Body::from_stream(futures_util::stream::pending::<std::io::Result<Vec<u8>>>());
+    assert_eq!(world.http.send("PUT", "/v1/values/value/v", silent).await.problem(), (408, "slow-body"));
+
+    let mut limits = Limits::default();
+    limits.body_bytes = 10;
+    let http = serve(Gateway::builder(&world.atomix).limits(limits).build().router()).await;
+    let chunks = futures_util::stream::iter(["123456", "789012"].map(std::io::Result::Ok));
+    assert_eq!(
+        http.send("PUT", "/v1/values/value/v", Body::from_stream(chunks)).await.problem(),
+        (413, "too-large")
+    );
+}
+
+#[tokio::test]
+async fn without_a_quorum_a_write_is_unknown_and_a_read_is_not_done() {
+    let mut limits = Limits::default();
+    limits.operation_time = Duration::from_secs(1);
+    let mut world = World::with(3, |gateway| gateway.limits(limits)).await;
+    while world.http.put("/v1/numbers/value/n", 1).await.status != 204 {}
+    let leader = world.cluster.leader().await.unwrap();
+    for follower in (0..3).filter(|server| *server != leader) {
+        world.cluster.freeze(follower).unwrap();
+    }
+    let write = world.http.post("/v1/numbers/add/n", 1).await;
+    let read = world.http.get("/v1/numbers/value/n").await;
+    assert_eq!((write.problem(), &write.json["effect"]), ((504, "outcome-unknown"), &json!("unknown")));
+    assert_eq!((read.problem(), &read.json["effect"]), ((503, "unavailable"), &json!("not-done")));
+}
+
+#[tokio::test]
+async fn a_program_nests_the_router_below_its_own_parameters() {
+    let world = World::new(1).await;
+    let http = serve(Router::new().nest("/tenants/{tenant}/atomix", world.gateway.router())).await;
+    http.put("/tenants/7/atomix/v1/values/value/a/b", 1).await.ok();
+    assert_eq!(world.atomix.value::<u8>("/a/b").await.unwrap().get().await.unwrap(), Some(1));
 }

@@ -2,4 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod data;
+mod events;
+mod origins;
+mod rights;
 mod support;

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::interval;
+use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
 
 pub(crate) use self::ring::Budget;
@@ -31,6 +31,8 @@ use crate::problem::{Code, Problem, Result};
 
 /// Time between two comments on a stream without events. Proxies close silent connections.
 const HEARTBEAT: Duration = Duration::from_secs(15);
+/// Readers don't learn of a shorter suspension. Each new session begins with one.
+const BRIEF_SUSPENSION: Duration = Duration::from_millis(500);
 
 /// An event of a resource.
 pub(crate) struct Event {
@@ -131,13 +133,22 @@ async fn fill(
 ) {
     let mut source = pin!(source);
     let mut upkeep = interval(HEARTBEAT);
+    let mut report_at = None;
     states.mark_changed();
     let end = loop {
         tokio::select! {
             biased;
             Ok(()) = states.changed() => {
-                let is_suspended = *states.borrow_and_update() == ClientState::Suspended;
-                ring.lock().set_suspended(is_suspended);
+                if *states.borrow_and_update() == ClientState::Suspended {
+                    report_at.get_or_insert(Instant::now() + BRIEF_SUSPENSION);
+                } else {
+                    report_at = None;
+                    ring.lock().set_suspended(false);
+                }
+            }
+            () = sleep_until(report_at.unwrap_or_else(Instant::now)), if report_at.is_some() => {
+                report_at = None;
+                ring.lock().set_suspended(true);
             }
             _ = upkeep.tick() => ring.lock().drop_old(),
             event = source.next() => match event {

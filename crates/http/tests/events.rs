@@ -1,0 +1,135 @@
+//! Streams of events.
+
+use atomix::DistributedMap;
+use atomix_http::Limits;
+use serde_json::json;
+
+use crate::support::World;
+
+#[tokio::test]
+async fn the_changes_of_a_map_arrive_in_order_across_a_failover() {
+    let mut world = World::new(3).await;
+    let map: DistributedMap<String, u32> = world.atomix.map("/m").await.unwrap();
+    let mut all = world.http.events("/v1/maps/events/m").await;
+    let mut some = world.http.events("/v1/maps/events/m?prefix=b").await;
+    all.expect("ready").await;
+    some.expect("ready").await;
+    map.put("a", &0).await.unwrap();
+    for number in 1..=40 {
+        if number == 20 {
+            let leader = world.cluster.leader().await.unwrap();
+            world.cluster.kill(leader).await.unwrap();
+        }
+        map.put("a", &number).await.unwrap();
+    }
+    map.put("b", &1).await.unwrap();
+    map.remove("b").await.unwrap();
+
+    assert_eq!(all.expect("added").await["value"], 0);
+    for number in 1..=40 {
+        let change = all.expect("updated").await;
+        assert_eq!((&change["old"], &change["value"]), (&json!(number - 1), &json!(number)));
+    }
+    assert_eq!(some.expect("added").await["key"], "b");
+    assert_eq!(some.expect("removed").await["old"], 1);
+}
+
+#[tokio::test]
+async fn a_reader_that_returns_goes_on_or_gets_a_gap() {
+    let world = World::new(1).await;
+    let mut first = world.http.events("/v1/topics/events/t").await;
+    first.expect("ready").await;
+    let last = first.last_id.clone();
+    drop(first);
+    let message = json!("one\n\nevent: gap\rdata: {}");
+    world.http.post("/v1/topics/messages/t", &message).await.ok();
+
+    let mut resumed = world.http.with("last-event-id", &last).events("/v1/topics/events/t").await;
+    resumed.expect("ready").await;
+    assert_eq!(resumed.expect("message").await, message);
+
+    for http in
+        [world.other_gateway().await.with("last-event-id", &last), world.http.with("last-event-id", "7")]
+    {
+        let mut elsewhere = http.events("/v1/topics/events/t").await;
+        elsewhere.expect("gap").await;
+        world.http.post("/v1/topics/messages/t", 2).await.ok();
+        assert_eq!(elsewhere.expect("message").await, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_reader_that_stands_still_gets_a_gap_and_holds_up_no_other() {
+    let mut limits = Limits::default();
+    limits.event_bytes = 1 << 20;
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let topic = world.atomix.topic::<(u32, String)>("/t").await.unwrap();
+    let mut slow = world.http.events("/v1/topics/events/t").await;
+    let mut fast = world.http.events("/v1/topics/events/t").await;
+    slow.expect("ready").await;
+    fast.expect("ready").await;
+    // The buffers of the two sockets take several megabytes.
+    let text = "x".repeat(7_000);
+    for number in 0..3_000 {
+        topic.publish(&(number, text.clone())).await.unwrap();
+        assert_eq!(fast.expect("message").await[0], number);
+    }
+    let mut next = 0;
+    loop {
+        let (name, message) = slow.try_next().await.unwrap();
+        match &*name {
+            "gap" => break,
+            "message" => assert_eq!(message[0], next),
+            _ => continue,
+        }
+        next += 1;
+    }
+}
+
+#[tokio::test]
+async fn each_reader_of_a_state_begins_with_the_present_one() {
+    let world = World::new(1).await;
+    let mut first = world.http.events("/v1/values/events/v").await;
+    first.expect("ready").await;
+    first.expect("none").await;
+    world.http.put("/v1/values/value/v", 1).await.ok();
+    assert_eq!(first.expect("value").await, 1);
+    let mut second = world.http.events("/v1/values/events/v").await;
+    second.expect("ready").await;
+    assert_eq!(second.expect("value").await, 1);
+
+    world.http.post("/v1/numbers/add/n", 5).await.ok();
+    let mut numbers = world.http.events("/v1/numbers/events/n").await;
+    numbers.expect("ready").await;
+    assert_eq!(numbers.expect("value").await, 5);
+}
+
+#[tokio::test]
+async fn a_stream_says_when_it_is_cut_off_and_why_it_ends() {
+    let mut world = World::new(1).await;
+    let mut events = world.http.events("/v1/maps/events/m").await;
+    events.expect("ready").await;
+    world.cluster.stop(0).await.unwrap();
+    assert_eq!(events.try_next().await.unwrap().0, "suspended");
+    world.cluster.restart(0).await.unwrap();
+    assert_eq!(events.try_next().await.unwrap().0, "connected");
+
+    world.atomix.delete("/m").await.unwrap();
+    assert_eq!(events.expect("end").await["code"], "deleted");
+    assert_eq!(events.try_next().await, None);
+
+    let mut events = world.http.with("last-event-id", &events.last_id).events("/v1/maps/events/m").await;
+    events.expect("gap").await;
+    world.gateway.stop();
+    assert_eq!(events.expect("end").await["code"], "unavailable");
+    assert_eq!(world.http.get("/v1/numbers/value/n").await.problem(), (503, "unavailable"));
+}
+
+#[tokio::test]
+async fn streams_have_a_limit() {
+    let mut limits = Limits::default();
+    limits.streams = 1;
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let _open = world.http.events("/v1/topics/events/t").await;
+    assert_eq!(world.http.get("/v1/topics/events/t").await.problem(), (429, "limit"));
+}

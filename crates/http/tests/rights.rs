@@ -1,0 +1,170 @@
+//! Callers have the rights that the cluster's rules give them, and never those of the gateway.
+
+use std::collections::BTreeSet;
+
+use atomix::{AccessToken, Atomix, Right, new_token};
+use atomix_http::Gateway;
+use serde_json::{Value, json};
+
+use crate::support::{Http, World, serve};
+
+/// A cluster with rules, and a gateway over a client that may do everything.
+struct Ruled {
+    world: World,
+    manager: Atomix,
+    manager_token: AccessToken,
+    router: axum::Router,
+    http: Http,
+}
+
+impl Ruled {
+    async fn new() -> Self {
+        let world = World::new(1).await;
+        let manager_token = new_token().unwrap();
+        let rules = world.atomix.permissions().await.unwrap();
+        rules.add_token("manager", &manager_token).await.unwrap();
+        let builder = world.cluster.client_builder().token(manager_token.clone());
+        let manager = builder.connect(world.cluster.addresses()).await.unwrap();
+        manager.permissions().await.unwrap().add("manager", &[Right::Manage], "/").await.unwrap();
+        let router = Gateway::builder(&manager).build().router();
+        Ruled { world, manager, manager_token, http: serve(router.clone()).await, router }
+    }
+
+    /// Returns a caller with a new token, and the id of that token.
+    async fn caller(&self, name: &str, rights: &[Right], prefix: &str) -> (Http, u64) {
+        let token = new_token().unwrap();
+        let rules = self.manager.permissions().await.unwrap();
+        let id = rules.add_token(name, &token).await.unwrap();
+        if !rights.is_empty() {
+            rules.add(name, rights, prefix).await.unwrap();
+        }
+        (self.http.with_token(&token), id)
+    }
+}
+
+/// Returns the paths of a router. axum lists them only in its debug output.
+fn paths_of(router: &axum::Router) -> BTreeSet<String> {
+    let debug = format!("{router:?}");
+    let texts = debug.split('"').skip(1).step_by(2);
+    texts.filter(|text| text.starts_with('/') && !text.contains("__private")).map(String::from).collect()
+}
+
+#[tokio::test]
+async fn a_caller_without_rights_is_refused_on_every_route() {
+    let ruled = Ruled::new().await;
+    let (api, files): (Vec<_>, Vec<_>) =
+        paths_of(&ruled.router).into_iter().partition(|path| path.starts_with("/v1/"));
+    let description = ruled.http.with_token(&ruled.manager_token).get("/v1/openapi.json").await.ok();
+    let described = BTreeSet::from_iter(description["paths"].as_object().unwrap().keys().cloned());
+    assert_eq!(BTreeSet::from_iter(api.iter().map(|path| path.replace("{*", "{"))), described);
+
+    let callers = [
+        (ruled.http.clone(), 401),
+        (ruled.http.with_token(&new_token().unwrap()), 401),
+        (ruled.http.with("authorization", "Basic bWFuYWdlcjo="), 401),
+        (ruled.caller("without-a-rule", &[], "").await.0, 403),
+    ];
+    for path in &api {
+        let uri = path.replace(['{', '}', '*'], "");
+        for method in ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH"] {
+            for (caller, status) in &callers {
+                assert_eq!(caller.send(method, &uri, "").await.status, *status, "{method} {path}");
+            }
+        }
+    }
+    for path in &files {
+        let reply = ruled.http.get(path).await;
+        let is_static = ["text/html", "text/css", "text/javascript", "image/"];
+        assert!(is_static.iter().any(|kind| reply.header("content-type").starts_with(kind)), "{path}");
+    }
+    println!("{} paths are refused; {} are files of the dashboard", api.len(), files.len());
+}
+
+/// Returns the smallest value that a schema allows.
+fn sample(description: &Value, schema: &Value) -> Value {
+    if let Some(name) = schema["$ref"].as_str() {
+        return sample(description, description.pointer(&name[1..]).unwrap());
+    }
+    if let Some(first) = schema["enum"].get(0) {
+        return first.clone();
+    }
+    match schema["type"].as_str() {
+        Some("object") => {
+            let names =
+                schema["required"].as_array().into_iter().flatten().map(|name| name.as_str().unwrap());
+            names.map(|name| (name.to_owned(), sample(description, &schema["properties"][name]))).collect()
+        }
+        Some("boolean") => json!(true),
+        Some("string") => json!("1"),
+        _ => schema.get("minimum").filter(|least| least.as_u64() > Some(1)).cloned().unwrap_or(json!(1)),
+    }
+}
+
+#[tokio::test]
+async fn rights_at_another_prefix_open_no_resource() {
+    let ruled = Ruled::new().await;
+    let (caller, _) = ruled.caller("neighbour", &[Right::Manage], "/elsewhere").await;
+    let description = caller.get("/v1/openapi.json").await.ok();
+    let session = caller.post("/v1/sessions", json!({"ttl_ms": 60_000})).await;
+    let caller = caller.with("atomix-session", session.json["id"].as_str().unwrap_or_default());
+    let mut wrong = Vec::new();
+    for (path, item) in
+        description["paths"].as_object().unwrap().iter().filter(|(path, _)| path.contains("{path}"))
+    {
+        for (method, operation) in item.as_object().unwrap() {
+            let mut uri = path.replace("{path}", "secret?");
+            for parameter in operation["parameters"].as_array().unwrap() {
+                if parameter["in"] == "query" && parameter["required"] == true {
+                    let value = sample(&description, &parameter["schema"]).to_string();
+                    uri += &format!("&{}={}", parameter["name"].as_str().unwrap(), value.trim_matches('"'));
+                }
+            }
+            let body = operation.pointer("/requestBody/content/application~1json/schema");
+            let body = body.map(|schema| sample(&description, schema).to_string()).unwrap_or_default();
+            let reply = caller.send(&method.to_uppercase(), &uri, body).await;
+            if reply.status != 403 {
+                wrong.push(format!("{method} {uri}: {}", reply.json));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert_eq!(ruled.manager.exists("/secret").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_reader_reads_and_learns_which_right_it_lacks() {
+    let ruled = Ruled::new().await;
+    let (writer, _) = ruled.caller("writer", &[Right::Write], "/shop").await;
+    let (reader, _) = ruled.caller("reader", &[Right::Read], "/shop").await;
+    let entry = "/v1/maps/entry/shop/prices?key=tea";
+    writer.put(entry, 3).await.ok();
+    assert_eq!(reader.get(entry).await.ok(), 3);
+    let refused = reader.put(entry, 0).await;
+    assert_eq!(refused.problem(), (403, "forbidden"));
+    assert!(refused.json["detail"].as_str().unwrap().contains("write"), "{refused:?}");
+    assert_eq!(reader.get(entry).await.ok(), 3);
+}
+
+#[tokio::test]
+async fn a_removed_token_ends_streams_and_opens_nothing() {
+    let ruled = Ruled::new().await;
+    let (caller, token) = ruled.caller("leaver", &[Right::Write], "/").await;
+    caller.put("/v1/maps/entry/m?key=k", 1).await.ok();
+    let mut events = caller.events("/v1/maps/events/m").await;
+    events.expect("ready").await;
+    ruled.manager.permissions().await.unwrap().remove_token(token).await.unwrap();
+    ruled.manager.map::<String, u8>("/m").await.unwrap().put("k", &2).await.unwrap();
+    events.expect("end").await;
+    assert_eq!(caller.get("/v1/maps/entry/m?key=k").await.problem(), (401, "unauthenticated"));
+    assert_eq!(caller.get("/v1/maps/events/m").await.problem(), (401, "unauthenticated"));
+}
+
+#[tokio::test]
+async fn a_token_inside_the_programs_transport_is_not_lent() {
+    let ruled = Ruled::new().await;
+    let transport = atomix::Credentials::new().token(ruled.manager_token.clone()).transport().unwrap();
+    let atomix =
+        Atomix::builder().transport(transport).connect(ruled.world.cluster.addresses()).await.unwrap();
+    let http = serve(Gateway::builder(&atomix).build().router()).await;
+    assert_eq!(http.put("/v1/values/value/v", 1).await.problem(), (401, "unauthenticated"));
+}
