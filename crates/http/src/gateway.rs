@@ -36,7 +36,7 @@ pub(crate) struct Shared {
 /// The [crate's page](crate) has an example.
 #[derive(Clone)]
 pub struct Gateway {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Gateway {

@@ -27,6 +27,10 @@ pub(crate) enum Code {
     NotFound,
     WrongMethod,
     SlowBody,
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server reads heads"))]
+    SlowHead,
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server reads heads"))]
+    HeadTooLarge,
     Refused,
     WrongKind,
     Fenced,
@@ -51,7 +55,8 @@ impl Code {
             Code::Forbidden | Code::ForeignOrigin => StatusCode::FORBIDDEN,
             Code::NoRoute | Code::NotFound => StatusCode::NOT_FOUND,
             Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
-            Code::SlowBody => StatusCode::REQUEST_TIMEOUT,
+            Code::SlowBody | Code::SlowHead => StatusCode::REQUEST_TIMEOUT,
+            Code::HeadTooLarge => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Code::Refused | Code::WrongKind | Code::Fenced | Code::Deleted | Code::Unreadable => {
                 StatusCode::CONFLICT
             }

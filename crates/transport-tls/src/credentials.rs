@@ -5,7 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rustls::client::{Resumption, verify_server_name};
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
@@ -128,13 +129,22 @@ fn check_own(
             )));
         }
     }
-    let pair = CertifiedKey::from_der(chain, key.key()?, &verifier.provider).map_err(|error| match error {
+    Ok((holder, pair(chain, certificate, key, &verifier.provider)?))
+}
+
+/// Joins the chain of the file `certificate` with its key.
+pub(crate) fn pair(
+    chain: Vec<CertificateDer<'static>>,
+    certificate: &Pem,
+    key: &Pem,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    CertifiedKey::from_der(chain, key.key()?, provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             key.error(format!("the key does not match the {}. Use the key that the certificate was issued for", certificate.file))
         }
         _ => key.error("the key is damaged or not supported. Use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"),
-    })?;
-    Ok((holder, pair))
+    })
 }
 
 /// The credentials in use, and their origin.

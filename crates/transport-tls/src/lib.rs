@@ -21,6 +21,7 @@
 //! | `listener` | runs a bounded number of handshakes at once |
 //! | `workers` | computes handshakes on other threads |
 //! | `records` | the halves of an established connection |
+//! | `https` | the certificates of an HTTPS server: [`Https`] |
 //! | `authority` | issues certificates: `Authority`, with the feature `issue` |
 
 #![forbid(unsafe_code)]
@@ -34,6 +35,7 @@ mod expiry;
 mod failure;
 mod files;
 mod handshake;
+mod https;
 mod listener;
 mod provider;
 mod records;
@@ -47,6 +49,7 @@ mod workers;
 #[cfg_attr(docsrs, doc(cfg(feature = "issue")))]
 pub use authority::{Authority, Issued, Validity};
 pub use files::{TlsError, TlsFiles};
+pub use https::Https;
 /// The version of rustls whose providers [`TlsFiles::provider`] takes.
 pub use rustls;
 pub use transport::TlsTransport;

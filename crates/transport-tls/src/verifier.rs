@@ -18,6 +18,7 @@ use crate::failure::{Cause, Failure};
 pub(crate) enum Endpoint {
     Server,
     Bus,
+    Https,
 }
 
 impl Endpoint {
@@ -27,6 +28,7 @@ impl Endpoint {
         match self {
             Endpoint::Server => b"atomix/1",
             Endpoint::Bus => b"atomix-bus/1",
+            Endpoint::Https => b"http/1.1",
         }
     }
 }
@@ -117,7 +119,8 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        // Without a hint, a browser asks its user to choose among all certificates that it has.
+        if self.endpoint == Endpoint::Https { self.webpki.root_hint_subjects() } else { &[] }
     }
 
     fn verify_client_cert(

@@ -12,6 +12,8 @@
 //! | `<!-- manual: run: COMMAND -->` | runs a command |
 //! | `<!-- manual: not run: REASON -->` | skips the next block, which is `sh` or `rust,ignore` |
 //!
+//! `ATOMIX_URL` is set as `atomix dev` tells its user to set it. The page starts that command itself.
+//!
 //! The task lists all skipped blocks. Their calls of `atomix` and `cargo xtask` must still parse.
 
 mod links;

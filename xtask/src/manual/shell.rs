@@ -17,7 +17,9 @@ use super::script::Script;
 use crate::task::{Context as _, Result, root};
 
 /// Ports on which pages listen.
-const PORTS: [RangeInclusive<u16>; 2] = [8701..=8709, 9701..=9709];
+const PORTS: [RangeInclusive<u16>; 2] = [8700..=8709, 9701..=9709];
+/// The URL that `atomix dev` names while its default port is free.
+const DEV_URL: &str = "http://127.0.0.1:8700";
 /// Longest time for a page. It ends loops that wait for something that never happens.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 /// The same for a page that calls cargo, which may find the target folder empty.
@@ -146,6 +148,7 @@ impl Shell {
                 command.env_remove(name);
             }
         }
+        command.env("ATOMIX_URL", DEV_URL);
         Ok(command)
     }
 }

@@ -7,7 +7,7 @@ use atomix::{Limit, MemberKind};
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction, Args, Subcommand};
 
-use super::values::{address, addresses, duration, kind, limit, range, size};
+use super::values::{address, addresses, duration, http_address, kind, limit, range, size};
 
 /// Kinds of members that a server can join as.
 const KINDS: [MemberKind; 3] = [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
@@ -105,6 +105,14 @@ pub(crate) struct Settings {
     /// Address for /metrics, /live and /ready, over HTTP without authentication
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) admin: Option<String>,
+    /// Address for the HTTP API and the dashboard, and also for /metrics, /live and /ready. With TLS, it serves
+    /// only HTTPS
+    #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
+    pub(crate) http: Option<String>,
+    /// Host names under which callers reach --http without HTTPS, beside IP addresses, localhost, and the hosts
+    /// of --http, --listen and --advertise
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) http_host: Vec<String>,
     /// Level of the log: error, warn, info, debug or trace. Or a list, such as info,atomix_server=debug
     /// [default: info]
     #[arg(long, value_name = "FILTER")]
@@ -119,6 +127,13 @@ pub(crate) struct Settings {
     /// Key of that certificate
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// Certificate for HTTPS at --http, such as one of a public CA. A changed file needs no restart [default:
+    /// that of --tls-cert]
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub(crate) http_cert: Option<PathBuf>,
+    /// Key of the certificate for HTTPS
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub(crate) http_key: Option<PathBuf>,
     /// File with a manager's token, to join with rules and without TLS, or at a removed address. Without it,
     /// ATOMIX_TOKEN may contain the token
     #[arg(long, value_name = "FILE", help_heading = "Security")]
@@ -201,7 +216,8 @@ Examples:
   atomix dev
   atomix dev --data-dir data/dev --port 8701 --admin 127.0.0.1:9701
 
-When the cluster is ready, prints: export ATOMIX_CLUSTER=... The servers listen on loopback without TLS, until SIGINT or SIGTERM.")]
+When the cluster is ready, prints: export ATOMIX_CLUSTER=... The servers listen on loopback without TLS, until SIGINT or SIGTERM.
+Standard error names the URL of the dashboard and the HTTP API.")]
 pub(crate) struct Dev {
     /// Number of servers, from 1 to 7
     #[arg(long, value_name = "NUMBER", default_value = "3")]
@@ -215,4 +231,13 @@ pub(crate) struct Dev {
     /// Address for /metrics, /live and /ready
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) admin: Option<String>,
+    /// Address for the HTTP API and the dashboard [default: 127.0.0.1:8700, or a free port if that is taken]
+    #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
+    pub(crate) http: Option<String>,
+    /// Further host names under which callers reach --http, such as that of a container
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) http_host: Vec<String>,
+    /// Serve neither the HTTP API nor the dashboard
+    #[arg(long, conflicts_with_all = ["http", "http_host"])]
+    pub(crate) no_http: bool,
 }

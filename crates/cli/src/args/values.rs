@@ -25,6 +25,15 @@ pub(super) fn address(text: &str) -> Result<String, String> {
     }
 }
 
+/// Parses the address of the HTTP API. People also write the URL that callers use.
+pub(super) fn http_address(text: &str) -> Result<String, String> {
+    if text.contains("://") {
+        let remedy = "write the address to listen at, such as 127.0.0.1:8700";
+        return Err(format!("it is a URL: {remedy}; the variable for callers is ATOMIX_URL"));
+    }
+    address(text)
+}
+
 /// Parses a part of a list of addresses. It may have spaces and commas, and no address or several.
 pub(super) fn addresses(text: &str) -> Result<String, String> {
     let addresses = parse_addresses([text]).map_err(|error| error.to_string())?;

@@ -1,75 +1,108 @@
-//! The admin address: `/metrics`, `/live` and `/ready` over HTTP. It has a thread of its own, so it never
-//! delays consensus.
+//! `/metrics`, `/live` and `/ready`. The admin address has a thread of its own, so it neither delays
+//! consensus nor waits for callers of the API.
 
-use std::collections::VecDeque;
-use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use std::{future, io, thread};
+use std::{io, thread};
 
 use atomix::{Replica, Status};
-use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use atomix_http::server::{ConnectionLimits, Server};
+use axum::Router;
+use axum::http::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use axum::http::{Method, Response, StatusCode, Uri};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tokio::time::{interval, sleep, timeout};
 
 use crate::exit::{Result, failure};
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::admin";
 
+/// The paths that tell whether a server runs, and whether it is ready.
+pub(crate) const PROBES: [&str; 2] = ["/live", "/ready"];
 /// Most connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
-const CONNECTIONS: usize = 64;
-/// Longest life of a connection, which carries one request.
-const CONNECTION_TIME: Duration = Duration::from_secs(10);
+pub(crate) const CONNECTIONS: usize = 64;
+/// Longest time in which a caller takes no byte of a response.
+const WRITE_TIME: Duration = Duration::from_secs(10);
 /// Longest head of a request.
 const REQUEST_BYTES: usize = 16 << 10;
 /// Time after which the recorder sorts new samples into their buckets, and frees their memory.
 const UPKEEP: Duration = Duration::from_secs(1);
-/// Time between two attempts to accept a connection, for example without a free file descriptor.
-const PAUSE: Duration = Duration::from_millis(100);
 /// Upper ends of the buckets of durations.
 const SECONDS: &[f64] = &[
     1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1., 2.5, 5., 10., 30., 60.,
 ];
 
-/// The HTTP server of this process. It runs until the process ends.
+/// The metrics and the health of this process.
 #[derive(Debug)]
-pub(crate) struct Admin {
-    pub(crate) address: SocketAddr,
-    metrics: PrometheusHandle,
+pub(crate) struct Health {
+    /// Not set if the program has its own recorder, or if no address serves metrics.
+    metrics: OnceLock<PrometheusHandle>,
     /// Not set while the servers recover.
     servers: OnceLock<Vec<watch::Receiver<Status>>>,
 }
 
+/// The server at the admin address.
+#[derive(Debug)]
+pub(crate) struct Admin {
+    pub(crate) address: SocketAddr,
+    _server: Server,
+}
+
 impl Admin {
-    /// Installs the recorder of metrics, and listens. Metrics that were registered earlier are not recorded.
-    pub(crate) fn start(address: &str) -> Result<Arc<Self>> {
-        let listener = std::net::TcpListener::bind(address)
+    /// Installs the recorder of metrics, and listens.
+    pub(crate) fn start(address: &str, health: &Arc<Health>) -> Result<Self> {
+        let listener = TcpListener::bind(address)
             .map_err(|error| failure!("can't listen at {address}: {error}; choose another --admin"))?;
-        listener.set_nonblocking(true)?;
+        health.record().map_err(|error| {
+            failure!("can't record metrics: {error}; a program with its own recorder can't use --admin")
+        })?;
+        let mut limits = ConnectionLimits::default();
+        limits.connections = CONNECTIONS;
+        limits.head_bytes = REQUEST_BYTES;
+        limits.idle_time = Duration::ZERO;
+        limits.write_time = WRITE_TIME;
+        let health = health.clone();
+        let answer = async move |method: Method, uri: Uri| health.answer(&method, uri.path());
+        let builder = Server::builder(listener).name("admin").limits(limits);
+        let builder = PROBES.into_iter().fold(builder, |builder, path| builder.probe(path));
+        let _entered = threads("atomix-admin", 1)?.enter();
+        let server = builder.start(Router::new().fallback(answer))?;
+        tracing::info!(target: LOG_TARGET, admin = %server.address(), "serving /metrics, /live and /ready");
+        Ok(Admin { address: server.address(), _server: server })
+    }
+}
+
+/// Starts threads that run until the process ends.
+pub(crate) fn threads(name: &str, count: usize) -> io::Result<&'static Runtime> {
+    let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
+    Ok(Box::leak(Box::new(runtime)))
+}
+
+impl Health {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Health { metrics: OnceLock::new(), servers: OnceLock::new() })
+    }
+
+    /// Installs the recorder of metrics, once. Metrics that were registered earlier are not recorded.
+    pub(crate) fn record(&self) -> io::Result<()> {
+        if self.metrics.get().is_some() {
+            return Ok(());
+        }
         let metrics = PrometheusBuilder::new()
             .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), SECONDS)
             .and_then(PrometheusBuilder::install_recorder)
-            .map_err(|error| {
-                failure!("can't record metrics: {error}; a program with its own recorder can't use --admin")
-            })?;
-        let admin = Arc::new(Admin { address: listener.local_addr()?, metrics, servers: OnceLock::new() });
-        let serving = admin.clone().serve(listener);
-        thread::Builder::new().name("atomix-admin".into()).spawn(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let Err(error) = runtime.and_then(|runtime| runtime.block_on(serving));
-            tracing::error!(target: LOG_TARGET, "the admin address does not answer: {error}; restart the server");
-        })?;
-        tracing::info!(target: LOG_TARGET, admin = %admin.address, "serving /metrics, /live and /ready");
-        Ok(admin)
+            .map_err(io::Error::other)?;
+        let metrics = self.metrics.get_or_init(|| metrics).clone();
+        let upkeep = move || {
+            loop {
+                thread::sleep(UPKEEP);
+                metrics.run_upkeep();
+            }
+        };
+        thread::Builder::new().name("atomix-metrics".into()).spawn(upkeep).map(drop)
     }
 
     /// From now on, the process is ready while one of these servers is.
@@ -77,44 +110,15 @@ impl Admin {
         self.servers.get_or_init(|| replicas.into_iter().map(Replica::statuses).collect());
     }
 
-    async fn serve(self: Arc<Self>, listener: std::net::TcpListener) -> io::Result<Infallible> {
-        let listener = TcpListener::from_std(listener)?;
-        let mut upkeep = interval(UPKEEP);
-        let mut open = VecDeque::<JoinHandle<()>>::new();
-        loop {
-            tokio::select! {
-                _ = upkeep.tick() => self.metrics.run_upkeep(),
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, _)) => open.push_back(tokio::spawn(self.clone().converse(stream))),
-                    Err(_) => sleep(PAUSE).await,
-                },
-            }
-            open.retain(|connection| !connection.is_finished());
-            if open.len() > CONNECTIONS
-                && let Some(oldest) = open.pop_front()
-            {
-                oldest.abort();
-                let _ = oldest.await;
-            }
-        }
-    }
-
-    async fn converse(self: Arc<Self>, stream: TcpStream) {
-        let service = service_fn(|request| {
-            future::ready(Ok::<_, Infallible>(self.answer(request.method(), request.uri().path())))
-        });
-        let mut http = http1::Builder::new();
-        http.keep_alive(false).half_close(true).max_buf_size(REQUEST_BYTES);
-        // A failed request concerns only its sender.
-        let _ = timeout(CONNECTION_TIME, http.serve_connection(TokioIo::new(stream), service)).await;
-    }
-
-    fn answer(&self, method: &Method, path: &str) -> Response<String> {
+    pub(crate) fn answer(&self, method: &Method, path: &str) -> Response<String> {
         let (status, text) = match path {
             _ if ![Method::GET, Method::HEAD].contains(method) => {
                 (StatusCode::METHOD_NOT_ALLOWED, "use GET\n".into())
             }
-            "/metrics" => (StatusCode::OK, self.metrics.render()),
+            "/metrics" => match self.metrics.get() {
+                Some(metrics) => (StatusCode::OK, metrics.render()),
+                None => (StatusCode::NOT_FOUND, "this program has its own recorder of metrics\n".into()),
+            },
             "/live" => (StatusCode::OK, "live\n".into()),
             "/ready" => match self.why_not_ready() {
                 Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
@@ -147,10 +151,9 @@ mod tests {
 
     #[test]
     fn a_server_is_live_but_not_ready_while_it_recovers() {
-        let metrics = PrometheusBuilder::new().build_recorder().handle();
-        let admin = Admin { address: ([127, 0, 0, 1], 0).into(), metrics, servers: OnceLock::new() };
-        assert_eq!(admin.answer(&Method::GET, "/live").status(), 200);
-        let ready = admin.answer(&Method::GET, "/ready");
+        let health = Health::new();
+        assert_eq!(health.answer(&Method::GET, "/live").status(), 200);
+        let ready = health.answer(&Method::GET, "/ready");
         assert!(ready.status() == 503 && ready.body().contains("recovers"), "{ready:?}");
     }
 }

@@ -1,17 +1,26 @@
 //! `atomix dev`.
 
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use atomix::guests::Reception;
 use atomix::resource::Registry;
 use atomix::{Address, Cluster, Error};
+use atomix_http::{Gateway, GatewayBuilder};
 
 use crate::args::Dev;
 use crate::args::sources::from_environment;
 use crate::exit::{Result, failure, note, say};
 use crate::process::signals::{ENDINGS, Signals};
-use crate::server::admin::Admin;
+use crate::server::admin::{Admin, Health};
 use crate::server::config::variables::{self, Reader};
+use crate::server::http::{self, Http};
 use crate::server::logging::Log;
 use crate::server::reload::Hangups;
 use crate::server::serve::{allow_many_files, set};
+
+/// The address of the HTTP API, unless it is taken.
+const HTTP: &str = "127.0.0.1:8700";
 
 /// Runs a cluster until a signal ends it.
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
@@ -23,20 +32,29 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     );
     allow_many_files();
     let mut signals = Signals::to(ENDINGS)?;
-    let admin = args.admin.as_deref().map(Admin::start).transpose()?;
+    let health = Health::new();
+    let admin = args.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
+    let listener = args.http.as_deref().map(http::bind).transpose()?;
+    if !args.no_http {
+        // A program with its own recorder serves its metrics itself.
+        _ = health.record();
+    }
     let place = args.data_dir.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
     let builder = Cluster::dev(args.servers).port(args.port.unwrap_or(0)).registry(register);
     let starting = async {
-        set(builder, args.data_dir, atomix::ClusterBuilder::data_dir).await.map_err(|error| match error {
-            Error::CannotListen { .. } => {
-                failure!("{error}; stop the process that listens there, or choose another --port")
+        set(builder, args.data_dir.clone(), atomix::ClusterBuilder::data_dir).await.map_err(|error| {
+            match error {
+                Error::CannotListen { .. } => {
+                    failure!("{error}; stop the process that listens there, or choose another --port")
+                }
+                error => error.into(),
             }
-            error => error.into(),
         })
     };
     let cluster = signals.interrupt(starting).await?;
-    if let Some(admin) = admin {
-        admin.watch((0..args.servers).filter_map(|server| cluster.replica(server)));
+    health.watch((0..args.servers).filter_map(|server| cluster.replica(server)));
+    let http = if args.no_http { None } else { Some(serve_http(&args, listener, &cluster, &health)?) };
+    if let Some(admin) = &admin {
         note(&format!("metrics are at http://{}/metrics", admin.address));
     }
     note(&format!(
@@ -50,5 +68,34 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
             () = hangups.next() => note("SIGHUP: `atomix dev` has no files to reload; SIGINT or SIGTERM stops it"),
         }
     }
-    signals.interrupt(async { Ok(cluster.shutdown().await?) }).await
+    let stopping = async {
+        if let Some(http) = http {
+            http.stop().await;
+        }
+        Ok(cluster.shutdown().await?)
+    };
+    signals.interrupt(stopping).await
+}
+
+/// Serves the HTTP API and the dashboard. `listener` is that of `--http`.
+fn serve_http(
+    args: &Dev,
+    listener: Option<TcpListener>,
+    cluster: &Cluster,
+    health: &Arc<Health>,
+) -> Result<Http> {
+    // The servers listen already, so the default gives way to them, and to another `atomix dev`.
+    let listener = match listener {
+        Some(listener) => listener,
+        None => TcpListener::bind(HTTP).or_else(|_| TcpListener::bind("127.0.0.1:0"))?,
+    };
+    http::check_exposure(&listener, false)?;
+    let reception = Reception::new(cluster.client_builder(), cluster.addresses())?;
+    let hosts = args.http.iter().chain(&args.http_host).map(String::as_str);
+    let gateway = hosts.fold(Gateway::builder(reception), GatewayBuilder::host).build();
+    let http = Http::start(listener, None, health)?;
+    http.open(gateway.clone(), gateway.router());
+    // Scripts read standard output as one line, so this one is not there.
+    note(&format!("the dashboard is at {0}/; for the HTTP API: export ATOMIX_URL={0}", http.url()));
+    Ok(http)
 }

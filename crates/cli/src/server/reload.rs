@@ -10,7 +10,8 @@ use tracing::{error, info, warn};
 
 use crate::exit::{Result, failure};
 use crate::process::signals;
-use crate::server::config::{Origin, TLS, ValidSettings, Values};
+use crate::server::config::{HTTPS, Origin, TLS, ValidSettings, Values};
+use crate::server::http::Certificates;
 use crate::server::logging::Log;
 
 /// The name of this module in the log, by which operators filter.
@@ -46,6 +47,8 @@ pub(crate) struct Reloader<'a> {
     pub(crate) values: Values,
     pub(crate) has_tls: bool,
     pub(crate) has_token: bool,
+    /// The certificates of the HTTP address, if it serves HTTPS.
+    pub(crate) certificates: Option<Certificates>,
 }
 
 impl Reloader<'_> {
@@ -63,7 +66,7 @@ impl Reloader<'_> {
         let origin = self.origin.clone();
         // A slow disk must not block consensus, which runs on this thread.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
-        let ValidSettings { tls, token, settings, values, .. } = loaded?;
+        let ValidSettings { tls, https, token, settings, values, .. } = loaded?;
         let filter = match self.log.parse(settings.log.as_deref()) {
             Ok(filter) => Some(filter),
             // The server has started with this filter, so it must not keep new certificates out.
@@ -74,11 +77,21 @@ impl Reloader<'_> {
         let mut changed: BTreeSet<&str> =
             names.filter(|name| self.values.get(name) != values.get(name)).collect();
         let mut reloaded = Vec::new();
-        // Only this step can still fail, so it comes first.
-        if let Some(files) = tls.filter(|_| self.has_tls) {
+        // Only this step can still fail, so it comes first. The files for HTTPS are checked already.
+        if let Some(files) = tls.clone().filter(|_| self.has_tls) {
             self.replica.replace_tls(files).await?;
             changed.retain(|name| !TLS.contains(name));
             reloaded.push("the certificates");
+        }
+        if let Some(certificates) = self.certificates.clone() {
+            let https = https.filter(|_| self.values.contains_key(HTTPS[0]));
+            let has_own = https.is_some();
+            let replacing = tokio::task::spawn_blocking(move || certificates.replace(tls, https));
+            replacing.await.map_err(io::Error::other)??;
+            if has_own {
+                changed.retain(|name| !HTTPS.contains(name));
+                reloaded.push("the certificate for HTTPS");
+            }
         }
         if let Some(token) = token.filter(|_| self.has_token) {
             self.replica.replace_token(token)?;

@@ -4,18 +4,22 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::resource::Registry;
+use atomix::tls::TlsFiles;
 use atomix::{Address, Error, Replica, ReplicaBuilder, parse_addresses};
+use atomix_http::{Gateway, GatewayBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::lookup_host;
 
 use crate::args::Settings;
 use crate::exit::Result;
 use crate::process::signals::{self, ENDINGS, Signals};
-use crate::server::admin::Admin;
+use crate::server::admin::{Admin, Health};
 use crate::server::config::ValidSettings;
+use crate::server::http::{self, Certificates, Http};
 use crate::server::logging::Log;
 use crate::server::reload::{Hangups, Reloader};
 
@@ -27,7 +31,7 @@ const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// Runs a server until a signal ends it, or until it can't continue.
 pub(crate) async fn run(
-    ValidSettings { listen, data_dir, tls, token, settings: args, origin, values, .. }: ValidSettings,
+    ValidSettings { listen, data_dir, tls, https, token, settings: args, origin, values, .. }: ValidSettings,
     register: impl FnOnce(Registry) -> Registry,
     store: impl FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>,
 ) -> Result {
@@ -36,7 +40,10 @@ pub(crate) async fn run(
     let has_tls = tls.is_some();
     let has_token = token.is_some();
     allow_many_files();
-    let admin = args.admin.as_deref().map(Admin::start).transpose()?;
+    let health = Health::new();
+    let _admin = args.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
+    let (http, certificates) = start_http(&args, tls.clone(), https, &health)?.unzip();
+    let certificates = certificates.flatten();
     let advertised = args.advertise.as_ref().unwrap_or(&listen);
     if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
         tracing::warn!(target: LOG_TARGET, "other machines can't reach this server at {advertised}: use --advertise with its address"
@@ -52,13 +59,16 @@ pub(crate) async fn run(
     } else {
         builder.join(args.join.iter().map(String::as_str)).await?
     };
-    if let Some(admin) = admin {
-        admin.watch([&replica]);
+    if let Some(http) = &http {
+        let gateway = gateway(&replica, &args);
+        http.open(gateway.clone(), gateway.router());
     }
+    health.watch([&replica]);
     let mut endings = Signals::to(ENDINGS)?;
     tracing::info!(target: LOG_TARGET, listen = %replica.address(), data = %data_dir.display(), "serving");
     let result = {
-        let reloader = Reloader { replica: &replica, log: &log, origin, values, has_tls, has_token };
+        let reloader =
+            Reloader { replica: &replica, log: &log, origin, values, has_tls, has_token, certificates };
         let mut end = pin!(async {
             tokio::select! {
                 _ = endings.next() => {}
@@ -82,10 +92,36 @@ pub(crate) async fn run(
         result
     };
     tracing::info!(target: LOG_TARGET, "stopping");
+    if let Some(http) = http {
+        http.stop().await;
+    }
     Ok(tokio::time::timeout(SHUTDOWN, replica.shutdown()).await.unwrap_or_else(|_| {
         tracing::warn!(target: LOG_TARGET, "the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
         result
     })?)
+}
+
+/// Listens at the HTTP address, if there is one. It answers probes while the server recovers.
+fn start_http(
+    args: &Settings,
+    tls: Option<TlsFiles>,
+    https: Option<http::Identity>,
+    health: &Arc<Health>,
+) -> Result<Option<(Http, Option<Certificates>)>> {
+    let Some(address) = &args.http else { return Ok(None) };
+    let listener = http::bind(address)?;
+    if tls.is_none() {
+        http::check_exposure(&listener, args.require_auth)?;
+    }
+    // A program with its own recorder serves its metrics itself.
+    _ = health.record();
+    let certificates = Certificates::open(tls, https)?;
+    Ok(Some((Http::start(listener, certificates.as_ref(), health)?, certificates)))
+}
+
+fn gateway(replica: &Replica, args: &Settings) -> Gateway {
+    let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
+    hosts.map(String::as_str).fold(Gateway::builder(&replica.atomix()), GatewayBuilder::host).build()
 }
 
 /// Warns if `bootstrap` lists a server under two names. The servers would wait for the second one for ever.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use atomix::tls::{TlsError, TlsFiles, TlsTransport};
+use atomix::tls::{Https, TlsError, TlsFiles, TlsTransport};
 use atomix::{AccessToken, parse_addresses};
 
 use super::{Layers, Origin, Values};
@@ -12,10 +12,12 @@ use crate::args::Settings;
 use crate::args::sources::variable;
 use crate::client::credentials;
 use crate::exit::{Failure, Result};
+use crate::server::http::Identity;
 
 /// Settings that contradict `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
 pub(crate) const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+pub(crate) const HTTPS: [&str; 2] = ["http-cert", "http-key"];
 /// Most servers that form a cluster.
 const VOTERS: usize = 7;
 /// Shortest session timeout that a server grants.
@@ -27,6 +29,7 @@ pub(crate) struct ValidSettings {
     pub(crate) listen: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) tls: Option<TlsFiles>,
+    pub(crate) https: Option<Identity>,
     pub(crate) token: Option<AccessToken>,
     pub(crate) settings: Settings,
     pub(crate) origin: Origin,
@@ -46,12 +49,17 @@ impl Layers {
         let tls = self.tls(&settings, own)?;
         // The server decides about a host name when it listens.
         let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
-        let is_open = tls.is_none() && listen.parse().is_ok_and(is_exposed);
-        if settings.require_auth && is_open {
+        let open = [("listen", &settings.listen), ("http", &settings.http)]
+            .into_iter()
+            .filter_map(|(name, address)| Some((name, address.as_ref()?)))
+            .find(|(_, address)| tls.is_none() && address.parse().is_ok_and(is_exposed));
+        if let Some((name, address)) = open.filter(|_| settings.require_auth) {
             let advice = format!("set {}, or listen on loopback", TLS.join(", "));
-            let problem = format!("authentication is required, but {listen} has no TLS: {advice}");
-            return Err(self.refuse(&["require-auth", "listen"], &problem));
+            let problem = format!("authentication is required, but {address} has no TLS: {advice}");
+            return Err(self.refuse(&["require-auth", name], &problem));
         }
+        let is_open = open.is_some();
+        let https = self.http(&settings)?;
         if settings.admin == settings.listen && !listen.ends_with(":0") {
             let problem = "the addresses are the same: give `admin` another port";
             return Err(self.refuse(&["admin", "listen"], problem));
@@ -64,6 +72,7 @@ impl Layers {
             listen,
             data_dir,
             tls,
+            https,
             token,
             settings,
             origin: self.origin.clone(),
@@ -74,6 +83,33 @@ impl Layers {
     fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {
         let advice = format!("give --{name} or {}, or set it in the file of --config", variable(name));
         self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
+    }
+
+    /// Checks the settings of the HTTP address. Returns the files of its own certificate, if it has one.
+    fn http(&self, settings: &Settings) -> Result<Option<Identity>> {
+        let Some(address) = &settings.http else {
+            let dependent = ["http-host", HTTPS[0], HTTPS[1]];
+            let is_needed = dependent.iter().any(|name| self.given.contains_key(name));
+            return if is_needed { Err(self.missing("http", &dependent)) } else { Ok(None) };
+        };
+        for (name, other) in [("listen", &settings.listen), ("admin", &settings.admin)] {
+            if other.as_ref() == Some(address) && !address.ends_with(":0") {
+                let problem = "the addresses are the same: give `http` another port";
+                return Err(self.refuse(&["http", name], problem));
+            }
+        }
+        if settings.http_host.iter().any(|name| name.contains('*')) {
+            return Err(self.refuse(&["http-host"], "a host name can't have a wildcard: list each name"));
+        }
+        match (&settings.http_cert, &settings.http_key) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(self.missing(HTTPS[0], &HTTPS)),
+            (Some(_), None) => Err(self.missing(HTTPS[1], &HTTPS)),
+            (Some(certificate), Some(key)) => match Https::with_certificate(None, certificate, key) {
+                Ok(_) => Ok(Some((certificate.clone(), key.clone()))),
+                Err(error) => Err(self.refuse(&HTTPS, &error.to_string())),
+            },
+        }
     }
 
     fn check_lists(&self, Settings { bootstrap, join, .. }: &Settings, own: &str) -> Result {

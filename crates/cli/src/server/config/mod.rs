@@ -21,7 +21,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde_json::json;
 
-pub(crate) use self::check::{TLS, ValidSettings};
+pub(crate) use self::check::{HTTPS, TLS, ValidSettings};
 use self::variables::Reader;
 use crate::args::sources::{from_environment, variable};
 use crate::args::{Config, Serve, Settings};

@@ -17,8 +17,8 @@ const WARNINGS: usize = 20;
 
 /// Variables of clients, without the prefix.
 const OF_CLIENTS: [&str; 7] = ["CLUSTER", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
-/// Variables that commands give to their jobs. A job may start a server or a client.
-const OTHERS: [&str; 18] = [
+/// Variables that commands give to their jobs, and that of HTTP callers. A job may start a server or a client.
+const OTHERS: [&str; 19] = [
     "ELECTION_PATH",
     "EPOCH",
     "GROUP_PATH",
@@ -37,6 +37,7 @@ const OTHERS: [&str; 18] = [
     "TASK_PROGRESS",
     "TASK_TICK",
     "TASK_TOKEN",
+    "URL",
 ];
 /// Names that other products use, with the variable that is meant.
 const SYNONYMS: [(&str, &str); 13] = [
@@ -214,6 +215,8 @@ mod tests {
             "ATOMIX_0_PORT_8701_TCP_ADDR",
             "ATOMIX_CLUSTER",
             "ATOMIX_TOKEN",
+            "ATOMIX_URL",
+            "ATOMIX_HTTP_PORT=tcp://127.0.0.1:8700",
             "ATOMIX_LOCK_TOKEN",
             "ATOMIX_LOG",
             "ATOMIX_DATADIR=",

@@ -1,0 +1,155 @@
+//! The address of the HTTP API and the dashboard. It has threads of its own, so it never delays consensus.
+
+use std::net::TcpListener;
+use std::num::NonZero;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::thread;
+
+use atomix::tls::{TlsFiles, TlsTransport};
+use atomix_http::Gateway;
+use atomix_http::server::{Https, Server, unavailable};
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::Method;
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use tower_service::Service;
+
+use crate::client::credentials;
+use crate::exit::{Result, failure};
+use crate::server::admin::{Health, PROBES, threads};
+
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::http";
+
+/// Most threads for requests. They get half of the processors.
+const THREADS: usize = 8;
+
+/// The files of a certificate for HTTPS, and of its key.
+pub(crate) type Identity = (PathBuf, PathBuf);
+
+/// The certificates of the HTTPS address.
+#[derive(Clone, Debug)]
+pub(crate) struct Certificates {
+    /// It reads the same files as the server's transport, which exists only after the recovery.
+    cluster: Option<TlsTransport>,
+    https: Https,
+}
+
+impl Certificates {
+    /// Reads and checks the files. Returns `None` for plain HTTP.
+    pub(crate) fn open(cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result<Option<Self>> {
+        let inner = credentials::transport(None, None)?;
+        let cluster = cluster.map(|files| TlsTransport::new(inner, files)).transpose().map_err(usage)?;
+        let https = match (&cluster, identity) {
+            (cluster, Some((certificate, key))) => {
+                Https::with_certificate(cluster.as_ref(), certificate, key)
+            }
+            (Some(cluster), None) => Https::new(cluster),
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Certificates { https: https.map_err(usage)?, cluster }))
+    }
+
+    /// Uses these files for new connections. It blocks.
+    pub(crate) fn replace(&self, cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result {
+        if let Some((transport, files)) = self.cluster.as_ref().zip(cluster) {
+            transport.replace(files).map_err(usage)?;
+        }
+        identity.map_or(Ok(()), |(certificate, key)| {
+            self.https.replace_certificate(certificate, key).map_err(usage)
+        })
+    }
+}
+
+fn usage(error: atomix::tls::TlsError) -> crate::exit::Failure {
+    failure!(Usage, "{error}")
+}
+
+/// The server at the HTTP address. Until it has a gateway, it answers only probes.
+#[derive(Debug)]
+pub(crate) struct Http {
+    server: Server,
+    site: &'static Site,
+}
+
+/// What the address serves. It lives until the process ends, so that the end of the server closes no session
+/// of a caller: what a caller holds must stay its own until the validity has passed.
+#[derive(Debug)]
+struct Site {
+    health: Arc<Health>,
+    api: OnceLock<(Gateway, Router)>,
+}
+
+/// Returns the listener for `--http`.
+pub(crate) fn bind(address: &str) -> Result<TcpListener> {
+    TcpListener::bind(address)
+        .map_err(|error| failure!("can't listen at {address}: {error}; choose another --http"))
+}
+
+/// Warns or refuses if other machines can use the API of a cluster without TLS.
+pub(crate) fn check_exposure(listener: &TcpListener, requires_auth: bool) -> Result {
+    let address = listener.local_addr()?;
+    if address.ip().to_canonical().is_loopback() {
+        return Ok(());
+    }
+    let problem = format!(
+        "this server serves the HTTP API at {address} for a cluster without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
+    );
+    if requires_auth {
+        return Err(failure!(Usage, "authentication is required, but {problem}"));
+    }
+    tracing::warn!(target: LOG_TARGET, "{problem}");
+    Ok(())
+}
+
+impl Http {
+    pub(crate) fn start(
+        listener: TcpListener,
+        certificates: Option<&Certificates>,
+        health: &Arc<Health>,
+    ) -> Result<Self> {
+        let site: &Site = Box::leak(Box::new(Site { health: health.clone(), api: OnceLock::new() }));
+        let builder = PROBES.into_iter().fold(Server::builder(listener), |builder, path| builder.probe(path));
+        let builder = certificates.into_iter().fold(builder, |builder, own| builder.https(own.https.clone()));
+        let processors = thread::available_parallelism().map_or(1, NonZero::get);
+        let _entered = threads("atomix-http", (processors / 2).clamp(1, THREADS))?.enter();
+        let server = builder.start(Router::new().fallback(answer).with_state(site))?;
+        tracing::info!(target: LOG_TARGET, url = %server.url(), "serving the HTTP API and the dashboard");
+        Ok(Http { server, site })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.server.url()
+    }
+
+    /// Serves `router`, which has the routes of `gateway`.
+    pub(crate) fn open(&self, gateway: Gateway, router: Router) {
+        let health = &self.site.health;
+        let metrics = any(async move |method: Method| health.answer(&method, "/metrics"));
+        let metrics = gateway.with_host_check(Router::new().route("/metrics", metrics));
+        let router = metrics.reset_fallback().merge(router).with_state(());
+        self.site.api.get_or_init(|| (gateway, router));
+    }
+
+    /// Ends streams and waits, and answers the requests in flight. The cluster must still run for that.
+    pub(crate) async fn stop(self) {
+        let stopped = self.server.stop();
+        if let Some((gateway, _)) = self.site.api.get() {
+            gateway.stop();
+        }
+        stopped.await;
+    }
+}
+
+async fn answer(State(site): State<&'static Site>, request: Request) -> Response {
+    let path = request.uri().path();
+    if PROBES.contains(&path) {
+        return site.health.answer(request.method(), path).into_response();
+    }
+    match site.api.get() {
+        Some((_, router)) => router.clone().call(request).await.into_response(),
+        None => unavailable("this server recovers its data: try again, or use another one"),
+    }
+}

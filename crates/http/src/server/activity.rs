@@ -1,0 +1,110 @@
+//! What one connection is doing, and the time by which that must end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::time::Instant;
+
+use super::Context;
+use super::meters::Limit;
+use super::places::{NoRoom, Place};
+
+/// Longest time in which a caller takes no byte while the server stops.
+const WRITE_TIME_AT_STOP: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// No byte of the first request has arrived.
+    Silent(Instant),
+    /// No byte of a later request has arrived.
+    Idle(Instant),
+    /// A part of a request's head has arrived.
+    Head(Instant),
+    /// The router has a request, or its body produces the response.
+    Answering,
+    /// The response is complete, and a part of it is still in a buffer.
+    Flushing,
+}
+
+/// The state of one connection. Its socket, its requests and its task share it.
+pub(super) struct Activity {
+    pub(super) context: Arc<Context>,
+    /// Tells the connection to give way to a new one.
+    pub(super) replaced: Arc<Notify>,
+    state: Mutex<State>,
+    _room: OwnedSemaphorePermit,
+}
+
+pub(super) struct State {
+    pub(super) phase: Phase,
+    place: Place,
+    /// Since when the socket takes no bytes.
+    pub(super) blocked: Option<Instant>,
+    /// Bytes that a response's body has produced since the buffers were last empty.
+    pub(super) buffered: usize,
+    /// Whether a response's body waits for empty buffers.
+    pub(super) is_body_paused: bool,
+}
+
+impl State {
+    pub(super) fn has_request(&self) -> bool {
+        matches!(self.phase, Phase::Answering | Phase::Flushing)
+    }
+}
+
+impl Activity {
+    pub(super) fn new(context: Arc<Context>, room: OwnedSemaphorePermit) -> Self {
+        let replaced = Arc::new(Notify::new());
+        let place = if context.https.is_some() {
+            let (place, has_replaced) = context.places.begin_handshake(&replaced);
+            if has_replaced {
+                context.meters.refused(Limit::Handshakes);
+            }
+            place
+        } else {
+            context.places.wait(None, &replaced)
+        };
+        context.meters.connections.increment(1);
+        let phase = Phase::Silent(Instant::now());
+        let state = State { phase, place, blocked: None, buffered: 0, is_body_paused: false };
+        Activity { context, replaced, state: Mutex::new(state), _room: room }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Notes that the connection has no request from now on.
+    pub(super) fn wait(&self, state: &mut State, phase: fn(Instant) -> Phase) {
+        state.phase = phase(Instant::now());
+        state.place = self.context.places.wait(Some(state.place), &self.replaced);
+    }
+
+    pub(super) fn begin_request(&self, is_probe: bool) -> Result<(), NoRoom> {
+        let mut state = self.state();
+        state.phase = Phase::Answering;
+        state.place = self.context.places.begin_request(state.place, is_probe)?;
+        Ok(())
+    }
+
+    /// Returns the time at which the connection ends unless it makes progress. A handler has no such time.
+    pub(super) fn deadline(&self, is_stopping: bool) -> Option<Instant> {
+        let limits = &self.context.limits;
+        let state = self.state();
+        match (state.phase, state.blocked) {
+            (Phase::Silent(since) | Phase::Head(since), _) => since.checked_add(limits.head_time),
+            (Phase::Idle(since), _) => since.checked_add(limits.idle_time.max(Duration::from_millis(1))),
+            (_, Some(since)) if is_stopping => since.checked_add(limits.write_time.min(WRITE_TIME_AT_STOP)),
+            (_, blocked) => blocked?.checked_add(limits.write_time),
+        }
+    }
+}
+
+impl Drop for Activity {
+    fn drop(&mut self) {
+        self.context.places.leave(self.state.get_mut().place);
+        self.context.meters.connections.decrement(1);
+    }
+}

@@ -1,0 +1,158 @@
+//! The life of one connection.
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, SystemTime};
+
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::activity::{Activity, Phase};
+use super::meters::Limit;
+use super::service::Service;
+use super::wire::{Stream, Wire};
+use super::{handshake, refusal};
+use crate::Peer;
+use crate::problem::{Code, Problem};
+
+/// Smallest buffer that hyper accepts.
+const LEAST_BUFFER: usize = 8 << 10;
+/// Longest time for which a jump of the wall clock can hide the end of a certificate.
+const CLOCK_CHECK: Duration = Duration::from_secs(10);
+
+type Connection = http1::Connection<TokioIo<Wire>, Service>;
+
+/// Why a connection ends.
+enum End {
+    /// hyper has finished with it.
+    Finished(hyper::Result<()>),
+    /// It has made no progress in time.
+    Late,
+    /// The server stops, and the connection has no request.
+    Stopped,
+}
+
+/// Serves a connection until it ends, or has to give way.
+pub(super) async fn serve(socket: TcpStream, address: SocketAddr, activity: Activity) {
+    let activity = Arc::new(activity);
+    tokio::select! {
+        biased;
+        () = activity.replaced.notified() => {}
+        () = establish(socket, address, &activity) => {}
+    }
+}
+
+async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activity>) {
+    let context = &*activity.context;
+    let mut peer = Peer { address: Some(address), ..Peer::default() };
+    let Some(https) = &context.https else { return converse(Box::new(socket), peer, activity).await };
+    // The future of a handshake is large, and a connection needs it only at first.
+    let accepting = Box::pin(handshake::accept(socket, address, https, context));
+    let mut is_stopping = context.is_stopping.clone();
+    let stream = tokio::select! {
+        accepted = timeout(context.limits.handshake_time, accepting) => match accepted {
+            Ok(Some(stream)) => Box::new(stream),
+            Ok(None) => return,
+            Err(_) => return context.meters.refused(Limit::HandshakeTime),
+        },
+        _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return,
+    };
+    activity.wait(&mut activity.state(), Phase::Silent);
+    peer.is_https = true;
+    let Some((name, end)) = https.caller(stream.get_ref().1) else {
+        return converse(stream, peer, activity).await;
+    };
+    peer.certificate = Some(name.into());
+    tokio::select! {
+        biased;
+        () = reach(end) => {}
+        () = converse(stream, peer, activity) => {}
+    }
+}
+
+/// Waits for a time of the wall clock.
+async fn reach(end: SystemTime) {
+    while let Ok(rest) = end.duration_since(SystemTime::now()) {
+        sleep(rest.min(CLOCK_CHECK)).await;
+    }
+}
+
+async fn converse(stream: Box<dyn Stream>, peer: Peer, activity: &Arc<Activity>) {
+    let limits = &activity.context.limits;
+    let has_one_request = limits.idle_time.is_zero();
+    let wire = Wire { stream, activity: activity.clone(), owes_refusal: false };
+    let mut connection = http1::Builder::new()
+        .keep_alive(!has_one_request)
+        // Otherwise the end of a caller's bytes cancels its request, so that no wait outlives its caller.
+        .half_close(has_one_request)
+        .header_read_timeout(None)
+        .max_header_size(limits.head_bytes)
+        .max_buf_size(limits.head_bytes.max(LEAST_BUFFER))
+        .serve_connection(TokioIo::new(wire), Service { activity: activity.clone(), peer });
+    let end = drive(&mut connection, activity).await;
+    let phase = activity.state().phase;
+    let Wire { mut stream, owes_refusal, .. } = connection.into_parts().io.into_inner();
+    activity.wait(&mut activity.state(), Phase::Idle);
+    let meters = &activity.context.meters;
+    let problem = match (end, phase) {
+        (End::Finished(Err(error)), _) if owes_refusal && error.is_parse_too_large() => {
+            meters.refused(Limit::HeadBytes);
+            let most = limits.head_bytes;
+            let detail = format!("a request may have 100 headers, and {most} bytes with its line: send less");
+            Problem::new(Code::HeadTooLarge, detail)
+        }
+        (End::Finished(Err(error)), _) if owes_refusal || error.is_parse_version_h2() => {
+            Problem::malformed(format!("the request is not HTTP/1.1: {error}"))
+        }
+        (End::Late, Phase::Head(_)) => {
+            meters.refused(Limit::HeadTime);
+            Problem::new(Code::SlowHead, format!("the headers did not arrive within {:?}", limits.head_time))
+        }
+        (End::Late, Phase::Answering | Phase::Flushing) => return meters.refused(Limit::WriteTime),
+        (End::Finished(Err(_)) | End::Stopped, _) => return,
+        // An idle caller would take a refusal for the response to its next request.
+        (End::Finished(Ok(())) | End::Late, _) => return refusal::close(&mut *stream).await,
+    };
+    refusal::refuse(&mut *stream, &problem).await;
+}
+
+/// Lets hyper work until the connection ends.
+async fn drive(connection: &mut Connection, activity: &Activity) -> End {
+    let mut signal = activity.context.is_stopping.clone();
+    let mut stop = pin!(async { _ = signal.wait_for(|is_stopping| *is_stopping).await });
+    let mut is_stopping = false;
+    let mut timer = pin!(sleep(activity.context.limits.head_time));
+    poll_fn(|context| {
+        loop {
+            if let Poll::Ready(result) = connection.poll_without_shutdown(context) {
+                return Poll::Ready(End::Finished(result));
+            }
+            if is_stopping || stop.as_mut().poll(context).is_pending() {
+                break;
+            }
+            if !activity.state().has_request() {
+                return Poll::Ready(End::Stopped);
+            }
+            is_stopping = true;
+            Pin::new(&mut *connection).graceful_shutdown();
+        }
+        let Some(deadline) = activity.deadline(is_stopping) else { return Poll::Pending };
+        // Most requests move the deadline back, so the timer is set again only after it has fired.
+        if deadline < timer.deadline() {
+            timer.as_mut().reset(deadline);
+        }
+        while timer.as_mut().poll(context).is_ready() {
+            if deadline <= Instant::now() {
+                return Poll::Ready(End::Late);
+            }
+            timer.as_mut().reset(deadline);
+        }
+        Poll::Pending
+    })
+    .await
+}

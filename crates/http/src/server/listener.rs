@@ -1,0 +1,111 @@
+//! Accepts connections, and ends them when the server stops.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+
+use super::activity::Activity;
+use super::meters::Limit;
+use super::{Context, connection};
+
+/// Connections that may wait in the kernel. After a restart, all callers return at once.
+const BACKLOG: i32 = 4_096;
+/// Time between two attempts to accept a connection, for example without a free file descriptor.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Shortest time between two warnings.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
+/// Silence after which the kernel asks whether the caller's machine still exists.
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// Unsent bytes at which a socket takes no more. Bytes on their way don't count, so it limits no rate.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+const UNSENT_BYTES: u32 = 16 << 10;
+
+pub(super) fn prepare(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+    listener.set_nonblocking(true)?;
+    SockRef::from(&listener).listen(BACKLOG)?;
+    TcpListener::from_std(listener)
+}
+
+/// Serves until the server stops, and its connections have ended.
+pub(super) async fn serve(listener: TcpListener, context: Arc<Context>) {
+    let room = Arc::new(Semaphore::new(context.places.most_connections));
+    let mut is_stopping = context.is_stopping.clone();
+    let mut connections = JoinSet::new();
+    let accepting = async {
+        let mut warned = None;
+        loop {
+            let (socket, address) = accept(&listener, &context, &mut warned).await;
+            while connections.try_join_next().is_some() {}
+            if let Some(room) = find_room(&room, &context).await {
+                connections.spawn(connection::serve(socket, address, Activity::new(context.clone(), room)));
+            }
+        }
+    };
+    tokio::select! {
+        _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
+        () = accepting => {}
+    }
+    drop(listener);
+    let finishing = async { while connections.join_next().await.is_some() {} };
+    if timeout(context.limits.stop_time, finishing).await.is_err() {
+        warn!(connections = connections.len(), "the HTTP server stops without the end of some responses");
+        connections.shutdown().await;
+    }
+}
+
+async fn accept(
+    listener: &TcpListener,
+    context: &Context,
+    warned: &mut Option<Instant>,
+) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((socket, address)) => {
+                // A socket without these options still works.
+                _ = tune(&socket);
+                return (socket, address);
+            }
+            // The caller has left already.
+            Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+                    *warned = Some(Instant::now());
+                    warn!(%error, "can't accept HTTP connections; if this continues, raise the limit of open files");
+                }
+                context.places.make_room();
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+fn tune(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    let socket = SockRef::from(socket);
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE / 3))
+}
+
+/// Returns the room for a new connection. If there is none, a connection without a request gives way.
+async fn find_room(room: &Arc<Semaphore>, context: &Context) -> Option<OwnedSemaphorePermit> {
+    if let Ok(free) = room.clone().try_acquire_owned() {
+        return Some(free);
+    }
+    context.meters.refused(Limit::Connections);
+    // Only probes can occupy the last places with requests, and they end at once.
+    while !context.places.make_room() {
+        if let Ok(free) = timeout(PAUSE, room.clone().acquire_owned()).await {
+            return free.ok();
+        }
+    }
+    room.clone().acquire_owned().await.ok()
+}

@@ -1,0 +1,60 @@
+//! The metrics of a server. `docs/operations/monitoring.md` lists them.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+
+const REQUESTS: &str = "atomix_http_requests_total";
+const DURATION: &str = "atomix_http_request_seconds";
+const CONNECTIONS: &str = "atomix_http_connections";
+const REFUSALS: &str = "atomix_http_refusals_total";
+
+/// A limit at which the server refuses a request, or closes a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    Connections,
+    Requests,
+    Handshakes,
+    HandshakeTime,
+    HeadBytes,
+    HeadTime,
+    WriteTime,
+}
+
+/// The labels, in the order of [`Limit`].
+const LIMITS: [&str; 7] =
+    ["connections", "requests", "handshakes", "handshake-time", "head-bytes", "head-time", "write-time"];
+
+pub(super) struct Meters {
+    pub(super) connections: Gauge,
+    requests: [Counter; 4],
+    duration: Histogram,
+    refusals: [Counter; LIMITS.len()],
+}
+
+impl Meters {
+    pub(super) fn new(name: &str) -> Self {
+        metrics::describe_counter!(REQUESTS, "HTTP requests that were answered.");
+        metrics::describe_histogram!(DURATION, "Time from the head of a request to that of its response.");
+        metrics::describe_gauge!(CONNECTIONS, "Open HTTP connections.");
+        metrics::describe_counter!(REFUSALS, "HTTP requests and connections that a limit has ended.");
+        let name = || name.to_owned();
+        Meters {
+            connections: gauge!(CONNECTIONS, "listener" => name()),
+            requests: ["2xx", "3xx", "4xx", "5xx"]
+                .map(|class| counter!(REQUESTS, "listener" => name(), "status" => class)),
+            duration: histogram!(DURATION, "listener" => name()),
+            refusals: LIMITS.map(|limit| counter!(REFUSALS, "listener" => name(), "limit" => limit)),
+        }
+    }
+
+    pub(super) fn answered(&self, status: StatusCode, time: Duration) {
+        self.requests[usize::from(status.as_u16() / 100).clamp(2, 5) - 2].increment(1);
+        self.duration.record(time);
+    }
+
+    pub(super) fn refused(&self, limit: Limit) {
+        self.refusals[limit as usize].increment(1);
+    }
+}

@@ -1,0 +1,123 @@
+//! Decides which connection gives way to a new one, and whether a request finds room.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::ConnectionLimits;
+
+/// What a connection counts as. A number is its position in the order in which connections give way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Handshake(u64),
+    Waiting(u64),
+    Request,
+}
+
+/// Why a request finds no room.
+#[derive(Debug)]
+pub(super) struct NoRoom;
+
+/// The places of all connections of a server.
+pub(super) struct Places {
+    pub(super) most_connections: usize,
+    pub(super) most_requests: usize,
+    most_handshakes: usize,
+    table: Mutex<Table>,
+}
+
+/// Each connection without a request has a signal here, which closes it.
+#[derive(Default)]
+struct Table {
+    handshakes: BTreeMap<u64, Arc<Notify>>,
+    waiting: BTreeMap<u64, Arc<Notify>>,
+    requests: usize,
+    next: u64,
+}
+
+impl Table {
+    /// Returns `false` if the connection has had to give way.
+    fn leave(&mut self, place: Place) -> bool {
+        match place {
+            Place::Handshake(position) => self.handshakes.remove(&position).is_some(),
+            Place::Waiting(position) => self.waiting.remove(&position).is_some(),
+            Place::Request => {
+                self.requests -= 1;
+                true
+            }
+        }
+    }
+
+    fn position(&mut self) -> u64 {
+        self.next += 1;
+        self.next
+    }
+}
+
+fn close_oldest(signals: &mut BTreeMap<u64, Arc<Notify>>) -> bool {
+    signals.pop_first().map(|(_, signal)| signal.notify_one()).is_some()
+}
+
+impl Places {
+    pub(super) fn new(limits: &ConnectionLimits) -> Self {
+        let most_connections = limits.usable_connections();
+        Places {
+            most_connections,
+            most_requests: most_connections - most_connections.div_ceil(16),
+            most_handshakes: limits.handshakes.max(1),
+            table: Mutex::default(),
+        }
+    }
+
+    /// Closes the connection that has been without a request for longest. `false` if there is none.
+    pub(super) fn make_room(&self) -> bool {
+        let mut table = self.table.lock();
+        let first = |signals: &BTreeMap<u64, _>| signals.keys().next().copied().unwrap_or(u64::MAX);
+        if first(&table.handshakes) < first(&table.waiting) {
+            close_oldest(&mut table.handshakes)
+        } else {
+            close_oldest(&mut table.waiting)
+        }
+    }
+
+    /// Returns the place of a new connection with TLS, and whether another handshake has had to give way.
+    pub(super) fn begin_handshake(&self, signal: &Arc<Notify>) -> (Place, bool) {
+        let mut table = self.table.lock();
+        let has_replaced =
+            table.handshakes.len() >= self.most_handshakes && close_oldest(&mut table.handshakes);
+        let position = table.position();
+        table.handshakes.insert(position, signal.clone());
+        (Place::Handshake(position), has_replaced)
+    }
+
+    /// Returns the place of a connection that waits for a request from now on.
+    pub(super) fn wait(&self, former: Option<Place>, signal: &Arc<Notify>) -> Place {
+        let mut table = self.table.lock();
+        let position = table.position();
+        if former.is_none_or(|former| table.leave(former)) {
+            table.waiting.insert(position, signal.clone());
+        }
+        Place::Waiting(position)
+    }
+
+    /// Returns the place of a connection with a request. After a refusal, it keeps its former place.
+    pub(super) fn begin_request(&self, former: Place, is_probe: bool) -> Result<Place, NoRoom> {
+        if former == Place::Request {
+            return Ok(former);
+        }
+        let mut table = self.table.lock();
+        let has_room = is_probe || table.requests < self.most_requests;
+        // A connection that is about to close must not begin work whose answer it can't send.
+        if !has_room || !table.leave(former) {
+            return Err(NoRoom);
+        }
+        table.requests += 1;
+        Ok(Place::Request)
+    }
+
+    pub(super) fn leave(&self, place: Place) {
+        self.table.lock().leave(place);
+    }
+}

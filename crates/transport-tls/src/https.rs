@@ -1,0 +1,205 @@
+//! The certificates of an HTTPS server beside the cluster's own port.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use rustls::crypto::CryptoProvider;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::TLS13;
+use rustls::{ServerConfig, ServerConnection};
+use tracing::{info, warn};
+
+use crate::certificate::{Holder, not_after};
+use crate::credentials::pair;
+use crate::files::{Pem, Source, TlsError};
+use crate::provider::Provider;
+use crate::transport::TlsTransport;
+use crate::verifier::{Endpoint, Verifier};
+
+const EXPIRY: &str = "atomix_http_certificate_expiry_timestamp_seconds";
+
+/// The certificates of an HTTPS server. It speaks ordinary TLS 1.3, without the additions of the cluster's
+/// port.
+///
+/// A caller may show a certificate of the cluster, which passes the same checks as at the cluster's port.
+/// Each handshake uses the current content of all files. Clones share their certificates.
+///
+/// ```
+/// # #[cfg(feature = "issue")] {
+/// use std::sync::Arc;
+/// use atomix_transport::MemoryNetwork;
+/// use atomix_transport_tls::{Authority, Https, TlsTransport, Validity};
+///
+/// let ca = Authority::new("prod", Validity::days(3650))?;
+/// let files = ca.server(&["one:8701"], Validity::days(30))?.files();
+/// let https = Https::new(&TlsTransport::new(Arc::new(MemoryNetwork::new()), files)?)?;
+/// assert_eq!(https.server_config()?.alpn_protocols[0], b"http/1.1");
+/// # }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
+pub struct Https {
+    cluster: Option<TlsTransport>,
+    provider: Arc<CryptoProvider>,
+    separate: Option<Arc<Mutex<Separate>>>,
+}
+
+impl Https {
+    /// Shows the server certificate of `cluster`.
+    ///
+    /// # Errors
+    /// If `cluster` has no certificate of a server.
+    pub fn new(cluster: &TlsTransport) -> Result<Self, TlsError> {
+        if cluster.server_names().is_empty() {
+            let remedy = "give one with `Https::with_certificate`";
+            return Err(TlsError::Invalid(format!("HTTPS needs the certificate of a server: {remedy}")));
+        }
+        let provider = cluster.store.current().verifier.provider.clone();
+        Ok(Https { cluster: Some(cluster.clone()), provider, separate: None })
+    }
+
+    /// Shows another certificate, such as one of a public CA. Intermediate certificates follow it in its
+    /// file. Without `cluster`, callers can't show certificates.
+    ///
+    /// # Errors
+    /// If a file can't be read, or the key does not match.
+    pub fn with_certificate(
+        cluster: Option<&TlsTransport>,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<Self, TlsError> {
+        let provider = match cluster {
+            Some(cluster) => cluster.store.current().verifier.provider.clone(),
+            None => Provider::of_process().checked()?,
+        };
+        let separate = Separate::open([certificate.into(), key.into()], &provider)?;
+        Ok(Https { cluster: cluster.cloned(), provider, separate: Some(Arc::new(Mutex::new(separate))) })
+    }
+
+    /// Uses other files than those of [`with_certificate`](Self::with_certificate). Files that change on disk
+    /// need no call.
+    ///
+    /// # Errors
+    /// As `with_certificate`, and if this was made by [`new`](Self::new). The previous certificate then stays
+    /// in use.
+    pub fn replace_certificate(
+        &self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<(), TlsError> {
+        let Some(separate) = &self.separate else {
+            let problem = "HTTPS shows the cluster's certificate. To show another one, restart";
+            return Err(TlsError::Invalid(problem.into()));
+        };
+        let new = Separate::open([certificate.into(), key.into()], &self.provider)?;
+        new.publish_expiry();
+        *separate.lock() = new;
+        Ok(())
+    }
+
+    /// Returns the settings for one handshake. It reads the files, so it blocks.
+    ///
+    /// # Errors
+    /// If the provider of the cryptography can't do TLS 1.3.
+    pub fn server_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let cluster = self.cluster.as_ref().map(|cluster| cluster.store.refresh());
+        let key = match (&self.separate, cluster.as_ref().and_then(|cluster| cluster.own.as_ref())) {
+            (Some(separate), _) => separate.lock().refresh(&self.provider),
+            (None, Some((_, key))) => key.clone(),
+            (None, None) => unreachable!("`new` demands a certificate, and replacements keep the role"),
+        };
+        let builder =
+            ServerConfig::builder_with_provider(self.provider.clone()).with_protocol_versions(&[&TLS13])?;
+        let builder = match cluster {
+            Some(cluster) => {
+                let verifier = Verifier { endpoint: Endpoint::Https, ..cluster.verifier.clone() };
+                builder.with_client_cert_verifier(Arc::new(verifier))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(key);
+        // A resumed session would skip the checks of the caller's certificate.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols = vec![Endpoint::Https.protocol().into(), b"http/1.0".into()];
+        Ok(Arc::new(config))
+    }
+
+    /// Returns the name in the caller's certificate as the cluster writes it, and the certificate's end.
+    /// `connection` must have finished a handshake with [`server_config`](Self::server_config).
+    #[must_use]
+    pub fn caller(&self, connection: &ServerConnection) -> Option<(String, SystemTime)> {
+        let leaf = connection.peer_certificates().filter(|_| !connection.is_handshaking())?.first()?;
+        Holder::of(leaf).ok().map(|holder| (holder.peer, holder.expires_at))
+    }
+
+    /// Logs and counts a refused certificate of the caller at `address`, as the cluster's port does.
+    pub fn note_failure(&self, address: &str, error: &rustls::Error) {
+        if let (Some(cluster), rustls::Error::InvalidCertificate(_)) = (&self.cluster, error) {
+            cluster.failures.record(address, &error.clone().into());
+        }
+    }
+}
+
+impl fmt::Debug for Https {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Https").field("cluster", &self.cluster).finish_non_exhaustive()
+    }
+}
+
+/// A certificate that is not the cluster's, with its key.
+struct Separate {
+    paths: [PathBuf; 2],
+    in_use: [Pem; 2],
+    key: Arc<SingleCertAndKey>,
+    expires_at: Option<SystemTime>,
+    warned: Option<TlsError>,
+}
+
+impl Separate {
+    fn open(paths: [PathBuf; 2], provider: &CryptoProvider) -> Result<Self, TlsError> {
+        let in_use = read(&paths)?;
+        let [certificate, key] = &in_use;
+        let pair: CertifiedKey = pair(certificate.certificates()?, certificate, key, provider)?;
+        let expires_at = pair.cert.first().and_then(|leaf| not_after(leaf));
+        // A refusal would keep the whole server from starting, and the cluster does not need this certificate.
+        if expires_at.is_some_and(|end| end < SystemTime::now()) {
+            warn!("the {} has expired, so callers will refuse it: replace it", certificate.file);
+        }
+        Ok(Separate { paths, in_use, key: Arc::new(pair.into()), expires_at, warned: None })
+    }
+
+    /// Takes changed files. A renewal writes two files, so they may not match for a moment.
+    fn refresh(&mut self, provider: &CryptoProvider) -> Arc<SingleCertAndKey> {
+        if !read(&self.paths).is_ok_and(|contents| contents == self.in_use) {
+            match Separate::open(self.paths.clone(), provider) {
+                Ok(new) => {
+                    *self = new;
+                    info!("new connections use the changed certificate for HTTPS");
+                }
+                Err(error) if self.warned.as_ref() == Some(&error) => {}
+                Err(error) => {
+                    warn!(%error, "can't use the changed files for HTTPS; the previous ones stay in use");
+                    self.warned = Some(error);
+                }
+            }
+        }
+        self.publish_expiry();
+        self.key.clone()
+    }
+
+    fn publish_expiry(&self) {
+        if let Some(end) = self.expires_at {
+            metrics::describe_gauge!(EXPIRY, "End of the separate certificate for HTTPS, since 1970.");
+            metrics::gauge!(EXPIRY).set(end.duration_since(UNIX_EPOCH).unwrap_or_default());
+        }
+    }
+}
+
+fn read([certificate, key]: &[PathBuf; 2]) -> Result<[Pem; 2], TlsError> {
+    Ok([Source::File(certificate.clone()).read("certificate")?, Source::File(key.clone()).read("key")?])
+}
