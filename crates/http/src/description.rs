@@ -2,8 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
@@ -11,10 +13,13 @@ use utoipa::OpenApi;
 use utoipa_axum::routes;
 
 use crate::gateway::{Routes, Shared};
-use crate::problem::{PROBLEM_JSON, ProblemBody};
+use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
 
 const SUMMARY: &str = "Replicated maps, values, numbers, topics, queues, locks, elections and groups. `{path}` is \
     the path of a resource, and may contain slashes. Each error states its `effect`: not done, unknown or done.";
+
+/// Headers that make a write conditional.
+const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Atomix-Fence"];
 
 #[derive(OpenApi)]
 #[openapi(components(schemas(ProblemBody)))]
@@ -37,8 +42,35 @@ pub(crate) fn serve(routes: Routes) -> Router<Arc<Shared>> {
     let description = Description::default();
     let own = Routes::with_openapi(Common::openapi()).routes(routes!(get_description));
     let (router, generated) = own.layer(Extension(description.clone())).merge(routes).split_for_parts();
-    description.0.get_or_init(|| completed(json!(generated)).to_string().into());
-    router
+    let document = completed(json!(generated));
+    description.0.get_or_init(|| document.to_string().into());
+    router.route_layer(from_fn_with_state(Arc::new(document), refuse_other_conditions))
+}
+
+/// Refuses a write with a condition that its route does not describe. The route would ignore it.
+async fn refuse_other_conditions(
+    State(document): State<Arc<Value>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_ignored = |name: &&str| request.headers().contains_key(*name) && !takes(&document, &request, name);
+    let conditions = if request.method().is_safe() { &[][..] } else { &CONDITIONS };
+    match conditions.iter().copied().find(is_ignored) {
+        Some(name) => {
+            Problem::malformed(format!("this route can't check `{name}`: use a transaction")).into_response()
+        }
+        None => next.run(request).await,
+    }
+}
+
+fn takes(document: &Value, request: &Request, header: &str) -> bool {
+    let matched =
+        request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).replace("{*", "{");
+    // A program may nest the router below a prefix.
+    let route = matched.rfind("/v1/").map_or("", |place| &matched[place..]);
+    let parameters =
+        document["paths"][route][request.method().as_str().to_lowercase()]["parameters"].as_array();
+    parameters.is_some_and(|parameters| parameters.iter().any(|parameter| parameter["name"] == header))
 }
 
 /// Adds what all routes share.
@@ -63,7 +95,7 @@ fn completed(mut document: Value) -> Value {
 
 /// Gives each error the schema of a problem, also those that a route names itself.
 fn add_problems(responses: &mut Value) {
-    responses["4XX"]["description"] = "The request is not done, and the same request will fail again.".into();
+    responses["4XX"]["description"] = "The request is not done. `detail` names the cause.".into();
     responses["5XX"]["description"] = "The cluster has not answered. `effect` tells what may follow.".into();
     for (status, response) in responses.as_object_mut().into_iter().flatten() {
         if status.starts_with(['4', '5']) {

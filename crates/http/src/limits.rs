@@ -13,17 +13,19 @@ use std::time::Duration;
 pub struct Limits {
     /// Most bytes of a request's body: 4 MiB. The cluster takes 1 MiB of it, after encoding.
     pub body_bytes: usize,
-    /// Most bytes of all bodies that arrive at one time: 256 MiB.
+    /// Most bytes of all bodies that arrive, or that wait for the cluster: 256 MiB.
     pub arriving_bytes: usize,
     /// Longest time in which a body must arrive: 30 s.
     pub body_time: Duration,
-    /// Longest wait for the cluster: 10 s. A write is then *unknown*, if it was sent.
+    /// Longest wait for one answer of the cluster: 10 s. A write is then *unknown*, if it was sent. A request
+    /// may first need answers for its session and its resource.
     pub operation_time: Duration,
     /// Most callers with different tokens or certificates: 1,024. Each has a session in the cluster.
     pub callers: usize,
     /// Most open streams of events: 8,192.
     pub streams: usize,
-    /// Most bytes of events that all streams keep for slow readers: 32 MiB.
+    /// Most bytes of events that all streams keep for slow readers: 32 MiB. The newest event of each
+    /// subscription stays beyond that. At twice the limit, new subscriptions are refused.
     pub event_bytes: usize,
 }
 

@@ -118,6 +118,7 @@ async fn pages_have_each_key_of_their_range_once() {
         ("prefix=a/&limit=2&backwards=true", json!(["a/\u{10ffff}", "a/2", "a/1"])),
         ("prefix=a/%F4%8F%BF%BF", json!(["a/\u{10ffff}"])),
         ("prefix=&limit=3", json!(["", "a", "a/1", "a/2", "a/\u{10ffff}", "a0", "b"])),
+        ("prefix=&limit=1&backwards=true", json!(["b", "a0", "a/\u{10ffff}", "a/2", "a/1", "a", ""])),
         ("from=a0&to=b", json!(["a0"])),
         ("from=b&to=a", json!([])),
         ("from=7&to=11&json_key=true&limit=1", json!([7, 10])),
@@ -176,6 +177,8 @@ async fn a_read_creates_nothing_and_a_deleted_resource_comes_anew() {
     let http = &world.http;
     assert_eq!(http.get("/v1/maps/entry/p?key=k").await.status, 404);
     assert_eq!(http.get("/v1/maps/entries/p").await.ok(), json!({"entries": [], "next": null}));
+    assert_eq!(http.delete("/v1/maps/entry/p?key=k").await.status, 404);
+    assert_eq!(http.with("if-match", "\"7-gzip\"").delete("/v1/values/value/p").await.status, 412);
     assert_eq!(world.atomix.exists("/p").await.unwrap(), None);
 
     http.put("/v1/maps/entry/p?key=k", 1).await.ok();
@@ -189,7 +192,8 @@ async fn a_read_creates_nothing_and_a_deleted_resource_comes_anew() {
 #[tokio::test]
 async fn json_comes_back_as_it_was_written() {
     let world = World::new(1).await;
-    let text = r#"{"z":18446744073709551615,"a":[-9223372036854775808,0.1,1.0,null,"\u0000\n<b>"]}"#;
+    let text =
+        r#"{"z":18446744073709551615,"a":[-9223372036854775808,0.9999999999999999,1.0,null,"\u0000\n<b>"]}"#;
     world.http.put("/v1/values/value/v", format!("\u{feff}{text}\r\n")).await.ok();
     let body = world.http.begin("GET", "/v1/values/value/v", Body::empty()).await.into_body();
     assert_eq!(to_bytes(body, 1_000).await.unwrap(), format!("{text}\n"));
@@ -278,6 +282,34 @@ async fn without_a_quorum_a_write_is_unknown_and_a_read_is_not_done() {
 async fn a_program_nests_the_router_below_its_own_parameters() {
     let world = World::new(1).await;
     let http = serve(Router::new().nest("/tenants/{tenant}/atomix", world.gateway.router())).await;
-    http.put("/tenants/7/atomix/v1/values/value/a/b", 1).await.ok();
+    http.with("if-none-match", "*").put("/tenants/7/atomix/v1/values/value/a/b", 1).await.ok();
     assert_eq!(world.atomix.value::<u8>("/a/b").await.unwrap().get().await.unwrap(), Some(1));
+}
+
+#[tokio::test]
+async fn a_route_refuses_a_condition_that_it_cannot_check() {
+    let world = World::new(1).await;
+    for (header, value, method, uri, body) in [
+        ("if-match", "\"1\"", "PUT", "/v1/maps/ttl/m?key=k", r#"{"ttl_ms": 1}"#),
+        ("if-none-match", "*", "PUT", "/v1/numbers/value/n", "1"),
+        ("atomix-fence", "1.1", "POST", "/v1/topics/messages/t", "1"),
+    ] {
+        let reply = world.http.with(header, value).send(method, uri, body).await;
+        assert_eq!(reply.problem(), (400, "malformed"), "{uri}");
+    }
+}
+
+#[tokio::test]
+async fn bodies_that_wait_for_the_cluster_have_a_common_limit() {
+    let mut limits = Limits::default();
+    limits.arriving_bytes = 100_000;
+    let mut world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let digits = json!(vec![0; 2_000]);
+    world.http.put("/v1/values/value/v", &digits).await.ok();
+    world.cluster.freeze(0).unwrap();
+    let [first, second] = [(); 2].map(|()| Box::pin(world.http.put("/v1/values/value/v", &digits)));
+    let (refused, waiting) = futures_util::future::select(first, second).await.factor_first();
+    assert_eq!(refused.problem(), (429, "limit"));
+    world.cluster.heal(0).unwrap();
+    waiting.await.ok();
 }

@@ -133,3 +133,38 @@ async fn streams_have_a_limit() {
     let _open = world.http.events("/v1/topics/events/t").await;
     assert_eq!(world.http.get("/v1/topics/events/t").await.problem(), (429, "limit"));
 }
+
+#[tokio::test]
+async fn a_server_that_is_cut_off_does_not_give_a_new_reader_its_old_state() {
+    let mut limits = Limits::default();
+    limits.operation_time = std::time::Duration::from_secs(2);
+    let mut world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let mut first = world.http.events("/v1/values/events/v").await;
+    first.expect("ready").await;
+    world.cluster.freeze(0).unwrap();
+    assert_eq!(world.http.get("/v1/values/events/v").await.problem(), (503, "unavailable"));
+}
+
+#[tokio::test]
+async fn a_quiet_stream_resumes_with_all_its_events_beside_a_busy_one() {
+    let mut limits = Limits::default();
+    limits.event_bytes = 20_000;
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let _busy = world.http.events("/v1/maps/events/m?key=busy").await;
+    let quiet = "/v1/maps/events/m?key=/a//b%2B%25";
+    let mut first = world.http.events(quiet).await;
+    first.expect("ready").await;
+    let resuming = world.http.with("last-event-id", &first.last_id);
+    drop(first);
+    let map: DistributedMap<String, u32> = world.atomix.map("/m").await.unwrap();
+    for number in 0..500 {
+        map.put(if number % 100 == 0 { "/a//b+%" } else { "busy" }, &number).await.unwrap();
+    }
+    let mut resumed = resuming.events(quiet).await;
+    resumed.expect("ready").await;
+    map.put("/a//b+%", &500).await.unwrap();
+    assert_eq!(resumed.expect("added").await["value"], 0);
+    for number in 1..=5 {
+        assert_eq!(resumed.expect("updated").await["value"], number * 100);
+    }
+}

@@ -14,6 +14,7 @@ async fn a_page_of_another_origin_can_do_nothing() {
         ("origin", "null", false),
         ("sec-fetch-site", "cross-site", false),
         ("sec-fetch-site", "same-site", false),
+        ("referer", "https://elsewhere.example/page", false),
         ("origin", &own, true),
         ("sec-fetch-site", "same-origin", true),
     ] {
@@ -49,4 +50,13 @@ async fn a_name_that_was_bound_to_the_address_is_refused() {
         let reply = page.put(VALUE, 1).await;
         assert_eq!(reply.status != 421, is_known, "{host}: {reply:?}");
     }
+}
+
+#[tokio::test]
+async fn a_page_that_hides_its_origin_opens_no_stream() {
+    let world = World::new(1).await;
+    let browser = world.http.with("user-agent", "Mozilla/5.0");
+    assert_eq!(browser.get("/v1/maps/events/m").await.problem(), (403, "foreign-origin"));
+    let own_page = browser.with("referer", &format!("http://{}/", world.http.address));
+    own_page.events("/v1/maps/events/m").await.expect("ready").await;
 }

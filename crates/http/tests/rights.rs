@@ -168,3 +168,19 @@ async fn a_token_inside_the_programs_transport_is_not_lent() {
     let http = serve(Gateway::builder(&atomix).build().router()).await;
     assert_eq!(http.put("/v1/values/value/v", 1).await.problem(), (401, "unauthenticated"));
 }
+
+#[tokio::test]
+async fn a_caller_whose_rule_returns_streams_again_after_a_gap() {
+    let ruled = Ruled::new().await;
+    let (caller, _) = ruled.caller("returner", &[Right::Write], "/").await;
+    let mut events = caller.events("/v1/topics/events/t").await;
+    events.expect("ready").await;
+    let rules = ruled.manager.permissions().await.unwrap();
+    rules.remove("returner", &[Right::Write], "/").await.unwrap();
+    events.expect("end").await;
+    rules.add("returner", &[Right::Write], "/").await.unwrap();
+    let mut events = caller.with("last-event-id", &events.last_id).events("/v1/topics/events/t").await;
+    events.expect("gap").await;
+    caller.post("/v1/topics/messages/t", 1).await.ok();
+    assert_eq!(events.expect("message").await, 1);
+}

@@ -113,7 +113,10 @@ async fn clear_value(
     fence: Option<Fence>,
 ) -> Result<StatusCode> {
     let clear = |variable: Variable| write(fenced(variable, fence), None, condition);
-    let (_, had_value) = caller.client().await?.create(&path, clear).await?;
+    let had_value = match caller.client().await?.find(&path, clear).await? {
+        Some((_, had_value)) => had_value,
+        None => condition.of_missing()?,
+    };
     if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
 }
 
@@ -149,7 +152,7 @@ async fn set_value_ttl(
             None => variable.persist().await.map_err(problem),
         }
     };
-    let has_value = caller.client().await?.create(&path, renew).await?;
+    let has_value = caller.client().await?.find(&path, renew).await? == Some(true);
     if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
 }
 

@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix::ClientState;
+use atomix::{ClientState, Error, ResourceError};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::response::Response;
@@ -89,8 +89,13 @@ where
     let place = caller.shared.events.admit_reader()?;
     let client = caller.client().await?;
     let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
-        Some(feed) => feed,
+        // A server that is cut off must not call its ring the present, nor trust an old token.
+        Some(feed) => match client.atomix.sees_all_sessions().await {
+            Ok(_) | Err(Error::Resource(ResourceError::NotUnderstood { .. })) => feed,
+            Err(error) => return Err(error.into()),
+        },
         None => {
+            caller.shared.events.admit_feed()?;
             let source = subscribe.await?;
             if client.kept::<Feed>(name).is_some_and(|feed| feed.ring.lock().has_ended()) {
                 client.forget::<Feed>(name);
@@ -139,11 +144,11 @@ async fn fill(
         tokio::select! {
             biased;
             Ok(()) = states.changed() => {
-                if *states.borrow_and_update() == ClientState::Suspended {
-                    report_at.get_or_insert(Instant::now() + BRIEF_SUSPENSION);
-                } else {
+                if matches!(*states.borrow_and_update(), ClientState::Connected { .. }) {
                     report_at = None;
                     ring.lock().set_suspended(false);
+                } else {
+                    report_at.get_or_insert(Instant::now() + BRIEF_SUSPENSION);
                 }
             }
             () = sleep_until(report_at.unwrap_or_else(Instant::now)), if report_at.is_some() => {

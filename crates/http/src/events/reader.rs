@@ -147,10 +147,10 @@ mod tests {
     #[test]
     fn a_reader_that_is_overrun_gets_a_gap_and_then_the_present_state() {
         for (content, expected) in [
-            (Content::Changes, "id: 7-100\nevent: gap\ndata: {}\n\n"),
+            (Content::Changes, "event: gap\ndata: {}\nid: 7-100\n\n"),
             (
                 Content::States,
-                "id: 7-99\nevent: gap\ndata: {}\n\nid: 7-100\nevent: message\ndata: \"99\"\n\n",
+                "event: gap\ndata: {}\nid: 7-99\n\nevent: message\ndata: \"99\"\nid: 7-100\n\n",
             ),
         ] {
             let mut ring = ring(4_000, content);
@@ -174,7 +174,7 @@ mod tests {
         slow.read(&ring).unwrap();
         push(&mut ring, "next");
         assert!(slow.read(&ring).is_err());
-        assert!(fast.read(&ring).unwrap().starts_with(b"id: 7-2\nevent: message"));
+        assert!(fast.read(&ring).unwrap().ends_with(b"id: 7-2\n\n"));
     }
 
     #[test]

@@ -46,6 +46,14 @@ impl Budget {
         self.readers.clone().try_acquire_owned().map_err(|_| Problem::new(Code::Limit, refusal))
     }
 
+    /// Each ring keeps its newest event, so many rings can exceed the budget.
+    pub(super) fn admit_feed(&self) -> Result<()> {
+        if self.bytes.load(Ordering::Relaxed) / 2 <= self.most_bytes {
+            return Ok(());
+        }
+        Err(Problem::new(Code::Limit, "the streams of this server hold too many bytes: use another"))
+    }
+
     /// Returns the bytes that a ring may keep now. While the budget is used up, that is an equal part.
     fn allowance(&self) -> usize {
         let is_used_up = self.bytes.load(Ordering::Relaxed) > self.most_bytes;
@@ -162,7 +170,8 @@ impl Ring {
 
     /// Returns the text of an event after which a reader goes on at `position`.
     pub(super) fn text(&self, name: &str, data: &str, position: u64) -> String {
-        format!("id: {:x}-{position}\nevent: {name}\ndata: {data}\n\n", self.feed)
+        // The id comes last, so that a simple parser does not note it for an event that is cut off.
+        format!("event: {name}\ndata: {data}\nid: {:x}-{position}\n\n", self.feed)
     }
 }
 

@@ -42,6 +42,11 @@ pub(crate) struct ConditionHeaders {
 }
 
 impl Condition {
+    /// Returns whether a removal finds a value in a resource that does not exist: never.
+    pub(crate) fn of_missing(self) -> Result<bool> {
+        if matches!(self, Condition::None | Condition::Absent) { Ok(false) } else { Err(self.failed()) }
+    }
+
     /// Returns the problem of a write whose condition did not hold.
     pub(crate) fn failed(self) -> Problem {
         let cause = match self {
@@ -61,11 +66,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Condition {
             (None, None) => Ok(Condition::None),
             (None, Some("*")) => Ok(Condition::Absent),
             (Some("*"), None) => Ok(Condition::Present),
-            // Shells eat the quotes, and proxies that compress add `W/`.
-            (Some(tag), None) => match tag.trim_start_matches("W/").trim_matches('"').parse() {
-                Ok(version) => Ok(Condition::Version(Index(version))),
-                Err(_) => Err(Problem::malformed("`If-Match` takes one `ETag`, such as \"17\", or *")),
-            },
+            // Shells eat the quotes, and proxies that compress add `W/` or `-gzip`.
+            (Some(tag), None) => {
+                match tag.trim_start_matches("W/").trim_matches('"').trim_end_matches("-gzip").parse() {
+                    Ok(version) => Ok(Condition::Version(Index(version))),
+                    Err(_) => Err(Problem::malformed("`If-Match` takes one `ETag`, such as \"17\", or *")),
+                }
+            }
             _ => Err(Problem::malformed("send either `If-Match`, or `If-None-Match: *`")),
         }
     }

@@ -17,6 +17,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
+use super::room::Room;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
@@ -40,7 +41,9 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, shared: &Arc<Shared>) -> Result<Self> {
+        let room = request.extensions().get::<Arc<Room>>().cloned();
         let bytes = read(request.into_body(), shared).await?;
+        room.map(|room| room.take(&bytes)).transpose()?;
         let text = str::from_utf8(&bytes).map_err(|_| Problem::malformed("the body is not UTF-8"))?;
         parse("the body", text.strip_prefix('\u{feff}').unwrap_or(text)).map(Json)
     }

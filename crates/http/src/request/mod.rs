@@ -4,6 +4,7 @@ mod conditions;
 pub(crate) mod json;
 mod origin;
 mod params;
+mod room;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use axum::response::{IntoResponse, Response};
 pub(crate) use self::conditions::{Condition, ConditionHeaders, Fence, FenceHeader, entity_tag};
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params};
+use self::room::Room;
 use crate::callers::Caller;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
@@ -40,8 +42,12 @@ pub struct Peer {
 /// Refuses other origins, and callers without any right. Gives each other request its [`Caller`].
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
+    let room = Arc::new(Room::new(shared.clone()));
     let mut response = match with_caller(shared, request).await {
-        Ok(request) => next.run(request).await,
+        Ok(mut request) => {
+            request.extensions_mut().insert(room.clone());
+            next.run(request).await
+        }
         Err(problem) => problem.into_response(),
     };
     if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use atomix::resource::text::brief;
 use axum::extract::Request;
-use axum::http::header::{HOST, ORIGIN};
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, REFERER, USER_AGENT};
 
 use super::Peer;
 use crate::problem::{Code, Problem, Result};
@@ -38,16 +38,23 @@ impl Hosts {
         ))
     }
 
-    /// Programs send neither of the two headers, and pages can't set them.
+    /// Programs send none of these headers, and pages can't set them.
     pub(super) fn check_origin(&self, request: &Request) -> Result<()> {
         let headers = request.headers();
-        let is_own = match (headers.get("sec-fetch-site"), headers.get(ORIGIN)) {
+        let is_own = match (headers.get("sec-fetch-site"), headers.get(ORIGIN).or(headers.get(REFERER))) {
             (Some(site), _) => site == "same-origin" || site == "none",
-            (None, Some(origin)) => {
-                let named = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-                named.zip(authority(request)).is_some_and(|((_, named), own)| named.eq_ignore_ascii_case(own))
+            (None, Some(url)) => {
+                let named = url.to_str().ok().and_then(|url| url.split_once("://")?.1.split('/').next());
+                named.zip(authority(request)).is_some_and(|(named, own)| named.eq_ignore_ascii_case(own))
             }
-            (None, None) => true,
+            // Over plain HTTP beyond loopback, a page can send a GET without any of them. It can't read the
+            // answer, but a stream would open a resource. Such a page can't send a token either.
+            (None, None) => {
+                let is_browser =
+                    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+                !(is_browser && request.uri().path().contains("/events/"))
+                    || headers.contains_key(AUTHORIZATION)
+            }
         };
         if is_own {
             return Ok(());

@@ -143,7 +143,10 @@ async fn remove_entry(
 ) -> Result<StatusCode> {
     let key = key_of(&params.key, params.json_key)?;
     let remove = |map: Map| write(fenced(map, fence), &key, None, condition);
-    let (_, had_value) = caller.client().await?.create(&path, remove).await?;
+    let had_value = match caller.client().await?.find(&path, remove).await? {
+        Some((_, had_value)) => had_value,
+        None => condition.of_missing()?,
+    };
     if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, &key)) }
 }
 
@@ -180,6 +183,6 @@ async fn set_entry_ttl(
             None => map.persist(key).await.map_err(problem),
         }
     };
-    let has_value = caller.client().await?.create(&path, renew).await?;
+    let has_value = caller.client().await?.find(&path, renew).await? == Some(true);
     if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, key)) }
 }

@@ -132,16 +132,17 @@ async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>
 }
 
 async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
+    // A prefix without an upper bound reaches the keys that are no text.
+    let skips_keys = range.prefix.is_some() && bounds.1 == Bound::Unbounded;
+    let entries = range_versioned(&map.with_consistency(consistency(range.consistency)), bounds);
     // One more entry shows whether a page follows.
-    let entries =
-        range_versioned(&map.with_consistency(consistency(range.consistency)), bounds).limit(limit + 1);
+    let entries = if skips_keys { entries } else { entries.limit(limit + 1) };
     let mut entries = if range.backwards == Some(true) { entries.backwards() } else { entries };
     let mut page = EntryPage::default();
     let mut bytes = 0;
     while let Some(entry) = entries.next().await {
         let (key, entry) = entry?;
-        // A prefix without an upper bound reaches the keys that are no text.
-        if range.prefix.is_some() && !matches!(key, Any::Text(_)) {
+        if skips_keys && !matches!(key, Any::Text(_)) {
             continue;
         }
         if let Some(last) = page.entries.last()
@@ -182,7 +183,7 @@ async fn clear_map(
         return Err(Problem::malformed("this removes all entries: confirm it with `all=true`"));
     }
     let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };
-    caller.client().await?.create(&path, clear).await.map(|()| StatusCode::NO_CONTENT)
+    caller.client().await?.find(&path, clear).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -1,0 +1,38 @@
+//! Memory for a parsed body, which a request keeps until it is answered.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use atomix::resource::encoding::Any;
+
+use crate::gateway::Shared;
+use crate::problem::{Code, Problem, Result};
+
+pub(super) struct Room {
+    shared: Arc<Shared>,
+    taken: AtomicUsize,
+}
+
+impl Room {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Room { shared, taken: AtomicUsize::new(0) }
+    }
+
+    /// Takes room for the value of this JSON. A list of digits takes many times the bytes of its text.
+    pub(super) fn take(&self, json: &[u8]) -> Result<()> {
+        let elements = json.iter().filter(|byte| b",:[".contains(byte)).count();
+        let bytes = (json.len() + elements * size_of::<Any>()).min(self.shared.limits.arriving_bytes);
+        let permit = self.shared.arriving.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let permit =
+            permit.map_err(|_| Problem::new(Code::Limit, "too many large requests wait: try again"))?;
+        self.taken.fetch_add(permit.num_permits(), Ordering::Relaxed);
+        permit.forget();
+        Ok(())
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.shared.arriving.add_permits(*self.taken.get_mut());
+    }
+}
