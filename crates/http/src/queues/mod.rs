@@ -1,7 +1,19 @@
-//! Queues and tasks, as far as they need no session.
+//! Queues and tasks, as far as they need no session. Each write is one command, so it can be repeated by a key.
+//!
+//! All handles open without settings, so an existing queue keeps its own.
+
+mod items;
+mod listing;
+mod tasks;
+
+use atomix::resource::encoding::Any;
+use atomix::{DistributedQueue, DistributedTaskQueue};
 
 use crate::gateway::Routes;
 
+pub(crate) type Queue = DistributedQueue<Any>;
+pub(crate) type TaskQueue = DistributedTaskQueue<Any>;
+
 pub(crate) fn routes() -> Routes {
-    Routes::new()
+    items::routes().merge(tasks::routes()).merge(listing::routes())
 }

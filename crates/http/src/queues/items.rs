@@ -1,0 +1,88 @@
+//! Queues of items.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::Queue;
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, Fence, FenceHeader, NoParams};
+
+pub(super) fn routes() -> Routes {
+    let writes = Routes::new().routes(routes!(push_item)).routes(routes!(pop_item));
+    writes.routes(routes!(peek_item)).routes(routes!(count_items))
+}
+
+/// How many items a queue has.
+#[derive(Default, Serialize, ToSchema)]
+struct ItemCounts {
+    /// Items that wait.
+    ready: u64,
+    /// Items that clients have taken, and not finished.
+    in_hand: u64,
+    /// Items that have used up their attempts.
+    dead: u64,
+}
+
+fn fenced(queue: Queue, fence: Option<Fence>) -> Queue {
+    fence.map(|Fence(token)| queue.fenced(&token)).unwrap_or(queue)
+}
+
+/// Adds an item at the end. Creates the queue if there is none.
+#[utoipa::path(post, path = "/v1/queues/push/{*path}", tag = "queues", params(At, FenceHeader), request_body = Data,
+    responses(
+    (status = 204, description = "The item is added"),
+    (status = 409, description = "The queue is full"),
+))]
+async fn push_item(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    fence: Option<Fence>,
+    Json(item): Json<Data>,
+) -> Result<StatusCode> {
+    let item = &item.0;
+    let push = |queue: Queue| async move { Ok(fenced(queue, fence).push(item).await?) };
+    caller.client().await?.create(&path, push).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Removes the first item, and returns it. An item that must outlast a crash of its caller needs `take`.
+#[utoipa::path(post, path = "/v1/queues/pop/{*path}", tag = "queues", params(At, FenceHeader), responses(
+    (status = 200, description = "The item", body = Data),
+    (status = 204, description = "No item waits"),
+))]
+async fn pop_item(caller: Caller, At(path): At, _: NoParams, fence: Option<Fence>) -> Result<Response> {
+    let pop = |queue: Queue| async move { Ok(fenced(queue, fence).pop().await?) };
+    Ok(match caller.client().await?.create(&path, pop).await? {
+        Some(item) => Json(Data(item)).into_response(),
+        None => StatusCode::NO_CONTENT.into_response(),
+    })
+}
+
+/// Returns the first item, and leaves it there.
+#[utoipa::path(get, path = "/v1/queues/first/{*path}", tag = "queues", params(At), responses(
+    (status = 200, description = "The item", body = Data),
+    (status = 404, description = "No item waits"),
+))]
+async fn peek_item(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Data>> {
+    let peek = |queue: Queue| async move { Ok(queue.peek().await?) };
+    let item = caller.client().await?.find(&path, peek).await?.flatten();
+    item.map(|item| Json(Data(item))).ok_or_else(|| Problem::new(Code::NotFound, format!("{path} is empty")))
+}
+
+/// Counts the items.
+#[utoipa::path(get, path = "/v1/queues/counts/{*path}", tag = "queues", params(At), responses(
+    (status = 200, description = "The numbers", body = ItemCounts),
+))]
+async fn count_items(caller: Caller, At(path): At, _: NoParams) -> Result<Json<ItemCounts>> {
+    let count = |queue: Queue| async move {
+        let found = queue.inspect().await?;
+        Ok(ItemCounts { ready: found.ready, in_hand: found.in_hand, dead: found.dead })
+    };
+    Ok(Json(caller.client().await?.find(&path, count).await?.unwrap_or_default()))
+}

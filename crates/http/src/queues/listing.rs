@@ -1,0 +1,194 @@
+//! Looking at tasks.
+
+use std::time::Duration;
+
+use atomix::Index;
+use atomix::queue::op::Selector;
+use atomix::queue::{TaskCounts, TaskInfo, TaskState};
+use atomix::resource::encoding::Any;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::TaskQueue;
+use super::tasks::Chosen;
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, NoParams, Params};
+
+const DEFAULT_LIMIT: usize = 100;
+const LARGEST_LIMIT: usize = 1_000;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(list_tasks)).routes(routes!(get_task)).routes(routes!(count_tasks))
+}
+
+/// Where a task is.
+#[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = TaskState)]
+enum State {
+    Waiting,
+    #[serde(alias = "in_hand")]
+    InHand,
+    Dead,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct List {
+    #[param(inline)]
+    state: State,
+    /// Most tasks of the page: 100 by default. A page of large tasks has fewer.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+    /// The `next` of the page before.
+    #[param(pattern = "^[0-9]+$")]
+    page: Option<String>,
+}
+
+/// A task, and what has happened to it.
+#[derive(Serialize, ToSchema)]
+struct Task {
+    id: u64,
+    state: State,
+    /// Attempts so far, with one that is under way.
+    attempts: u32,
+    /// The text of the last error.
+    error: Option<String>,
+    /// The last five errors, oldest first.
+    errors: Vec<TaskError>,
+    key: Option<String>,
+    priority: i8,
+    /// Time since the submission.
+    age_ms: Option<u64>,
+    /// Time until a waiting task is due.
+    delay_ms: u64,
+    /// Time for which a worker has had it.
+    running_ms: Option<u64>,
+    data: Data,
+}
+
+/// Why an attempt has not done its task.
+#[derive(Serialize, ToSchema)]
+struct TaskError {
+    attempt: u32,
+    /// Time since the end of the attempt.
+    age_ms: u64,
+    text: String,
+}
+
+/// Tasks in the order of their ids.
+#[derive(Default, Serialize, ToSchema)]
+struct TaskPage {
+    tasks: Vec<Task>,
+    /// The `page` that follows. `null` on the last one.
+    next: Option<String>,
+}
+
+/// How many tasks a queue has. Each task counts once.
+#[derive(Serialize, ToSchema)]
+#[schema(as = TaskCounts)]
+struct Counts {
+    /// Tasks that a worker can get now.
+    due: u64,
+    /// Tasks that wait for the end of their delay or backoff.
+    delayed: u64,
+    /// Tasks that wait because a Rust worker could not decode them.
+    unreadable: u64,
+    in_hand: u64,
+    dead: u64,
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl From<TaskInfo<Any>> for Task {
+    fn from(info: TaskInfo<Any>) -> Self {
+        let errors = Vec::from_iter(info.errors.into_iter().map(|error| TaskError {
+            attempt: error.attempt,
+            age_ms: milliseconds(error.age),
+            text: error.text,
+        }));
+        Task {
+            id: info.id.0,
+            state: match info.state {
+                TaskState::InHand => State::InHand,
+                TaskState::Dead => State::Dead,
+                _ => State::Waiting,
+            },
+            attempts: info.attempts,
+            error: errors.last().map(|error| error.text.clone()),
+            errors,
+            key: info.key,
+            priority: info.priority,
+            age_ms: info.age.map(milliseconds),
+            delay_ms: milliseconds(info.delay),
+            running_ms: info.running_for.map(milliseconds),
+            // One damaged task must not hide the others.
+            data: Data(info.task.unwrap_or_else(|error| Any::Text(format!("unreadable: {error}")))),
+        }
+    }
+}
+
+/// Returns a page of the tasks in one state.
+#[utoipa::path(get, path = "/v1/tasks/list/{*path}", tag = "tasks", params(At, List), responses(
+    (status = 200, description = "The page", body = TaskPage),
+))]
+async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) -> Result<Json<TaskPage>> {
+    let limit = params.limit.unwrap_or(DEFAULT_LIMIT);
+    if !(1..=LARGEST_LIMIT).contains(&limit) {
+        return Err(Problem::malformed(format!("`limit` is from 1 to {LARGEST_LIMIT}")));
+    }
+    let after = params.page.map(|page| page.parse().map(Index)).transpose();
+    let after = after.map_err(|_| Problem::malformed("`page` takes the `next` of the page before"))?;
+    let state = match params.state {
+        State::Waiting => TaskState::Waiting,
+        State::InHand => TaskState::InHand,
+        State::Dead => TaskState::Dead,
+    };
+    let list = |queue: TaskQueue| async move {
+        let mut tasks = queue.list(state, after).await?;
+        let is_cut = tasks.len() > limit;
+        tasks.truncate(limit);
+        let last = tasks.last().map(|task| task.id);
+        let has_more = is_cut || (last.is_some() && !queue.list(state, last).await?.is_empty());
+        let next = last.filter(|_| has_more).map(|id| id.0.to_string());
+        Ok(TaskPage { tasks: tasks.into_iter().map(Task::from).collect(), next })
+    };
+    Ok(Json(caller.client().await?.find(&path, list).await?.unwrap_or_default()))
+}
+
+/// Returns one task.
+#[utoipa::path(get, path = "/v1/tasks/task/{*path}", tag = "tasks", params(At, Chosen), responses(
+    (status = 200, description = "The task", body = Task),
+    (status = 404, description = "The task is done or removed"),
+))]
+async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) -> Result<Json<Task>> {
+    let selector = &chosen.selector()?;
+    let get = |tasks: TaskQueue| async move {
+        Ok(match selector {
+            Selector::Id(id) => tasks.get(*id).await?,
+            Selector::Key(key) => tasks.get_by_key(key).await?,
+        })
+    };
+    let task = caller.client().await?.find(&path, get).await?.flatten();
+    let absent =
+        || Problem::new(Code::NotFound, format!("{path} has no such task: it may be done, or removed"));
+    task.map(|task| Json(task.into())).ok_or_else(absent)
+}
+
+/// Counts the tasks by what they wait for.
+#[utoipa::path(get, path = "/v1/tasks/counts/{*path}", tag = "tasks", params(At), responses(
+    (status = 200, description = "The numbers", body = Counts),
+))]
+async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Counts>> {
+    let count = |tasks: TaskQueue| async move { Ok(tasks.counts().await?) };
+    let TaskCounts { due, delayed, unreadable, in_hand, dead, .. } =
+        caller.client().await?.find(&path, count).await?.unwrap_or_default();
+    Ok(Json(Counts { due, delayed, unreadable, in_hand, dead }))
+}

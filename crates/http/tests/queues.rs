@@ -1,0 +1,83 @@
+//! Queues and tasks without a session.
+
+use atomix::queue::Failure;
+use atomix::{DistributedQueue, DistributedTaskQueue, QueueSettings, Sharing};
+use serde_json::json;
+
+use crate::support::World;
+
+#[tokio::test]
+async fn a_queue_is_shared_with_rust() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    assert_eq!(http.get("/v1/queues/first/q").await.problem(), (404, "not-found"));
+    assert_eq!(http.get("/v1/queues/counts/q").await.ok(), json!({"ready": 0, "in_hand": 0, "dead": 0}));
+    assert_eq!(atomix.exists("/q").await.unwrap(), None);
+
+    let settings = Some(QueueSettings::default().capacity(2));
+    let queue: DistributedQueue<Option<u32>> = atomix.open("/q", &settings, Sharing::Shared).await.unwrap();
+    queue.push(&None).await.unwrap();
+    http.post("/v1/queues/push/q", 7).await.ok();
+    assert_eq!(http.post("/v1/queues/push/q", 8).await.problem(), (409, "refused"));
+    assert_eq!(http.get("/v1/queues/counts/q").await.ok()["ready"], 2);
+    assert_eq!(http.get("/v1/queues/first/q").await.ok(), json!(null));
+    let popped = http.post("/v1/queues/pop/q", "").await;
+    assert_eq!((popped.status, popped.json), (200, json!(null)));
+    assert_eq!(queue.pop().await.unwrap(), Some(Some(7)));
+    assert_eq!(http.post("/v1/queues/pop/q", "").await.status, 204);
+}
+
+#[tokio::test]
+async fn tasks_keep_their_options_and_their_queue_keeps_its_settings() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let settings = QueueSettings::default().attempts(4);
+    let open =
+        || async { atomix.open::<DistributedTaskQueue<u32>>("/t", &Some(settings), Sharing::Shared).await };
+    drop(open().await.unwrap());
+
+    let late = http.post(&format!("/v1/tasks/submit/t?delay_ms={}&key=late", u64::MAX), 1).await;
+    let again = http.post("/v1/tasks/submit/t?key=late", 2).await;
+    assert_eq!((late.status, again.status, &again.json["id"]), (201, 200, &late.json["id"]));
+    http.post("/v1/tasks/submit/t", 3).await.ok();
+    http.post("/v1/tasks/submit/t?priority=1", 4).await.ok();
+    assert_eq!(
+        http.get("/v1/tasks/counts/t").await.ok(),
+        json!({"due": 2, "delayed": 1, "unreadable": 0, "in_hand": 0, "dead": 0})
+    );
+    let tasks = open().await.unwrap();
+    assert_eq!(tasks.inspect().await.unwrap().settings, settings);
+    assert_eq!(*tasks.take().await.unwrap(), 4);
+
+    assert_eq!(http.get("/v1/tasks/task/t?key=late").await.ok()["data"], 1);
+    http.post("/v1/tasks/cancel/t?key=late", "").await.ok();
+    assert_eq!(http.post("/v1/tasks/cancel/t?key=late", "").await.problem(), (404, "not-found"));
+    let long_key = format!("submit/t?key={}", "k".repeat(2_000));
+    for wrong in ["cancel/t", "cancel/t?id=1&key=a", "submit/t?priority=128", &long_key] {
+        assert_eq!(http.post(&format!("/v1/tasks/{wrong}"), 1).await.problem(), (400, "malformed"));
+    }
+}
+
+#[tokio::test]
+async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: DistributedTaskQueue<u32> = atomix.get("/t").await.unwrap();
+    for number in 0..4 {
+        tasks.submit(&number).await.unwrap();
+        tasks.take().await.unwrap().fail(Failure::permanent(format!("error {number}"))).await.unwrap();
+    }
+    let first = http.get("/v1/tasks/list/t?state=dead&limit=2").await.ok();
+    let next = first["next"].as_str().unwrap();
+    let second = http.get(&format!("/v1/tasks/list/t?state=dead&limit=2&page={next}")).await.ok();
+    assert_eq!((&second["next"], second["tasks"].as_array().unwrap().len()), (&json!(null), 2));
+    let task = &second["tasks"][0];
+    assert_eq!(
+        json!([task["state"], task["attempts"], task["error"], task["data"]]),
+        json!(["dead", 1, "error 2", 2])
+    );
+
+    let revive = format!("/v1/tasks/revive/t?id={}", task["id"]);
+    http.post(&revive, "").await.ok();
+    assert_eq!(http.post(&revive, "").await.problem(), (404, "not-found"));
+    http.post(&format!("/v1/tasks/discard/t?id={}", first["tasks"][0]["id"]), "").await.ok();
+    assert_eq!(http.get("/v1/tasks/list/t?state=waiting").await.ok()["tasks"][0]["id"], task["id"]);
+    assert_eq!(tasks.counts().await.unwrap().dead, 2);
+}
