@@ -5,6 +5,5 @@ mod data;
 mod events;
 mod origins;
 mod rights;
-||||||| parent of 4f7c60a0 (Serve queues and tasks over HTTP)
 mod queues;
 mod support;
