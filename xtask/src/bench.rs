@@ -15,9 +15,16 @@ use crate::task::{End, Result, usage};
 pub(crate) use benchmark::Benchmark;
 
 pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
-    let has_options = matches!(benchmark, Benchmark::Peers | Benchmark::Scaling | Benchmark::Consensus);
+    let has_options = matches!(
+        benchmark,
+        Benchmark::Peers
+            | Benchmark::Scaling
+            | Benchmark::Consensus
+            | Benchmark::Http
+            | Benchmark::HttpReaders
+    );
     if !has_options && !arguments.is_empty() {
-        return Err(usage("only peers, scaling and consensus take arguments"));
+        return Err(usage("only peers, scaling, consensus, http and http-readers take arguments"));
     }
     // The benchmarks find the server's binary beside their own.
     let mut build = cargo(&words("build --release --locked --package bench --package atomix-cli"));

@@ -20,8 +20,11 @@ mod metadata;
 mod mirror;
 mod mutants;
 mod packages;
+mod python;
 #[cfg(feature = "servers")]
 mod released;
+#[cfg(feature = "servers")]
+mod schema;
 mod seeds;
 #[cfg(feature = "servers")]
 mod server;
@@ -55,6 +58,8 @@ enum Task {
     Licences,
     /// Package every crate, and compile clients for Windows and macOS
     Packages,
+    /// Check the Python scripts (needs ruff and mypy)
+    Python,
     /// Check that each rule has its code, test and mutant
     Spec {
         /// Rules to print in full
@@ -71,7 +76,7 @@ enum Task {
     /// Measure the release build, mostly with real server processes
     Bench {
         benchmark: bench::Benchmark,
-        /// Options of peers, scaling or consensus; `-- --help` lists them
+        /// Options of peers, scaling, consensus, http or http-readers; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
@@ -105,6 +110,8 @@ enum WithServers {
     },
     /// Run the commands in the README and the manual, and check their links (needs curl and openssl)
     Manual(manual::Arguments),
+    /// Compare the replies of the HTTP API with its description (needs schemathesis)
+    Schema(schema::Arguments),
     /// What the pages of the manual get when they call cargo
     #[command(hide = true)]
     ManualCargo(manual::project::Arguments),
@@ -136,6 +143,7 @@ fn run(task: Task) -> Result<End> {
         Task::Layers { plant } => layers::run(plant),
         Task::Licences => licences::run(),
         Task::Packages => packages::run(),
+        Task::Python => python::run(),
         Task::Spec { rules } => spec::run(&rules),
         Task::Sim(arguments) => sim::run(&arguments),
         Task::Mutants(arguments) => mutants::run(&arguments),
@@ -152,6 +160,7 @@ fn run(task: Task) -> Result<End> {
             WithServers::Examples { build_time: true } => examples::build_from_nothing(),
             WithServers::Examples { build_time: false } => examples::run(),
             WithServers::Manual(arguments) => manual::run(&arguments),
+            WithServers::Schema(arguments) => server::run(schema::run(&arguments)),
             WithServers::ManualCargo(arguments) => manual::project::run(&arguments),
         },
     }

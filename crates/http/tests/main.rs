@@ -6,4 +6,6 @@ mod events;
 mod origins;
 mod rights;
 mod queues;
+||||||| parent of 492845bd (Test the HTTP server and its certificates, describe it, and measure it)
+mod server;
 mod support;

@@ -8,6 +8,10 @@ pub(crate) enum Benchmark {
     Scaling,
     /// Consensus alone, in memory, beside openraft
     Consensus,
+    /// The HTTP API beside etcd's JSON gateway
+    Http,
+    /// Memory of a server whose readers of events stand still
+    HttpReaders,
     /// Pause of writes when the leader dies or freezes
     Failover,
     /// Durable writes, beside the disk alone

@@ -42,6 +42,10 @@ enum Command {
     Scaling(peers::scaling::Options),
     /// Consensus alone, in memory, beside openraft
     Consensus(consensus::Options),
+    /// The HTTP API beside etcd's JSON gateway
+    Http(peers::http::rates::Options),
+    /// Memory of a server whose readers of events stand still
+    HttpReaders(peers::http::readers::Options),
     /// One member of the floor
     #[command(hide = true)]
     Floor(peers::floor::Options),
@@ -79,6 +83,8 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::Peers(options) => peers::drive(peers::comparison::run(&options))?,
         Command::Scaling(options) => peers::drive(peers::scaling::run(&options))?,
         Command::Consensus(options) => consensus::run(&options)?,
+        Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
+        Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Recover { data, keep } => return standalone::recovery::child(&data, keep),
     }

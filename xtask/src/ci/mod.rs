@@ -31,6 +31,7 @@ const FOREGROUND: &[Step] = &[
     Step("doctests", "test --doc --workspace --locked", Doctests),
     Step("examples", "xtask examples", Nothing),
     Step("manual", "xtask manual", Nothing),
+    Step("schema", "xtask schema --seed 1", Skips),
     Step("old data", "xtask released data", Nothing),
     Step("old users", "xtask released programs", Nothing),
     Step("upgrade", "xtask released upgrade", Skips),
@@ -45,6 +46,7 @@ const FOREGROUND: &[Step] = &[
 const BACKGROUND: &[Step] = &[
     Step("clippy", CLIPPY, Nothing),
     Step("docs", DOCS, Nothing),
+    Step("python", "xtask python", Skips),
     Step("packages", "xtask packages", Skips),
     Step("mutants", "xtask mutants --rotating", Nothing),
     Step("sim", "xtask sim --seeds 0..600", Nothing),

@@ -23,7 +23,7 @@ const LOG_TARGET: &str = "atomix_cli::admin";
 /// The paths that tell whether a server runs, and whether it is ready.
 pub(crate) const PROBES: [&str; 2] = ["/live", "/ready"];
 /// Most connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
-pub(crate) const CONNECTIONS: usize = 64;
+const CONNECTIONS: usize = 64;
 /// Longest time in which a caller takes no byte of a response.
 const WRITE_TIME: Duration = Duration::from_secs(10);
 /// Longest head of a request.

@@ -8,7 +8,7 @@ use std::thread;
 
 use atomix::tls::{TlsFiles, TlsTransport};
 use atomix_http::Gateway;
-use atomix_http::server::{Https, Server, unavailable};
+use atomix_http::server::{ConnectionLimits, Https, Server, unavailable};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::Method;
@@ -116,7 +116,8 @@ impl Http {
         let processors = thread::available_parallelism().map_or(1, NonZero::get);
         let _entered = threads("atomix-http", (processors / 2).clamp(1, THREADS))?.enter();
         let server = builder.start(Router::new().fallback(answer).with_state(site))?;
-        tracing::info!(target: LOG_TARGET, url = %server.url(), "serving the HTTP API and the dashboard");
+        let most_connections = ConnectionLimits::default().usable_connections();
+        tracing::info!(target: LOG_TARGET, url = %server.url(), most_connections, "serving the HTTP API and the dashboard");
         Ok(Http { server, site })
     }
 

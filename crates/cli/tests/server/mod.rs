@@ -7,5 +7,7 @@ mod directory;
 mod directory_errors;
 mod hangup;
 mod host_names;
+mod http;
+mod https;
 mod owners;
 mod routine_events;

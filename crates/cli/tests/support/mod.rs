@@ -1,5 +1,6 @@
 //! Fixtures that several tests share. This folder has no tests.
 
+pub(crate) mod curl;
 pub(crate) mod data_directory;
 pub(crate) mod jobs;
 pub(crate) mod members;

@@ -85,7 +85,13 @@ impl Activity {
     pub(super) fn begin_request(&self, is_probe: bool) -> Result<(), NoRoom> {
         let mut state = self.state();
         state.phase = Phase::Answering;
-        state.place = self.context.places.begin_request(state.place, is_probe)?;
+        let places = &self.context.places;
+        // A probe that takes no room can't use up the room of other probes, even if its caller does not read.
+        state.place = if is_probe {
+            places.wait(Some(state.place), &self.replaced)
+        } else {
+            places.begin_request(state.place)?
+        };
         Ok(())
     }
 

@@ -101,11 +101,7 @@ async fn find_room(room: &Arc<Semaphore>, context: &Context) -> Option<OwnedSema
         return Some(free);
     }
     context.meters.refused(Limit::Connections);
-    // Only probes can occupy the last places with requests, and they end at once.
-    while !context.places.make_room() {
-        if let Ok(free) = timeout(PAUSE, room.clone().acquire_owned()).await {
-            return free.ok();
-        }
-    }
+    // Requests never occupy all places, so this wait is short.
+    context.places.make_room();
     room.clone().acquire_owned().await.ok()
 }

@@ -71,14 +71,14 @@ impl Places {
         }
     }
 
-    /// Closes the connection that has been without a request for longest. `false` if there is none.
-    pub(super) fn make_room(&self) -> bool {
+    /// Closes the connection that has been without a request for longest.
+    pub(super) fn make_room(&self) {
         let mut table = self.table.lock();
         let first = |signals: &BTreeMap<u64, _>| signals.keys().next().copied().unwrap_or(u64::MAX);
         if first(&table.handshakes) < first(&table.waiting) {
-            close_oldest(&mut table.handshakes)
+            close_oldest(&mut table.handshakes);
         } else {
-            close_oldest(&mut table.waiting)
+            close_oldest(&mut table.waiting);
         }
     }
 
@@ -103,12 +103,12 @@ impl Places {
     }
 
     /// Returns the place of a connection with a request. After a refusal, it keeps its former place.
-    pub(super) fn begin_request(&self, former: Place, is_probe: bool) -> Result<Place, NoRoom> {
+    pub(super) fn begin_request(&self, former: Place) -> Result<Place, NoRoom> {
         if former == Place::Request {
             return Ok(former);
         }
         let mut table = self.table.lock();
-        let has_room = is_probe || table.requests < self.most_requests;
+        let has_room = table.requests < self.most_requests;
         // A connection that is about to close must not begin work whose answer it can't send.
         if !has_room || !table.leave(former) {
             return Err(NoRoom);

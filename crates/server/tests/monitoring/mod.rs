@@ -93,7 +93,9 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     let values = recorded.values.borrow();
     let manual = document("monitoring.md");
     let registered: BTreeSet<_> = values.iter().map(|(key, _)| key.name()).collect();
-    let rows = manual.lines().filter(|line| line.starts_with("| `atomix_"));
+    // The tests of the command line check the metrics of HTTP.
+    let rows =
+        manual.lines().filter(|line| line.starts_with("| `atomix_") && !line.starts_with("| `atomix_http_"));
     let listed: BTreeSet<_> = rows.filter_map(|row| metrics_in(row).next()).collect();
     let differing: Vec<_> = listed.symmetric_difference(&registered).copied().collect();
     // This server has no TLS, no data directory, and a state machine without sizes.

@@ -12,7 +12,7 @@ use harness::task::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::peers::system::{Ports, System, address};
+use crate::peers::system::{Kind, Ports, System, address};
 
 /// Ports below the ephemeral range, so that no outgoing connection takes one before its member listens.
 const PORTS: Range<u16> = 12_000..32_000;
@@ -38,7 +38,9 @@ impl<'a> Cluster<'a> {
         }
         // These members must not wait for the removal of the previous cluster's files.
         File::open(folder.path())?.sync_all()?;
-        let ports = |_| Ok(Ports { client: free_port()?, peer: free_port()?, election: free_port()? });
+        let ports = |_| {
+            Ok(Ports { client: free_port()?, peer: free_port()?, election: free_port()?, http: free_port()? })
+        };
         let ports = (0..members).map(ports).collect::<Result<_>>()?;
         let mut cluster = Cluster { system, ports, children: Vec::new(), folder, started: Instant::now() };
         cluster.restart()?;
@@ -63,6 +65,14 @@ impl<'a> Cluster<'a> {
     /// Returns the addresses for clients.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.ports.iter().map(|ports| address(ports.client)).collect()
+    }
+
+    /// Returns the addresses for callers of the HTTP API.
+    pub(crate) fn http_addresses(&self) -> Vec<String> {
+        match self.system.kind {
+            Kind::Etcd => self.addresses(),
+            _ => self.ports.iter().map(|ports| address(ports.http)).collect(),
+        }
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {

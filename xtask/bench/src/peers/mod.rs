@@ -5,6 +5,7 @@ mod client;
 mod cluster;
 pub(crate) mod comparison;
 pub(crate) mod floor;
+pub(crate) mod http;
 mod load;
 mod machine;
 mod outage;

@@ -57,7 +57,12 @@ impl Options {
     }
 
     fn systems(&self) -> Result<Vec<System>> {
-        let system = |kind, name: &str, path: &Path| System { kind, name: name.into(), program: path.into() };
+        let system = |kind, name: &str, path: &Path| System {
+            kind,
+            name: name.into(),
+            program: path.into(),
+            has_http: false,
+        };
         let mut systems = match &self.atomix[..] {
             [] | [_] => vec![System::atomix(self.atomix.first())?],
             all => {

@@ -1,0 +1,83 @@
+//! A light HTTP/1.1 client. It shares the processors with the servers, so it does as little as possible.
+
+use std::io::Write as _;
+
+use harness::task::Result;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+/// A connection that stays open.
+pub(super) struct Connection {
+    stream: BufReader<TcpStream>,
+    /// The request, and then the body of its response.
+    bytes: Vec<u8>,
+    line: String,
+}
+
+impl Connection {
+    pub(super) async fn open(address: &str) -> Result<Self> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Connection { stream: BufReader::new(stream), bytes: Vec::new(), line: String::new() })
+    }
+
+    /// Returns the body of the response, which must be a success.
+    pub(super) async fn call(&mut self, method: &str, target: &str, body: &str) -> Result<&str> {
+        let (status, length) = self.begin(method, target, body).await?;
+        self.bytes.clear();
+        match length {
+            Some(length) => self.take(length).await?,
+            None => self.take_chunks().await?,
+        }
+        let body = str::from_utf8(&self.bytes)?;
+        ensure!((200..300).contains(&status), "{method} {target}: {status} {body}");
+        Ok(body)
+    }
+
+    /// Sends a request, and reads only the head of its response. Returns the status and the body's length.
+    pub(super) async fn begin(
+        &mut self,
+        method: &str,
+        target: &str,
+        body: &str,
+    ) -> Result<(u16, Option<usize>)> {
+        self.bytes.clear();
+        let length = body.len();
+        write!(
+            self.bytes,
+            "{method} {target} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {length}\r\n\r\n{body}"
+        )?;
+        self.stream.get_mut().write_all(&self.bytes).await?;
+        let status = self.line().await?.split(' ').nth(1).unwrap_or_default().parse()?;
+        let mut length = None;
+        while let Some((name, value)) = self.line().await?.split_once(':') {
+            if name.eq_ignore_ascii_case("content-length") {
+                length = Some(value.trim().parse()?);
+            }
+        }
+        Ok((status, length))
+    }
+
+    async fn take_chunks(&mut self) -> Result<()> {
+        while let length @ 1.. = usize::from_str_radix(self.line().await?, 16)? {
+            self.take(length).await?;
+            self.line().await?;
+        }
+        // Trailers may follow the last chunk.
+        while !self.line().await?.is_empty() {}
+        Ok(())
+    }
+
+    async fn take(&mut self, length: usize) -> Result<()> {
+        let begin = self.bytes.len();
+        self.bytes.resize(begin + length, 0);
+        self.stream.read_exact(&mut self.bytes[begin..]).await?;
+        Ok(())
+    }
+
+    async fn line(&mut self) -> Result<&str> {
+        self.line.clear();
+        ensure!(self.stream.read_line(&mut self.line).await? > 0, "the server has closed the connection");
+        Ok(self.line.trim_end())
+    }
+}

@@ -1,0 +1,47 @@
+//! `cargo xtask python`: checks the repository's Python with ruff and mypy.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::command::pass;
+use crate::copy;
+use crate::metadata::Metadata;
+use crate::task::{End, Result, root};
+
+/// Folders that may contain Python.
+const FOLDERS: [&str; 4] = ["crates", "docs", "tests", "xtask"];
+
+pub(crate) fn run() -> Result<End> {
+    let target = Metadata::load()?.target_directory;
+    let (Some(ruff), Some(mypy)) = (tool("ruff", &target), tool("mypy", &target)) else {
+        return Ok(missing("ruff and mypy"));
+    };
+    let mut files = Vec::from_iter(copy::read_some(root(), &FOLDERS)?.into_keys());
+    files.retain(|path| path.ends_with(".py"));
+    ensure!(!files.is_empty(), "no file ends with .py");
+    pass(
+        Command::new(ruff)
+            .args(["check", "--no-cache", "--line-length=110"])
+            .args(&files)
+            .current_dir(root()),
+    )?;
+    if tool("schemathesis", &target).is_none() {
+        println!("python: mypy leaves out the hooks of schemathesis, which is not installed");
+        files.retain(|path| !path.starts_with("xtask/src/schema/"));
+    }
+    let mut check = Command::new(mypy);
+    pass(check.arg("--strict").arg("--cache-dir").arg(target.join("mypy")).args(&files).current_dir(root()))?;
+    Ok(End::Passed)
+}
+
+/// Returns a program from the environment that `.ci/run` creates, or else from the `PATH`.
+pub(crate) fn tool(name: &str, target: &Path) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::iter::once(target.join("python/bin")).chain(std::env::split_paths(&path));
+    folders.map(|folder| folder.join(name)).find(|program| program.is_file())
+}
+
+/// Returns the end of a task that lacks these programs.
+pub(crate) fn missing(programs: &str) -> End {
+    End::Skipped(format!("needs {programs}: `pip install -r .ci/requirements.txt`"))
+}
