@@ -4,8 +4,7 @@
 mod data;
 mod events;
 mod origins;
-mod rights;
 mod queues;
-||||||| parent of 492845bd (Test the HTTP server and its certificates, describe it, and measure it)
+mod rights;
 mod server;
 mod support;

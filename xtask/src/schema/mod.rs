@@ -41,6 +41,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     let (seed, examples) = (arguments.server.seed.to_string(), arguments.examples.to_string());
     let phases = if arguments.all_phases { "examples,coverage,fuzzing,stateful" } else { "fuzzing" };
     let status = Command::new(schemathesis)
+        .arg("--config-file")
+        .arg(root().join("xtask/src/schema/schemathesis.toml"))
         .args(["run", &format!("{url}/v1/openapi.json"), "--url", &url, "--checks", CHECKS])
         .args(["--seed", &seed, "--max-examples", &examples, "--phases", phases])
         .args(["--exclude-path-regex", "^/v1/dev/", "--request-timeout", "90", "--warnings", "off"])

@@ -1,0 +1,126 @@
+"""Leads the requests of schemathesis to resources, sessions and grants that exist, and counts the statuses.
+
+A random request nearly always names a missing resource or an unknown session, and then reaches no handler.
+"""
+
+import atexit
+import collections
+import itertools
+import json
+import os
+import pathlib
+from typing import Any
+
+import requests
+import schemathesis
+
+URL = os.environ["ATOMIX_URL"]
+# The routes at which a session gets a grant.
+GRANTS = {"locks": "holder", "semaphores": "holder", "elections": "leader", "groups": "members"}
+# The kind of resource that a route of operators gets, if it is not a map.
+OPERATED = {"revoke": "locks", "participants": "locks", "session": "locks"}
+# Headers that fail a request, unless they name the present state.
+CONDITIONS = ("If-Match", "If-None-Match", "Atomix-Fence")
+LONGEST_WAIT_MS = 50
+
+counts: dict[str, collections.Counter[int]] = collections.defaultdict(collections.Counter)
+numbers = itertools.count()
+http = requests.Session()
+sessions: list[str] = []
+
+
+def call(method: str, route: str, body: Any = None, **query: Any) -> Any:
+    """Makes a request that must succeed, in the newest session."""
+    headers = {"Idempotency-Key": f"hook-{next(numbers)}"} if "/take/" in route else {}
+    if sessions:
+        headers["Atomix-Session"] = sessions[-1]
+    reply = http.request(method, f"{URL}/v1/{route}", json=body, params=query, headers=headers, timeout=60)
+    if not reply.ok:
+        raise RuntimeError(f"{method} {route}: {reply.text}")
+    return reply.json() if reply.content else None
+
+
+def open_session() -> int:
+    opened = call("POST", "sessions", {"ttl_ms": 60_000})
+    sessions.append(opened["session"])
+    return int(opened["number"])
+
+
+def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
+    """Creates the state that an operation needs. Returns the parameters that name it."""
+    if noun == "maps":
+        call("PUT", f"maps/entry/{path}", 1, key="k")
+        return {} if (method, aspect) == ("PUT", "entry") else {"key": "k"}
+    if noun in ("values", "numbers"):
+        call("PUT", f"{noun}/value/{path}", 1)
+    if noun in GRANTS:
+        permits = {"permits": 2} if noun == "semaphores" else {}
+        if method == "PUT":
+            return permits
+        open_session()
+        return {"grant": call("PUT", f"{noun}/{GRANTS[noun]}/{path}", **permits)["grant"]}
+    if noun not in ("queues", "tasks"):
+        return {}
+    added = call("POST", f"queues/push/{path}" if noun == "queues" else f"tasks/submit/{path}", 1)
+    named = {"id": added["id"]} if noun == "tasks" else {}
+    if aspect in ("done", "fail", "release", "extend", "revive", "discard"):
+        open_session()
+        named["grant"] = call("POST", f"{noun}/take/{path}")["grant"]
+    if aspect in ("revive", "discard"):
+        call("POST", f"tasks/fail/{path}", {"retry": False}, grant=named["grant"])
+    return named
+
+
+def lead(case: Any, is_plain: bool) -> None:
+    """Points a request at a new resource. A plain request also loses all that could make it fail."""
+    operation, path = case.operation, f"schema/{next(numbers)}"
+    noun, aspect, *_ = [*operation.path.split("/")[2:], ""]
+    if noun == "cluster":
+        named = prepare(OPERATED.get(aspect, "maps"), "", "GET", path)
+        named["id"] = open_session() if aspect == "session" else None
+    else:
+        named = prepare(noun, aspect, case.method.upper(), path)
+    if "{path}" in operation.path:
+        case.path_parameters["path"] = path
+    if is_plain:
+        case.query = {each.name: case.query[each.name] for each in operation.query if each.is_required}
+        case.headers = {each.name: f"plain-{path}" for each in operation.headers if each.is_required}
+        if noun == "transactions":
+            case.body = {"then": [{"op": "map put", "path": f"/{path}", "key": "k", "value": 1}]}
+    elif next(numbers) % 3:
+        for name in CONDITIONS:
+            case.headers.pop(name, None)
+    case.query.update({each.name: named[each.name] for each in operation.query if each.name in named})
+
+
+@schemathesis.hook
+def before_call(_context: Any, case: Any, _options: dict[str, Any]) -> None:
+    """Leads three of four valid requests. Invalid requests get only a session."""
+    case.query, case.headers = case.query or {}, case.headers or {}
+    statuses = counts[case.operation.label]
+    has_succeeded = any(status < 300 for status in statuses)
+    if case.meta.generation.mode.is_positive and (not has_succeeded or statuses.total() % 4):
+        lead(case, is_plain=not has_succeeded)
+    elif isinstance(case.query, dict) and str(case.query.get("wait_ms")).isdecimal():
+        case.query["wait_ms"] = min(int(case.query["wait_ms"]), LONGEST_WAIT_MS)
+    if "Atomix-Session" in case.headers and (not has_succeeded or statuses.total() % 8):
+        if not sessions:
+            open_session()
+        case.headers["Atomix-Session"] = sessions[-1]
+
+
+@schemathesis.hook
+def after_call(_context: Any, case: Any, response: Any) -> None:
+    """Counts the status, and closes the sessions of the request."""
+    if case.method.upper() == case.operation.method.upper():
+        counts[case.operation.label][response.status_code] += 1
+    if case.operation.path == "/v1/sessions" and response.status_code == 201:
+        sessions.append(response.json()["session"])
+    while sessions:
+        call("DELETE", "sessions/current")
+        sessions.pop()
+
+
+@atexit.register
+def write_counts() -> None:
+    pathlib.Path(os.environ["COUNTS"]).write_text(json.dumps(counts))
