@@ -74,7 +74,7 @@ def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
 def lead(case: Any, is_plain: bool) -> None:
     """Points a request at a new resource. A plain request also loses all that could make it fail."""
     operation, path = case.operation, f"schema/{next(numbers)}"
-    noun, aspect, *_ = [*operation.path.split("/")[2:], ""]
+    noun, aspect = f"{operation.path}/".split("/")[2:4]
     if noun == "cluster":
         named = prepare(OPERATED.get(aspect, "maps"), "", "GET", path)
         named["id"] = open_session() if aspect == "session" else None
