@@ -35,9 +35,10 @@ use atomix_protocol::handshake::OPERATORS;
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
 pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
 use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, Selection};
+use atomix_protocol::sizes::{ListSizes, SizesPage};
 use atomix_resource::{Bytes, is_valid_path};
 
-use crate::{Atomix, Consistency, Error, ResourceError, SessionId};
+use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId};
 
 /// An open session, with all that it holds, waits for and watches.
 #[derive(Clone, Debug, PartialEq)]
@@ -103,11 +104,7 @@ impl Atomix {
     /// # Errors
     /// As [`Atomix::sessions`], and if the path is malformed or this client may not read it.
     pub async fn participants(&self, under: &str) -> Result<Vec<Participant>, Error> {
-        let under = match under.strip_suffix('/') {
-            Some("") => "/".into(),
-            trimmed => full_path(trimmed.unwrap_or(under))?,
-        };
-        self.select(Selection::Below(under)).await
+        self.select(Selection::Below(folder(under)?)).await
     }
 
     /// As [`Atomix::participants`], but only for the resource at `path`.
@@ -178,6 +175,40 @@ impl Atomix {
         }
         let answer = session.query(query, Consistency::Linearizable).await.map_err(ResourceError::from)?;
         Ok(decode(&answer.body).ok_or(TOO_OLD)?)
+    }
+}
+
+/// Returns the next part of [`Atomix::sizes`] after the path `after`, and whether more follows. The first part
+/// follows the empty path.
+///
+/// ```
+/// # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
+/// let (first, has_more) = atomix::overview::sizes_after(&atomix, "/", "").await?;
+/// if let Some(last) = first.last().filter(|_| has_more) {
+///     let (second, _) = atomix::overview::sizes_after(&atomix, "/", &last.path).await?;
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+/// As [`Atomix::sizes`].
+pub async fn sizes_after(
+    atomix: &Atomix,
+    under: &str,
+    after: &str,
+) -> Result<(Vec<ResourceSize>, bool), Error> {
+    let query = ListSizes::new(&folder(under)?, after).encode();
+    let answer = atomix.session().await?.query(query, Consistency::Linearizable).await;
+    let too_old = ResourceError::NotUnderstood { kind: "list of sizes", operation: 1 };
+    let page = SizesPage::decode(&answer.map_err(ResourceError::from)?.body).ok_or(too_old)?;
+    Ok((page.resources, page.has_more))
+}
+
+/// Returns `/`, or a valid path without a slash at its end.
+fn folder(under: &str) -> Result<String, ResourceError> {
+    match under.strip_suffix('/') {
+        Some("") => Ok("/".into()),
+        trimmed => full_path(trimmed.unwrap_or(under)),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{ACCESS, OPERATORS};
+use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS};
 use atomix_protocol::setup::Setup;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, limits};
@@ -83,18 +83,8 @@ pub async fn counters(
     address: &Address,
     time_limit: Duration,
 ) -> Result<Vec<(String, u64)>, ClientError> {
-    within(address, time_limit, async {
-        let (mut dialogue, hello) = Dialogue::open(&*transport, address).await?;
-        if hello.feature_level < ACCESS {
-            return Ok(Vec::new());
-        }
-        let pick = |response| match response {
-            ClientResponse::Counters(counters) => Some(counters),
-            _ => None,
-        };
-        dialogue.ask(ClientRequest::Counters, pick).await
-    })
-    .await
+    within(address, time_limit, async { StatusLink::dial(&*transport, address).await?.ask_counters().await })
+        .await
 }
 
 /// Requests the version and the settings of one server. `None` if it has an earlier version that can't tell.
@@ -106,14 +96,86 @@ pub async fn setup(
     address: &Address,
     time_limit: Duration,
 ) -> Result<Option<Setup>, ClientError> {
-    within(address, time_limit, async {
-        let (mut dialogue, hello) = Dialogue::open(&*transport, address).await?;
-        if hello.feature_level < OPERATORS {
+    within(address, time_limit, async { StatusLink::dial(&*transport, address).await?.ask_setup().await })
+        .await
+}
+
+/// A connection to one server, for a program that requests its status again and again. It needs neither a
+/// session nor a leader.
+///
+/// The calls have no time limit. After one has failed or was dropped, open a new link.
+///
+/// ```no_run
+/// # async fn example(transport: &dyn atomix_transport::Transport) -> Result<(), atomix_client::ClientError> {
+/// let mut link = atomix_client::StatusLink::open(transport, &"127.0.0.1:8701".into()).await?;
+/// let before = link.status().await?.commit_index;
+/// println!("{} entries since", link.status().await?.commit_index.since(before));
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct StatusLink {
+    address: Address,
+    dialogue: Dialogue,
+    hello: Hello,
+}
+
+impl StatusLink {
+    /// Connects to a server.
+    ///
+    /// # Errors
+    /// [`ClientError::Unreachable`] if the connection fails. [`ClientError::Denied`] if the client has no
+    /// rights.
+    pub async fn open(transport: &dyn Transport, address: &Address) -> Result<Self, ClientError> {
+        Self::dial(transport, address).await.map_err(|failure| failure.at(address))
+    }
+
+    /// Requests the server's status.
+    ///
+    /// # Errors
+    /// As [`StatusLink::open`].
+    pub async fn status(&mut self) -> Result<Status, ClientError> {
+        status_on(&mut self.dialogue).await.map_err(|failure| failure.at(&self.address))
+    }
+
+    /// Requests the counters that [`Status`] lacks. A server of an earlier version has none.
+    ///
+    /// # Errors
+    /// As [`StatusLink::open`].
+    pub async fn counters(&mut self) -> Result<Vec<(String, u64)>, ClientError> {
+        self.ask_counters().await.map_err(|failure| failure.at(&self.address))
+    }
+
+    /// Requests the server's version and settings. `None` if it has an earlier version that can't tell.
+    ///
+    /// # Errors
+    /// As [`StatusLink::open`]. The client needs the right `manage` at `/`.
+    pub async fn setup(&mut self) -> Result<Option<Setup>, ClientError> {
+        self.ask_setup().await.map_err(|failure| failure.at(&self.address))
+    }
+
+    async fn dial(transport: &dyn Transport, address: &Address) -> Result<Self, Failure> {
+        let (dialogue, hello) = Dialogue::open(transport, address).await?;
+        Ok(StatusLink { address: address.clone(), dialogue, hello })
+    }
+
+    async fn ask_counters(&mut self) -> Result<Vec<(String, u64)>, Failure> {
+        if self.hello.feature_level < ACCESS {
+            return Ok(Vec::new());
+        }
+        let pick = |response| match response {
+            ClientResponse::Counters(counters) => Some(counters),
+            _ => None,
+        };
+        self.dialogue.ask(ClientRequest::Counters, pick).await
+    }
+
+    async fn ask_setup(&mut self) -> Result<Option<Setup>, Failure> {
+        if self.hello.feature_level < OPERATORS {
             return Ok(None);
         }
-        dialogue.ask_setup().await.map(Some)
-    })
-    .await
+        self.dialogue.ask_setup().await.map(Some)
+    }
 }
 
 pub(crate) async fn within<T>(

@@ -29,6 +29,8 @@ pub(crate) struct Shared {
     pub(crate) arriving: Semaphore,
     /// Whether [`Gateway::stop`] was called.
     pub(crate) is_stopping: watch::Sender<bool>,
+    #[cfg(unix)]
+    pub(crate) controls: Option<crate::Controls>,
 }
 
 /// The HTTP API of a cluster, with its dashboard. Clones share their sessions and streams.
@@ -42,14 +44,20 @@ pub struct Gateway {
 impl Gateway {
     /// Returns a builder. `cluster` is a `&Atomix`, or a [`Reception`].
     pub fn builder(cluster: impl Into<Reception>) -> GatewayBuilder {
-        GatewayBuilder { reception: cluster.into(), limits: Limits::default(), hosts: Hosts::default() }
+        GatewayBuilder {
+            reception: cluster.into(),
+            limits: Limits::default(),
+            hosts: Hosts::default(),
+            #[cfg(unix)]
+            controls: None,
+        }
     }
 
     /// Returns the router, with the API below `/v1` and the dashboard at `/`. It needs a tokio runtime only
     /// when it answers.
     pub fn router(&self) -> Router {
         let repeatable = data::routes().merge(queues::routes());
-        let routes = repeatable.merge(holding::routes()).merge(operators::routes());
+        let routes = repeatable.merge(holding::routes()).merge(operators::routes(&self.shared));
         let api = description::serve(routes)
             .method_not_allowed_fallback(async || {
                 Problem::new(Code::WrongMethod, "this route has other methods: see the header `Allow`")
@@ -83,6 +91,8 @@ pub struct GatewayBuilder {
     reception: Reception,
     limits: Limits,
     hosts: Hosts,
+    #[cfg(unix)]
+    controls: Option<crate::Controls>,
 }
 
 impl GatewayBuilder {
@@ -95,6 +105,14 @@ impl GatewayBuilder {
         self
     }
 
+    /// Adds the routes below `/v1/dev` and the dashboard's buttons, which kill, freeze and isolate the servers
+    /// of a cluster in this process. With rules, a caller needs the right `manage` at `/` for them.
+    #[cfg(unix)]
+    pub fn controls(mut self, controls: crate::Controls) -> Self {
+        self.controls = Some(controls);
+        self
+    }
+
     /// Sets the limits.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
@@ -104,7 +122,7 @@ impl GatewayBuilder {
     /// Returns the gateway. It connects to the cluster at the first request.
     #[must_use]
     pub fn build(self) -> Gateway {
-        let GatewayBuilder { reception, limits, hosts } = self;
+        let GatewayBuilder { reception, limits, hosts, .. } = self;
         let shared = Shared {
             reception,
             hosts,
@@ -112,6 +130,8 @@ impl GatewayBuilder {
             events: Arc::new(Budget::new(&limits)),
             arriving: Semaphore::new(limits.arriving_bytes.min(Semaphore::MAX_PERMITS)),
             is_stopping: watch::Sender::new(false),
+            #[cfg(unix)]
+            controls: self.controls,
             limits,
         };
         Gateway { shared: Arc::new(shared) }

@@ -40,4 +40,6 @@ pub mod server;
 
 pub use crate::gateway::{Gateway, GatewayBuilder};
 pub use crate::limits::Limits;
+#[cfg(unix)]
+pub use crate::operators::Controls;
 pub use crate::request::Peer;

@@ -3,6 +3,7 @@
 
 mod data;
 mod events;
+mod operators;
 mod origins;
 mod queues;
 mod rights;

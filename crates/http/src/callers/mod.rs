@@ -4,7 +4,7 @@ mod client;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
 use atomix::guests::Guest;
@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::client::Client;
 use crate::gateway::Shared;
+use crate::operators::Survey;
 use crate::problem::{Code, Problem, Result};
 
 /// Time for which the admission of a caller without a session counts.
@@ -48,6 +49,7 @@ struct Known {
     client: Mutex<Option<Arc<Client>>>,
     /// Lets one request connect at a time.
     connecting: tokio::sync::Mutex<()>,
+    survey: OnceLock<Survey>,
 }
 
 struct Times {
@@ -103,6 +105,11 @@ impl Caller {
         self.known.transport.clone()
     }
 
+    /// Returns the caller's connections to the single servers.
+    pub(crate) fn survey(&self) -> &Survey {
+        self.known.survey.get_or_init(|| Survey::new(self.transport(), self.shared.reception.servers()))
+    }
+
     /// Returns a builder for a further client with the caller's rights.
     pub(crate) fn builder(&self) -> Result<AtomixBuilder> {
         let time = self.shared.limits.operation_time;
@@ -141,7 +148,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
 impl Known {
     fn new(guest: Guest, transport: Arc<dyn Transport>) -> Self {
         let times = Mutex::new(Times { admitted: Instant::now(), used: Instant::now() });
-        Known { guest, transport, times, client: Mutex::default(), connecting: tokio::sync::Mutex::default() }
+        Known {
+            guest,
+            transport,
+            times,
+            client: Mutex::default(),
+            connecting: tokio::sync::Mutex::default(),
+            survey: OnceLock::new(),
+        }
     }
 
     fn open_client(&self) -> Option<Arc<Client>> {

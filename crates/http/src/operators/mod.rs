@@ -1,7 +1,45 @@
 //! What operators read and do.
 
-use crate::gateway::Routes;
+mod clients;
+#[cfg(unix)]
+mod controls;
+mod doctor;
+mod participants;
+mod resources;
+mod sessions;
+mod status;
+mod survey;
 
-pub(crate) fn routes() -> Routes {
-    Routes::new()
+use std::time::Duration;
+
+#[cfg(unix)]
+pub use self::controls::Controls;
+pub(crate) use self::survey::Survey;
+use crate::gateway::{Routes, Shared};
+use crate::problem::{Problem, Result};
+
+const PAGE_ROWS: usize = 1_000;
+const MOST_PAGE_ROWS: usize = 10_000;
+
+#[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
+pub(crate) fn routes(shared: &Shared) -> Routes {
+    let routes = status::routes().merge(doctor::routes()).merge(resources::routes());
+    let routes = routes.merge(sessions::routes()).merge(participants::routes());
+    #[cfg(unix)]
+    if let Some(controls) = &shared.controls {
+        return routes.merge(controls::routes(controls.clone()));
+    }
+    routes
+}
+
+/// Reads the parameter `limit`.
+fn page_rows(limit: Option<usize>) -> Result<usize> {
+    match limit.unwrap_or(PAGE_ROWS) {
+        rows @ 1..=MOST_PAGE_ROWS => Ok(rows),
+        _ => Err(Problem::malformed(format!("`limit` must be from 1 to {MOST_PAGE_ROWS}"))),
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

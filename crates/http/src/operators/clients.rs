@@ -1,0 +1,94 @@
+//! How clients, holders and waiters appear in answers. The fields are those of the command line's JSON.
+
+use atomix::overview::{ClientInfo, Elapsed, Participant, Role};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::millis;
+
+/// The client of a session.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ClusterClient {
+    /// The name that it has proved by its certificate or token. `null` if it is anonymous.
+    #[schema(required)]
+    name: Option<String>,
+    /// Its address without the port, as the cluster first saw it.
+    #[schema(required)]
+    address: Option<String>,
+    #[schema(required)]
+    reported: Option<ClientReport>,
+}
+
+/// What a client reports of itself, unverified.
+#[derive(Serialize, ToSchema)]
+struct ClientReport {
+    program: Option<String>,
+    host: Option<String>,
+    pid: Option<u32>,
+    version: Option<String>,
+    label: Option<String>,
+}
+
+impl From<ClientInfo> for ClusterClient {
+    fn from(client: ClientInfo) -> Self {
+        let known = |text: String| (!text.is_empty()).then_some(text);
+        let reported = client.reported.map(|reported| ClientReport {
+            program: known(reported.program),
+            host: known(reported.host),
+            pid: reported.pid,
+            version: known(reported.version),
+            label: known(reported.label),
+        });
+        ClusterClient { name: client.name, address: client.address, reported }
+    }
+}
+
+/// A session that holds something of a resource, waits for it, or watches it.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ClusterParticipant {
+    path: String,
+    kind: String,
+    /// `holder`, `waiter`, `watcher` or `other`.
+    role: &'static str,
+    /// What it holds or waits for, such as `2 permits`.
+    detail: String,
+    /// The fencing token or the epoch of its grant.
+    #[schema(required)]
+    token: Option<u64>,
+    /// Whether the grant is revoked, but not given back yet.
+    revoked: bool,
+    /// Time since the grant, or since the wait began. `null` if it is unknown.
+    #[schema(required)]
+    duration_ms: Option<u64>,
+    duration_is_lower_bound: bool,
+    session: u64,
+    client: ClusterClient,
+}
+
+impl From<Participant> for ClusterParticipant {
+    fn from(participant: Participant) -> Self {
+        let role = match participant.role {
+            Role::Holder => "holder",
+            Role::Waiter => "waiter",
+            Role::Watcher => "watcher",
+            _ => "other",
+        };
+        ClusterParticipant {
+            path: participant.path,
+            kind: participant.kind,
+            role,
+            detail: participant.detail,
+            token: participant.token.map(|token| token.0),
+            revoked: participant.is_revoked,
+            duration_ms: elapsed_ms(participant.duration),
+            duration_is_lower_bound: participant.duration.is_lower_bound,
+            session: participant.client.session.0,
+            client: participant.client.into(),
+        }
+    }
+}
+
+/// Returns the milliseconds of a duration, if anything is known of it.
+pub(super) fn elapsed_ms(elapsed: Elapsed) -> Option<u64> {
+    (elapsed != Elapsed::default()).then(|| millis(elapsed.time))
+}

@@ -1,0 +1,135 @@
+//! Kills, freezes and isolates the servers of a cluster in this process.
+
+mod routes;
+
+use std::sync::Arc;
+
+use atomix::{Address, Cluster, Error, Replica, ServerId, Status};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use utoipa::ToSchema;
+
+pub(super) use self::routes::routes;
+use crate::problem::{Code, Problem, Result};
+
+/// A [`Cluster`] whose servers the callers of a gateway may kill, freeze and isolate. Clones share it.
+///
+/// ```
+/// use atomix_http::{Controls, Gateway};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), atomix::Error> {
+/// let cluster = atomix::Cluster::dev(3).await?;
+/// let atomix = cluster.client().await?;
+/// let controls = Controls::new(cluster);
+/// let router = Gateway::builder(&atomix).controls(controls.clone()).build().router();
+/// assert_eq!(controls.statuses().len(), 3);
+/// controls.shutdown().await
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Controls(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    /// `None` after the shutdown. A change keeps the lock until `servers` shows it.
+    cluster: tokio::sync::Mutex<Option<Cluster>>,
+    servers: Mutex<Vec<Server>>,
+}
+
+#[derive(Clone, Debug)]
+struct Server {
+    id: Option<ServerId>,
+    address: Address,
+    condition: Condition,
+    statuses: Option<watch::Receiver<Status>>,
+}
+
+/// What was done to a server. A `frozen` one stands still, and an `isolated` one has no network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = DevCondition)]
+enum Condition {
+    Running,
+    Killed,
+    Frozen,
+    Isolated,
+}
+
+impl Controls {
+    /// Takes over a cluster in which no server is frozen or isolated.
+    #[must_use]
+    pub fn new(cluster: Cluster) -> Self {
+        let server = |(place, address)| {
+            let statuses = cluster.replica(place).map(Replica::statuses);
+            let condition = if statuses.is_some() { Condition::Running } else { Condition::Killed };
+            Server { id: None, address, condition, statuses }
+        };
+        let servers = Mutex::new(cluster.addresses().into_iter().enumerate().map(server).collect());
+        Controls(Arc::new(Inner { cluster: tokio::sync::Mutex::new(Some(cluster)), servers }))
+    }
+
+    /// Returns the statuses of the servers that clients can reach now.
+    #[must_use]
+    pub fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+        self.servers().into_iter().filter(Server::is_running).filter_map(|server| server.statuses).collect()
+    }
+
+    /// Stops all servers.
+    ///
+    /// # Errors
+    /// As [`Cluster::shutdown`].
+    pub async fn shutdown(&self) -> Result<(), Error> {
+        let cluster = self.0.cluster.lock().await.take();
+        match cluster {
+            Some(cluster) => cluster.shutdown().await,
+            None => Ok(()),
+        }
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        let mut servers = self.0.servers.lock();
+        for server in servers.iter_mut() {
+            server.id = server.id.or_else(|| server.statuses.as_ref()?.borrow().server);
+        }
+        servers.clone()
+    }
+
+    async fn set(self, id: ServerId, condition: Condition) -> Result<()> {
+        let mut cluster = self.0.cluster.lock().await;
+        let cluster = cluster.as_mut().ok_or_else(Problem::stopping)?;
+        let servers = self.servers();
+        let place = servers.iter().position(|server| server.id == Some(id));
+        let place = place.ok_or_else(|| Problem::new(Code::NotFound, format!("there is no server {id}")))?;
+        let is_last = !servers.iter().any(|server| server.is_running() && server.id != Some(id));
+        if is_last && condition != Condition::Running {
+            let reason = "only a running server can check a caller's right to bring the others back";
+            return Err(Problem::new(
+                Code::Refused,
+                format!("server {id} is the last one that runs: {reason}"),
+            ));
+        }
+        let changed = match (servers[place].condition, condition) {
+            (_, Condition::Killed) => cluster.kill(place).await,
+            (Condition::Killed, Condition::Running) => cluster.restart(place).await,
+            (Condition::Killed, _) => {
+                return Err(Problem::new(Code::Refused, format!("server {id} is killed: let it run first")));
+            }
+            (_, Condition::Running) => cluster.heal(place),
+            (_, Condition::Frozen) => cluster.freeze(place),
+            (_, Condition::Isolated) => cluster.isolate(place),
+        };
+        changed.map_err(|error| Problem::new(Code::Refused, error))?;
+        let server = &mut self.0.servers.lock()[place];
+        server.condition = condition;
+        server.statuses = cluster.replica(place).map(Replica::statuses);
+        Ok(())
+    }
+}
+
+impl Server {
+    fn is_running(&self) -> bool {
+        self.condition == Condition::Running
+    }
+}

@@ -1,0 +1,124 @@
+//! The routes of the controls.
+
+use std::time::Duration;
+
+use atomix::{Error, ServerId, StatusLink};
+use axum::Extension;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::{Condition, Controls, Server};
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::Json;
+use crate::request::{NoParams, Params};
+
+/// Longest wait for a server's verdict on the caller.
+const VERDICT_WAIT: Duration = Duration::from_secs(2);
+
+pub(in crate::operators) fn routes(controls: Controls) -> Routes {
+    Routes::new().routes(routes!(list_dev_servers, set_dev_server)).layer(Extension(controls))
+}
+
+/// The servers in the gateway's process.
+#[derive(Serialize, ToSchema)]
+struct DevServers {
+    servers: Vec<DevServer>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DevServer {
+    /// Its id, as in `/v1/cluster/status`. `null` until it has one.
+    #[schema(required)]
+    server: Option<u64>,
+    address: String,
+    condition: Condition,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Change {
+    /// The server's id.
+    server: u64,
+    /// `running` restarts a killed server, and heals a frozen or isolated one.
+    #[param(inline)]
+    condition: Condition,
+}
+
+/// Returns the condition of each server. It needs the right `manage` at `/`.
+#[utoipa::path(get, path = "/v1/dev/servers", tag = "dev", responses(
+    (status = 200, description = "The servers", body = DevServers),
+))]
+async fn list_dev_servers(
+    caller: Caller,
+    Extension(controls): Extension<Controls>,
+    _: NoParams,
+) -> Result<Json<DevServers>> {
+    authorize(&caller, &controls).await?;
+    Ok(listed(&controls))
+}
+
+/// Kills, freezes, isolates, heals or restarts a server. It needs the right `manage` at `/`, and no leader.
+#[utoipa::path(put, path = "/v1/dev/servers", tag = "dev", params(Change), responses(
+    (status = 200, description = "The servers after the change", body = DevServers),
+    (status = 404, description = "There is no such server"),
+    (status = 409, description = "No server would run, or a killed one is to be frozen or isolated"),
+))]
+async fn set_dev_server(
+    caller: Caller,
+    Extension(controls): Extension<Controls>,
+    Params(change): Params<Change>,
+) -> Result<Json<DevServers>> {
+    authorize(&caller, &controls).await?;
+    // A caller that hangs up must not leave half a change.
+    let changing = tokio::spawn(controls.clone().set(ServerId(change.server), change.condition));
+    changing.await.map_err(|error| Problem::new(Code::OutcomeUnknown, error))??;
+    Ok(listed(&controls))
+}
+
+fn listed(controls: &Controls) -> Json<DevServers> {
+    let server = |server: Server| DevServer {
+        server: server.id.map(|id| id.0),
+        address: server.address.to_string(),
+        condition: server.condition,
+    };
+    Json(DevServers { servers: controls.servers().into_iter().map(server).collect() })
+}
+
+/// Asks each running server for its setup, which only a manager may read. All must agree, because a server
+/// that has just restarted may not know the rules yet.
+async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
+    let transport = &*caller.transport();
+    let ask = |server: Server| async move {
+        let asking =
+            async { Ok::<_, Error>(StatusLink::open(transport, &server.address).await?.setup().await?) };
+        (server.id, timeout(VERDICT_WAIT, asking).await)
+    };
+    let mut verdicts = join_all(controls.servers().into_iter().filter(Server::is_running).map(ask)).await;
+    // Another request may have ended a server meanwhile.
+    let servers = controls.servers();
+    verdicts.retain(|(id, _)| servers.iter().any(|server| server.id == *id && server.is_running()));
+    let mut verdict =
+        Err(Problem::new(Code::Unavailable, "no server has confirmed the caller's right: try again"));
+    for (_, answer) in verdicts {
+        match answer {
+            Ok(Ok(_)) => verdict = Ok(()),
+            // A server without a leader closes the connection, and names no denial.
+            Ok(Err(error)) => {
+                let detail = format!(
+                    "the controls need the right `manage` at /, and a server has not confirmed it: {error}"
+                );
+                return Err(Problem::new(Code::Forbidden, detail));
+            }
+            Err(_) => {
+                return Err(Problem::new(Code::Unavailable, "a running server is slow to answer: try again"));
+            }
+        }
+    }
+    verdict
+}

@@ -1,0 +1,58 @@
+//! The findings of `atomix doctor`.
+
+use atomix::doctor::{Doctor, Finding};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::Result;
+use crate::request::NoParams;
+use crate::request::json::Json;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(examine_cluster))
+}
+
+/// The result of an examination.
+#[derive(Serialize, ToSchema)]
+struct DoctorReport {
+    /// What is wrong, worst first.
+    findings: Vec<DoctorFinding>,
+    /// Number of voters that may fail now. `null` if too few are left already.
+    #[schema(required)]
+    survives: Option<usize>,
+}
+
+/// Something that is wrong, with its remedy.
+#[derive(Serialize, ToSchema)]
+struct DoctorFinding {
+    /// `critical`, `warning` or `advice`.
+    severity: String,
+    /// A name for scripts, such as `slow-disk`.
+    subject: String,
+    problem: String,
+    remedy: String,
+}
+
+/// Examines the cluster, as `atomix doctor` does.
+///
+/// It needs no leader. Without the right `manage` at `/`, a finding names what was not examined.
+#[utoipa::path(get, path = "/v1/cluster/doctor", tag = "cluster", responses(
+    (status = 200, description = "At least one server has answered", body = DoctorReport),
+))]
+async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorReport>> {
+    let doctor = Doctor::new(caller.transport(), caller.shared.reception.servers()).label("HTTP doctor");
+    let report = doctor.examine().await?;
+    let finding = |Finding { severity, subject, problem, remedy, .. }| DoctorFinding {
+        severity: severity.to_string(),
+        subject: subject.to_string(),
+        problem,
+        remedy,
+    };
+    Ok(Json(DoctorReport {
+        findings: report.findings.into_iter().map(finding).collect(),
+        survives: report.survives,
+    }))
+}

@@ -1,0 +1,160 @@
+//! The sessions of all clients.
+
+use atomix::SessionId;
+use atomix::overview::SessionSummary;
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::clients::{ClusterClient, ClusterParticipant, elapsed_ms};
+use super::{millis, page_rows};
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::Params;
+use crate::request::json::Json;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .routes(routes!(list_cluster_sessions))
+        .routes(routes!(get_cluster_session, end_cluster_session))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct List {
+    /// Most sessions, 1,000 by default.
+    #[param(minimum = 1, maximum = 10_000)]
+    limit: Option<usize>,
+    /// The `next` of the page before.
+    page: Option<u64>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct One {
+    /// The session's id in the cluster.
+    id: u64,
+}
+
+/// Sessions in the order of their ids.
+#[derive(Serialize, ToSchema)]
+struct ClusterSessionPage {
+    sessions: Vec<ClusterSession>,
+    /// Number of sessions on all pages.
+    total: usize,
+    /// The parameter `page` for the next page. `null` on the last one.
+    #[schema(required)]
+    next: Option<u64>,
+}
+
+/// An open session.
+#[derive(Serialize, ToSchema)]
+struct ClusterSession {
+    session: u64,
+    client: ClusterClient,
+    /// Time since it was opened. `null` if that is unknown.
+    #[schema(required)]
+    age_ms: Option<u64>,
+    age_is_lower_bound: bool,
+    timeout_ms: u64,
+    /// Time since the leader last heard the client. `null` if it is not connected to the leader.
+    #[schema(required)]
+    silence_ms: Option<u64>,
+    /// Whether the cluster has given it up. It keeps its grants until its timeout has passed.
+    ending: bool,
+    commands: u64,
+    /// Commands and queries, over the last 5 to 10 seconds.
+    requests_per_second: f64,
+    /// Whether this gateway has answered the request through this session.
+    own: bool,
+}
+
+impl ClusterSession {
+    fn new(summary: SessionSummary, own: SessionId) -> Self {
+        ClusterSession {
+            session: summary.client.session.0,
+            own: summary.client.session == own,
+            client: summary.client.into(),
+            age_ms: elapsed_ms(summary.age),
+            age_is_lower_bound: summary.age.is_lower_bound,
+            timeout_ms: millis(summary.timeout),
+            silence_ms: summary.silence.map(millis),
+            ending: summary.is_ending,
+            commands: summary.commands,
+            requests_per_second: (summary.requests_per_second * 100.0).round() / 100.0,
+        }
+    }
+}
+
+/// A session, with what it holds, waits for and watches.
+#[derive(Serialize, ToSchema)]
+struct ClusterSessionDetails {
+    summary: ClusterSession,
+    participants: Vec<ClusterParticipant>,
+}
+
+/// A session whose end has begun.
+#[derive(Serialize, ToSchema)]
+struct ClusterSessionEnding {
+    client: ClusterClient,
+    /// Time for which the session keeps its grants. After a change of leader, it begins again.
+    timeout_ms: u64,
+}
+
+/// Returns the open sessions. Without the right `manage` at `/`, only those of the caller's name.
+#[utoipa::path(get, path = "/v1/cluster/sessions", tag = "cluster", params(List), responses(
+    (status = 200, description = "The page", body = ClusterSessionPage),
+))]
+async fn list_cluster_sessions(
+    caller: Caller,
+    Params(list): Params<List>,
+) -> Result<Json<ClusterSessionPage>> {
+    let rows = page_rows(list.limit)?;
+    let client = caller.client().await?;
+    let own = client.atomix.session().await?.id();
+    let all = client.atomix.sessions().await?;
+    let total = all.len();
+    let mut rest = all.into_iter().skip_while(|summary| Some(summary.client.session.0) < list.page);
+    let sessions = rest.by_ref().take(rows).map(|summary| ClusterSession::new(summary, own)).collect();
+    let next = rest.next().map(|summary| summary.client.session.0);
+    Ok(Json(ClusterSessionPage { sessions, total, next }))
+}
+
+/// Returns one session, with what it holds, waits for and watches.
+#[utoipa::path(get, path = "/v1/cluster/session", tag = "cluster", params(One), responses(
+    (status = 200, description = "The session", body = ClusterSessionDetails),
+    (status = 404, description = "It has ended, or the caller may not see it"),
+))]
+async fn get_cluster_session(
+    caller: Caller,
+    Params(One { id }): Params<One>,
+) -> Result<Json<ClusterSessionDetails>> {
+    let client = caller.client().await?;
+    let own = client.atomix.session().await?.id();
+    let details = client.atomix.session_details(SessionId(id)).await?.ok_or_else(|| {
+        let causes = "has ended, or it has another name and the caller lacks the right `manage` at /";
+        Problem::new(Code::NotFound, format!("session {id} {causes}"))
+    })?;
+    let participants = details.participants.into_iter().map(Into::into).collect();
+    Ok(Json(ClusterSessionDetails { summary: ClusterSession::new(details.summary, own), participants }))
+}
+
+/// Ends the session of another client. It needs the right `manage` at `/`, and is harmless to repeat.
+#[utoipa::path(delete, path = "/v1/cluster/session", tag = "cluster", params(One), responses(
+    (status = 202, description = "The session ends when its timeout has passed", body = ClusterSessionEnding),
+    (status = 404, description = "The session is not open"),
+    (status = 409, description = "The gateway answers the caller through this session"),
+))]
+async fn end_cluster_session(
+    caller: Caller,
+    Params(One { id }): Params<One>,
+) -> Result<(StatusCode, Json<ClusterSessionEnding>)> {
+    let ending = caller.client().await?.atomix.end_session(SessionId(id)).await?;
+    let ending = ending.ok_or_else(|| Problem::new(Code::NotFound, format!("session {id} is not open")))?;
+    let client = ending.client().clone().into();
+    Ok((StatusCode::ACCEPTED, Json(ClusterSessionEnding { client, timeout_ms: millis(ending.timeout()) })))
+}
