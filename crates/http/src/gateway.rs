@@ -24,6 +24,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) hosts: Hosts,
     pub(crate) callers: Callers,
+    pub(crate) sessions: holding::Sessions,
     pub(crate) events: Arc<Budget>,
     /// Room for bodies that arrive, in bytes.
     pub(crate) arriving: Semaphore,
@@ -127,6 +128,7 @@ impl GatewayBuilder {
             reception,
             hosts,
             callers: Callers::default(),
+            sessions: holding::Sessions::new(&limits),
             events: Arc::new(Budget::new(&limits)),
             arriving: Semaphore::new(limits.arriving_bytes.min(Semaphore::MAX_PERMITS)),
             is_stopping: watch::Sender::new(false),

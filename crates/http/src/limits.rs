@@ -22,6 +22,16 @@ pub struct Limits {
     pub operation_time: Duration,
     /// Most callers with different tokens or certificates: 1,024. Each has a session in the cluster.
     pub callers: usize,
+    /// Most sessions of callers: 1,024. Each has a connection and a session in the cluster.
+    pub sessions: usize,
+    /// Most grants that one session holds or waits for: 1,024.
+    pub session_grants: usize,
+    /// Shortest time to live of a session: 500 ms.
+    pub shortest_ttl: Duration,
+    /// Longest time to live of a session: 1 h.
+    pub longest_ttl: Duration,
+    /// Longest time for which one request waits for a grant: 30 s.
+    pub wait_time: Duration,
     /// Most open streams of events: 8,192.
     pub streams: usize,
     /// Most bytes of events that all streams keep for slow readers: 32 MiB. The newest event of each
@@ -37,6 +47,11 @@ impl Default for Limits {
             body_time: Duration::from_secs(30),
             operation_time: Duration::from_secs(10),
             callers: 1_024,
+            sessions: 1_024,
+            session_grants: 1_024,
+            shortest_ttl: Duration::from_millis(500),
+            longest_ttl: Duration::from_secs(3_600),
+            wait_time: Duration::from_secs(30),
             streams: 8_192,
             event_bytes: 32 << 20,
         }

@@ -36,6 +36,10 @@ pub(crate) enum Code {
     Fenced,
     Deleted,
     Unreadable,
+    Held,
+    Lost,
+    SessionEnded,
+    SessionElsewhere,
     ConditionFailed,
     TooLarge,
     UnknownHost,
@@ -60,6 +64,9 @@ impl Code {
             Code::Refused | Code::WrongKind | Code::Fenced | Code::Deleted | Code::Unreadable => {
                 StatusCode::CONFLICT
             }
+            Code::Held | Code::Lost => StatusCode::CONFLICT,
+            Code::SessionEnded => StatusCode::GONE,
+            Code::SessionElsewhere => StatusCode::MISDIRECTED_REQUEST,
             Code::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Code::UnknownHost => StatusCode::MISDIRECTED_REQUEST,

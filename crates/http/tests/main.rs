@@ -3,6 +3,7 @@
 
 mod data;
 mod events;
+mod holding;
 mod operators;
 mod origins;
 mod queues;

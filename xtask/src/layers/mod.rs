@@ -79,7 +79,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
     ("atomix", AllBut("cli http sim storage-redb testkit tests xtask"), Full(DRIVER)),
-    ("http", Only("atomix transport"), Full(HTTP)),
+    ("http", Only("atomix protocol transport"), Full(HTTP)),
     ("cli", Only("atomix http"), Any),
     ("testkit", AllBut("atomix cli http sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),

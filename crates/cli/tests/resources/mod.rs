@@ -6,6 +6,7 @@ mod group;
 mod holders;
 mod lock;
 mod management;
+mod python;
 mod revocation;
 mod shard_members;
 mod shards;

@@ -48,7 +48,7 @@ impl<H: ResourceHandle<State: Resource<Configuration: Default + Sync>> + Clone +
 }
 
 impl Client {
-    pub(super) fn new(atomix: Atomix) -> Self {
+    pub(crate) fn new(atomix: Atomix) -> Self {
         Client { states: atomix.states(), atomix, kept: Mutex::default() }
     }
 
@@ -161,7 +161,7 @@ impl Client {
         self.kept.lock().remove(&(TypeId::of::<T>(), name.into()));
     }
 
-    pub(super) fn close_idle(&self) {
+    pub(crate) fn close_idle(&self) {
         let now = Instant::now();
         self.kept.lock().retain(|_, kept| {
             if kept.is_in_use() {

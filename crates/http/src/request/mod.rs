@@ -17,7 +17,7 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-pub(crate) use self::conditions::{Condition, ConditionHeaders, Fence, FenceHeader, entity_tag};
+pub(crate) use self::conditions::{Condition, ConditionHeaders, Fence, FenceHeader, entity_tag, single};
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params};
 use self::room::Room;

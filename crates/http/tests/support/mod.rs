@@ -9,7 +9,7 @@ use atomix_http::{Gateway, GatewayBuilder};
 use axum::Router;
 use tokio::net::TcpListener;
 
-pub(crate) use self::client::Http;
+pub(crate) use self::client::{Http, Reply};
 
 /// A cluster, a Rust client, and a gateway.
 pub(crate) struct World {

@@ -1,0 +1,118 @@
+//! Leader elections.
+
+use atomix::DistributedLeaderElection as Election;
+use atomix::coordination::election::{LeaderWatch, LeaderWithData};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::FutureExt;
+use futures_util::stream::unfold;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::held::{Grant, Held, Kind};
+use super::locks::granted;
+use super::session::{Asked, Name, SessionHeader, Visit, Wish};
+use super::{Options, Release, Wait, release};
+use crate::callers::Caller;
+use crate::events::{self, Content, Event, Resume};
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, NoParams, Params};
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(get_leader, run_for_leader, resign)).routes(routes!(watch_leader))
+}
+
+/// A candidate.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Candidacy {
+    /// What other clients get with the leader, such as its address.
+    data: Option<Data>,
+}
+
+/// The leader of an election.
+#[derive(Serialize, ToSchema)]
+struct ElectedLeader {
+    /// The `number` of its session.
+    session: u64,
+    /// The epoch. A later leader has a greater one.
+    token: u64,
+    /// The data of its candidacy, or `null`.
+    data: Option<Data>,
+}
+
+impl ElectedLeader {
+    fn of(leader: &LeaderWithData) -> Result<Self> {
+        let data = leader.data().map_err(|error| Problem::new(Code::Unreadable, error))?;
+        Ok(ElectedLeader { session: leader.session().0, token: leader.epoch().into(), data: data.map(Data) })
+    }
+}
+
+async fn stand(election: Election, data: Option<&Data>) -> Result<Asked> {
+    let mut candidacy = match data {
+        Some(Data(data)) => election.on_election_with(data).await?,
+        None => election.on_election().await?,
+    };
+    // The reply to the candidacy has told the client whether it leads.
+    let leadership = candidacy.next().now_or_never().transpose()?;
+    let wait = async move { Ok(Held::Leadership(candidacy.next().await?)) };
+    Ok(Asked::or_wait(leadership.map(Held::Leadership), wait))
+}
+
+/// Makes the session a candidate, and waits until it leads. A repetition returns the same grant, or keeps the
+/// candidate's place.
+#[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Wait, SessionHeader),
+    request_body = Option<Candidacy>, responses(
+    (status = 200, description = "The session leads", body = Grant),
+    (status = 409, description = "Another client leads. After a wait, the candidacy stays for up to 2 s"),
+))]
+async fn run_for_leader(
+    visit: Visit,
+    At(path): At,
+    Params(Wait { wait_ms }): Params<Wait>,
+    Options(Candidacy { data }): Options<Candidacy>,
+) -> Result<Json<Grant>> {
+    let terms = data.as_ref().map(|data| data.0.to_string()).unwrap_or_default();
+    let (client, at) = (visit.client(), path.clone());
+    let ask = async move { client.create(&at, |election| stand(election, data.as_ref())).await };
+    let name = Name::new(Kind::Leadership, path.clone());
+    granted(visit.acquire(Wish { name, terms, wait_ms }, ask).await?, &path)
+}
+
+/// Resigns, or withdraws the candidacy.
+#[utoipa::path(delete, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Release, SessionHeader),
+    responses((status = 204, description = "The leadership or the candidacy has ended")))]
+async fn resign(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+    release(&visit, Kind::Leadership, path, params.grant).await
+}
+
+/// Returns the leader.
+#[utoipa::path(get, path = "/v1/elections/leader/{*path}", tag = "elections", params(At), responses(
+    (status = 200, description = "The leader", body = ElectedLeader),
+    (status = 404, description = "There is no leader"),
+))]
+async fn get_leader(caller: Caller, At(path): At, _: NoParams) -> Result<Json<ElectedLeader>> {
+    let get = |election: Election| async move { Ok(election.leader_with_data().await?) };
+    let leader = caller.client().await?.find(&path, get).await?.flatten();
+    let leader = leader.ok_or_else(|| Problem::new(Code::NotFound, format!("{path} has no leader")))?;
+    ElectedLeader::of(&leader).map(Json)
+}
+
+/// Streams the present leader and later ones, as the event `leader`. Its data is `null` while there is none.
+#[utoipa::path(get, path = "/v1/elections/events/{*path}", tag = "elections", params(At, Resume), responses(
+    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
+))]
+async fn watch_leader(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
+    let subscribe = async {
+        let election: Election = caller.client().await?.atomix.get(&path).await?;
+        Ok(unfold(election.watch_with_data().await?, |mut leaders: LeaderWatch| async move {
+            let leader = leaders.next().await.map_err(Problem::from);
+            let leader = leader.and_then(|leader| leader.as_ref().map(ElectedLeader::of).transpose());
+            Some((leader.and_then(|leader| Event::new("leader", &leader)), leaders))
+        }))
+    };
+    events::stream(caller.clone(), &format!("election {path}"), (Content::States, resume), subscribe).await
+}

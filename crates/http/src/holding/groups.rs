@@ -1,0 +1,132 @@
+//! Membership groups.
+
+use atomix::coordination::group::Status;
+use atomix::resource::encoding::Any;
+use atomix::{DistributedMembershipGroup, GroupMember, Members};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::stream::unfold;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::held::{Grant, Held, Kind};
+use super::session::{Asked, Name, SessionHeader, Visit, Wish};
+use super::{Options, Release, release};
+use crate::callers::Caller;
+use crate::events::{self, Content, Event, Resume};
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::{Data, Json};
+use crate::request::{At, NoParams, Params};
+
+type Group = DistributedMembershipGroup<Any>;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(list_group, join_group, leave_group)).routes(routes!(watch_group))
+}
+
+/// A new member.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Joining {
+    /// Makes the member persistent: after its session it is dead, until a session joins with this id again.
+    #[schema(min_length = 1, max_length = 256)]
+    id: Option<String>,
+    /// What other clients get with the member, such as its address.
+    data: Option<Data>,
+}
+
+/// The members of a group, in the order of their ids.
+#[derive(Default, Serialize, ToSchema)]
+struct GroupMembers {
+    members: Vec<ListedMember>,
+}
+
+/// A member of a group.
+#[derive(Serialize, ToSchema)]
+#[schema(as = GroupMember)]
+struct ListedMember {
+    id: String,
+    /// `false` for a persistent member whose session has ended.
+    is_alive: bool,
+    data: Data,
+}
+
+impl GroupMembers {
+    fn of(members: &[GroupMember<Any>]) -> Self {
+        let listed = |member: &GroupMember<Any>| ListedMember {
+            id: member.id().into(),
+            is_alive: member.status() == Status::Alive,
+            data: Data(member.data().unwrap_or_else(|error| Any::Text(format!("unreadable: {error}")))),
+        };
+        GroupMembers { members: members.iter().map(listed).collect() }
+    }
+}
+
+/// Joins the group. A repetition returns the same grant, and replaces the member's data.
+#[utoipa::path(put, path = "/v1/groups/members/{*path}", tag = "groups", params(At, SessionHeader),
+    request_body = Option<Joining>, responses(
+    (status = 200, description = "The session is a member", body = Grant),
+))]
+async fn join_group(
+    visit: Visit,
+    At(path): At,
+    _: NoParams,
+    Options(Joining { id, data }): Options<Joining>,
+) -> Result<Json<Grant>> {
+    let data = data.map_or(Any::Null, |data| data.0);
+    let wish =
+        Wish { name: Name::new(Kind::Membership, path.clone()), terms: format!("{id:?}"), wait_ms: None };
+    let (client, at, first_data) = (visit.client(), path.clone(), data.clone());
+    // The handle is not a kept one, because the membership lasts as long as the handle.
+    let ask = async move {
+        let group: Group = client.atomix.get(&at).await?;
+        let member = match id {
+            Some(id) => group.join_as(&id, &first_data).await?,
+            None => group.join_with(&first_data).await?,
+        };
+        Ok(Asked::Granted(Held::Membership(group, member.id().into())))
+    };
+    let is_repeated = visit.has_asked_for(&wish.name);
+    let grant = visit.acquire(wish, ask).await?;
+    let grant = grant.ok_or_else(|| Problem::new(Code::Lost, "the session has left the group meanwhile"))?;
+    if is_repeated {
+        let group: Group =
+            visit.client().atomix.get(&path).await.map_err(|error| Problem::from(error).of_read())?;
+        group.set_data(&data).await.map_err(|error| visit.explain(error.into()))?;
+    }
+    Ok(Json(grant))
+}
+
+/// Leaves the group.
+#[utoipa::path(delete, path = "/v1/groups/members/{*path}", tag = "groups", params(At, Release, SessionHeader),
+    responses((status = 204, description = "The membership has ended")))]
+async fn leave_group(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+    release(&visit, Kind::Membership, path, params.grant).await
+}
+
+/// Returns the members.
+#[utoipa::path(get, path = "/v1/groups/members/{*path}", tag = "groups", params(At), responses(
+    (status = 200, description = "The members", body = GroupMembers),
+))]
+async fn list_group(caller: Caller, At(path): At, _: NoParams) -> Result<Json<GroupMembers>> {
+    let list = |group: Group| async move { Ok(GroupMembers::of(&group.members().await?)) };
+    Ok(Json(caller.client().await?.find(&path, list).await?.unwrap_or_default()))
+}
+
+/// Streams all members, now and after each change, as the event `members`.
+#[utoipa::path(get, path = "/v1/groups/events/{*path}", tag = "groups", params(At, Resume), responses(
+    (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
+))]
+async fn watch_group(caller: Caller, At(path): At, _: NoParams, resume: Resume) -> Result<Response> {
+    let subscribe = async {
+        let group: Group = caller.client().await?.atomix.get(&path).await?;
+        Ok(unfold((group.view().await?, true), |(members, is_first): (Members<Any>, bool)| async move {
+            let changed = if is_first { Ok(()) } else { members.changed().await.map_err(Problem::from) };
+            let event = changed.and_then(|()| Event::new("members", &GroupMembers::of(&members.all())));
+            Some((event, (members, false)))
+        }))
+    };
+    events::stream(caller.clone(), &format!("group {path}"), (Content::States, resume), subscribe).await
+}

@@ -1,0 +1,253 @@
+//! What a session can hold, behind one interface.
+
+use std::time::Duration;
+
+use atomix::queue::{Failure, TakenTask};
+use atomix::resource::LocalTime;
+use atomix::resource::encoding::Any;
+use atomix::resource::limits::CLOCK_DRIFT;
+use atomix::{
+    DistributedMembershipGroup, Fencing, Leadership, LockGuard, Loss, Permit, ReadGuard, Session, Taken,
+};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::problem::Result;
+use crate::request::Fence;
+use crate::request::json::Data;
+
+/// The report of a grant's end, which is on its way. It resolves to whether the session still had the grant.
+pub(super) type Report = BoxFuture<'static, Result<bool>>;
+
+/// What a grant gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = GrantKind)]
+pub(super) enum Kind {
+    Lock,
+    Permits,
+    Leadership,
+    Membership,
+    Item,
+    Task,
+}
+
+impl Kind {
+    pub(super) fn is_taken(self) -> bool {
+        matches!(self, Kind::Item | Kind::Task)
+    }
+}
+
+/// Why a grant is lost. `revoked`: an operator has revoked it. `withdrawn`: the resource has taken it back, as
+/// at an eviction or a deletion. `lapsed`: the cluster has not confirmed the session in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = LossCause)]
+pub(super) enum Cause {
+    Revoked,
+    Withdrawn,
+    Lapsed,
+}
+
+/// Something that a session holds.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Grant {
+    /// Names the grant in its session.
+    pub(super) grant: u64,
+    pub(super) kind: Kind,
+    pub(super) path: String,
+    /// Milliseconds for which no other client gets it. Count them from the moment before you sent the request.
+    pub(super) valid_for_ms: u64,
+    /// The fencing token of an exclusive lock, a leadership or a task. A later holder has a greater one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<u64>,
+    /// The token as the header `Atomix-Fence` takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fence: Option<String>,
+    /// The id of a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<String>,
+    /// The id of a task. It is the same in all attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<u64>,
+    /// The key with which a task was submitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// The number of this attempt at an item or a task, from 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempt: Option<u32>,
+    /// Whether the task is dead if this attempt fails.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_last_attempt: Option<bool>,
+    /// The `Idempotency-Key` of the request that took an item or a task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) idempotency_key: Option<String>,
+    /// The item or the task. A renewal leaves it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) data: Option<Data>,
+}
+
+/// Returns a time that surely passes on one clock before `time` has passed on another.
+pub(super) fn despite_drift(time: Duration) -> Duration {
+    time.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT))
+}
+
+/// The times at which a queue may hand an item to another client, although the session goes on.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Deadlines {
+    pub(super) patience: Option<LocalTime>,
+    pub(super) limit: Option<LocalTime>,
+}
+
+impl Deadlines {
+    pub(super) fn first(self) -> Option<LocalTime> {
+        self.patience.into_iter().chain(self.limit).min()
+    }
+}
+
+/// A task that returns without a failed attempt when it is dropped. Its caller may never have seen it.
+pub(super) struct Claim(Option<Box<TakenTask<Any>>>);
+
+impl Claim {
+    pub(super) fn new(task: TakenTask<Any>) -> Self {
+        Claim(Some(Box::new(task)))
+    }
+
+    pub(super) fn task(&self) -> &TakenTask<Any> {
+        self.0.as_ref().expect("only `into_task` and `drop` take the task")
+    }
+
+    fn into_task(mut self) -> TakenTask<Any> {
+        *self.0.take().expect("only `into_task` and `drop` take the task")
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        drop(self.0.take().map(|task| task.give_back()));
+    }
+}
+
+/// A guard. Dropping it gives the grant back.
+pub(super) enum Held {
+    Lock(LockGuard),
+    Share(ReadGuard),
+    Permits(Permit),
+    Leadership(Leadership),
+    Membership(DistributedMembershipGroup<Any>, String),
+    Item(Box<Taken<Any>>, Deadlines),
+    Task(Claim, Deadlines),
+}
+
+/// How a caller ends a grant. For a grant that is not taken from a queue, all are the same.
+pub(super) enum Ending {
+    Release,
+    Done,
+    Fail(Failure),
+}
+
+impl Ending {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Ending::Release => "released",
+            Ending::Done => "done",
+            Ending::Fail(_) => "failed",
+        }
+    }
+}
+
+impl Held {
+    /// Returns why the grant is lost. Otherwise it lasts as long as the session's validity.
+    pub(super) fn loss(&self, session: &dyn Session) -> Option<Cause> {
+        let of_guard = |loss| match loss {
+            Loss::Revoked => Cause::Revoked,
+            Loss::Withdrawn => Cause::Withdrawn,
+            _ => Cause::Lapsed,
+        };
+        let is_lost = match self {
+            Held::Lock(guard) => return guard.loss().map(of_guard),
+            Held::Share(guard) => return guard.loss().map(of_guard),
+            Held::Permits(guard) => return guard.loss().map(of_guard),
+            Held::Leadership(guard) => return guard.loss().map(of_guard),
+            Held::Membership(group, _) => group.left().now_or_never().is_some(),
+            Held::Item(item, _) => item.valid_for().is_zero(),
+            Held::Task(claim, _) => claim.task().valid_for().is_zero(),
+        };
+        let has_lapsed = session.valid_until() <= session.now();
+        is_lost.then_some(if has_lapsed { Cause::Lapsed } else { Cause::Withdrawn })
+    }
+
+    pub(super) fn deadline(&self) -> Option<LocalTime> {
+        match self {
+            Held::Item(_, deadlines) | Held::Task(_, deadlines) => deadlines.first(),
+            _ => None,
+        }
+    }
+
+    /// Describes the grant, without validity and data.
+    pub(super) fn describe(&self, grant: u64, kind: Kind, path: &str) -> Grant {
+        let task = if let Held::Task(claim, _) = self { Some(claim.task().attempt()) } else { None };
+        let fence = match self {
+            Held::Lock(guard) => Some(guard.fencing_token()),
+            Held::Leadership(guard) => Some(guard.fencing_token()),
+            _ => task.map(Fencing::fencing_token),
+        };
+        Grant {
+            grant,
+            kind,
+            path: path.into(),
+            valid_for_ms: 0,
+            token: fence.map(|fence| fence.token.0),
+            fence: fence.map(|fence| Fence(fence).to_string()),
+            member: if let Held::Membership(_, id) = self { Some(id.clone()) } else { None },
+            task: task.map(|attempt| attempt.id().0),
+            key: task.and_then(|attempt| attempt.key()).map(Into::into),
+            attempt: match self {
+                Held::Item(item, _) => Some(item.attempts()),
+                _ => task.map(|attempt| attempt.number()),
+            },
+            is_last_attempt: task.map(|attempt| attempt.is_last()),
+            idempotency_key: None,
+            data: None,
+        }
+    }
+
+    pub(super) fn data(&self) -> Option<Data> {
+        match self {
+            Held::Item(item, _) => Some(Data(Any::clone(item))),
+            Held::Task(claim, _) => Some(Data(Any::clone(claim.task()))),
+            _ => None,
+        }
+    }
+
+    /// Immediately reports the end of the grant.
+    pub(super) fn end(self, ending: Ending) -> Report {
+        match (self, ending) {
+            (Held::Lock(guard), _) => guard.unlock().map(|result| Ok(result.map(|()| true)?)).boxed(),
+            (Held::Share(guard), _) => guard.unlock().map(|result| Ok(result.map(|()| true)?)).boxed(),
+            (Held::Permits(guard), _) => guard.release().map(|result| Ok(result.map(|()| true)?)).boxed(),
+            (Held::Leadership(guard), _) => guard.resign().map(|result| Ok(result.map(|()| true)?)).boxed(),
+            (Held::Membership(group, _), _) => group.leave().map(|result| Ok(result?)).boxed(),
+            (Held::Item(item, _), Ending::Done) => item.done().map(|result| Ok(result?)).boxed(),
+            (Held::Item(item, _), _) => item.fail().map(|result| Ok(result.map(|()| true)?)).boxed(),
+            (Held::Task(claim, _), ending) => {
+                let report = match ending {
+                    Ending::Release => claim.into_task().give_back().boxed(),
+                    Ending::Done => claim.into_task().done().boxed(),
+                    Ending::Fail(failure) => claim.into_task().fail(failure).boxed(),
+                };
+                report.map(|result| Ok(result?)).boxed()
+            }
+        }
+    }
+
+    /// Gives up the grant of a caller that has not ended it. That is a failed attempt, because the task may
+    /// have ended the caller's process.
+    pub(super) fn abandon(self) {
+        if let Held::Task(claim, _) = self {
+            drop(claim.into_task().fail(Failure::new("the session of the worker has ended")));
+        }
+    }
+}

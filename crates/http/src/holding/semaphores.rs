@@ -1,0 +1,78 @@
+//! Semaphores.
+
+use std::num::NonZeroU32;
+
+use atomix::{DistributedSemaphore, Sharing};
+use axum::http::StatusCode;
+use serde::Deserialize;
+use utoipa::IntoParams;
+use utoipa_axum::routes;
+
+use super::held::{Grant, Held, Kind};
+use super::locks::{Contention, granted};
+use super::session::{Asked, Name, SessionHeader, Visit, Wish};
+use super::{Release, release};
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::Result;
+use crate::request::json::Json;
+use crate::request::{At, NoParams, Params};
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(get_semaphore, acquire_permits, release_permits))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Acquire {
+    /// The permits of the semaphore in all. Without it, the semaphore must exist.
+    #[param(value_type = Option<u32>, minimum = 1, maximum = 4_294_967_295u32)]
+    permits: Option<NonZeroU32>,
+    /// The permits to take: 1 by default.
+    #[param(value_type = Option<u32>, minimum = 1, maximum = 4_294_967_295u32)]
+    count: Option<NonZeroU32>,
+    /// Longest wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    wait_ms: Option<u64>,
+}
+
+/// Takes permits. A repetition returns the same grant, or keeps the session's place in the queue.
+#[utoipa::path(put, path = "/v1/semaphores/holder/{*path}", tag = "semaphores", params(At, Acquire, SessionHeader),
+    responses(
+    (status = 200, description = "The session holds the permits", body = Grant),
+    (status = 409, description = "Other clients have the permits, or the semaphore has another number in all"),
+))]
+async fn acquire_permits(visit: Visit, At(path): At, Params(params): Params<Acquire>) -> Result<Json<Grant>> {
+    let count = params.count.map_or(1, NonZeroU32::get);
+    let permits = params.permits.map(NonZeroU32::get);
+    let (client, at) = (visit.client(), path.clone());
+    let ask = async move {
+        let semaphore: DistributedSemaphore = client.atomix.open(&at, &permits, Sharing::Shared).await?;
+        let held = semaphore.try_acquire(count).await?.map(Held::Permits);
+        Ok(Asked::or_wait(held, async move { Ok(Held::Permits(semaphore.acquire(count).await?)) }))
+    };
+    let name = Name::new(Kind::Permits, path.clone());
+    granted(
+        visit.acquire(Wish { name, terms: count.to_string(), wait_ms: params.wait_ms }, ask).await?,
+        &path,
+    )
+}
+
+/// Gives the permits back, or the place in their queue.
+#[utoipa::path(delete, path = "/v1/semaphores/holder/{*path}", tag = "semaphores",
+    params(At, Release, SessionHeader),
+    responses((status = 204, description = "The session does not have them any more")))]
+async fn release_permits(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+    release(&visit, Kind::Permits, path, params.grant).await
+}
+
+/// Returns the holders and the waiters.
+#[utoipa::path(get, path = "/v1/semaphores/holder/{*path}", tag = "semaphores", params(At), responses(
+    (status = 200, description = "Holders and waiters", body = Contention),
+))]
+async fn get_semaphore(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Contention>> {
+    let client = caller.client().await?;
+    let look =
+        |_: DistributedSemaphore| async { Ok(Contention::of(&client.atomix.participants_at(&path).await?)) };
+    Ok(Json(client.find(&path, look).await?.unwrap_or_default()))
+}

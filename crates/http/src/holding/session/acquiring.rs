@@ -1,0 +1,284 @@
+//! Requests for grants. One request in the cluster serves all repetitions of the caller's, so it keeps its
+//! place between two long polls.
+//!
+//! Each request runs in a task of its own. A task that asks for a lock gives back the guards that it has lost
+//! there, and the caller may still count on those.
+
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use atomix::resource::LocalTime;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use super::{Name, Session, State, Visit};
+use crate::holding::held::{Grant, Held};
+use crate::problem::{Code, Problem, Result};
+
+/// Longest time for which a request keeps its place without a poll. Other clients may wait that long for a
+/// caller that has gone.
+const LINGER: Duration = Duration::from_secs(2);
+/// Longest wait, as a multiple of the time to live. The wait counts towards the validity, and drift takes a
+/// tenth of both. So a grant arrives with at least half of the time to live.
+const WAIT_FACTOR: u32 = 4;
+
+/// What a caller asks for.
+pub(in crate::holding) struct Wish {
+    pub(in crate::holding) name: Name,
+    /// The parameters that a repetition must not change.
+    pub(in crate::holding) terms: String,
+    pub(in crate::holding) wait_ms: Option<u64>,
+}
+
+/// The cluster's first answer.
+pub(in crate::holding) enum Asked {
+    Granted(Held),
+    /// The future waits for the grant. It is polled only if the caller waits.
+    Busy(BoxFuture<'static, Result<Held>>),
+}
+
+impl Asked {
+    pub(in crate::holding) fn or_wait(
+        granted: Option<Held>,
+        wait: impl Future<Output = Result<Held>> + Send + 'static,
+    ) -> Self {
+        granted.map_or_else(|| Asked::Busy(Box::pin(wait)), Asked::Granted)
+    }
+}
+
+/// A request whose grant is not promised. Dropping it ends the request, or gives the grant back.
+pub(super) struct Request {
+    terms: String,
+    progress: Progress,
+    may_wait: bool,
+    polls: usize,
+    /// Time at which the request ends, unless a poll is in progress.
+    lingers_until: LocalTime,
+    /// Wakes the polls. It also tells this request from a later one with the same name.
+    changed: watch::Sender<()>,
+    task: AbortHandle,
+}
+
+enum Progress {
+    Asking,
+    Waiting,
+    /// `None` if another client has the grant, and the caller does not wait.
+    Decided(Result<Option<Held>>),
+}
+
+impl Request {
+    pub(super) fn unwanted_at(&self) -> Option<LocalTime> {
+        (self.polls == 0).then_some(self.lingers_until)
+    }
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Refers to one request.
+#[derive(Clone)]
+struct Ticket {
+    name: Name,
+    changes: watch::Receiver<()>,
+}
+
+impl Ticket {
+    fn request<'a>(&self, state: &'a mut State) -> Option<&'a mut Request> {
+        let request = state.requests.get_mut(&self.name)?;
+        request.changed.subscribe().same_channel(&self.changes).then_some(request)
+    }
+
+    /// Notes the progress of the request. Returns whether its caller waits.
+    fn report(&self, session: &Weak<Session>, progress: impl FnOnce(&Request) -> Progress) -> bool {
+        let Some(session) = session.upgrade() else { return false };
+        let mut state = session.state.lock();
+        let Some(request) = self.request(&mut state) else { return false };
+        request.progress = progress(request);
+        request.changed.send_replace(());
+        request.may_wait
+    }
+
+    async fn run(self, session: Weak<Session>, ask: impl Future<Output = Result<Asked>>) {
+        let decided = match ask.await {
+            Ok(Asked::Granted(held)) => Ok(Some(held)),
+            Ok(Asked::Busy(wait)) => {
+                let busy = |request: &Request| {
+                    if request.may_wait { Progress::Waiting } else { Progress::Decided(Ok(None)) }
+                };
+                if !self.report(&session, busy) {
+                    return;
+                }
+                wait.await.map(Some)
+            }
+            Err(problem) => Err(problem),
+        };
+        self.report(&session, |_| Progress::Decided(decided));
+    }
+}
+
+/// One HTTP request that waits for a [`Request`].
+struct Poll<'a> {
+    visit: &'a Visit,
+    ticket: Ticket,
+}
+
+impl Drop for Poll<'_> {
+    fn drop(&mut self) {
+        let session = &self.visit.session;
+        let mut state = session.state.lock();
+        let Some(request) = self.ticket.request(&mut state) else { return };
+        request.polls -= 1;
+        request.lingers_until = session.cluster.now() + LINGER.min(session.ttl);
+        // A take that lingered would keep an item from the workers that do wait.
+        let may_linger = !self.ticket.name.kind.is_taken() && !*self.visit.shared.is_stopping.borrow();
+        if request.polls == 0 && !may_linger {
+            state.requests.remove(&self.ticket.name);
+        }
+    }
+}
+
+impl Poll<'_> {
+    /// Returns `false` if the request still waits at the time `until`.
+    async fn decided(&mut self, until: LocalTime) -> Result<bool> {
+        let Visit { session, shared, .. } = self.visit;
+        let mut is_stopping = shared.is_stopping.subscribe();
+        loop {
+            self.ticket.changes.mark_unchanged();
+            let is_waiting =
+                match self.ticket.request(&mut *session.open_state()?).map(|request| &request.progress) {
+                    Some(Progress::Asking) => false,
+                    Some(Progress::Waiting) => true,
+                    Some(Progress::Decided(_)) | None => return Ok(true),
+                };
+            // A short wait must not hide that the grant is free.
+            let give_up = if is_waiting { until } else { until + shared.limits.operation_time };
+            tokio::select! {
+                biased;
+                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return Err(Problem::stopping()),
+                _ = self.ticket.changes.changed() => {}
+                () = session.cluster.sleep_until(give_up) => {
+                    let silence = Problem::new(Code::Unavailable, "the cluster has not answered in time: try again");
+                    return if is_waiting { Ok(false) } else { Err(silence) };
+                }
+            }
+        }
+    }
+}
+
+impl Visit {
+    /// Returns the grant with the wished name, and runs `ask` if the session neither has it nor waits for it.
+    /// `None` if there was no grant in time.
+    pub(in crate::holding) async fn acquire(
+        &self,
+        wish: Wish,
+        ask: impl Future<Output = Result<Asked>> + Send + 'static,
+    ) -> Result<Option<Grant>> {
+        let longest = self.shared.limits.wait_time.min(self.session.ttl.saturating_mul(WAIT_FACTOR));
+        let wait = Duration::from_millis(wish.wait_ms.unwrap_or(0)).min(longest);
+        let mut poll = self.join(&wish, !wait.is_zero(), ask)?;
+        if let Some(poll) = &mut poll
+            && !poll.decided(self.arrived + wait).await?
+        {
+            return Ok(None);
+        }
+        self.confirmed(self.session.ttl / 4).await?;
+        let outcome = self.collect(&wish, poll.as_ref().map(|poll| &poll.ticket));
+        // After any error the client gives a grant back, so the caller has got nothing.
+        outcome.map_err(|problem| self.explain(problem.of_read()))
+    }
+
+    /// Returns the poll of a new or an earlier request. `None` if the session has the grant.
+    fn join(
+        &self,
+        Wish { name, terms, .. }: &Wish,
+        may_wait: bool,
+        ask: impl Future<Output = Result<Asked>> + Send + 'static,
+    ) -> Result<Option<Poll<'_>>> {
+        let session = &self.session;
+        let mut state = session.open_state()?;
+        state.grants.sweep(&*session.cluster, session.ttl);
+        let check = |earlier: &str| {
+            let detail =
+                format!("this session has asked for {} with other parameters: release that", name.path);
+            if earlier == terms { Ok(()) } else { Err(Problem::new(Code::Refused, detail)) }
+        };
+        if let Some((_, earlier)) = state.grants.find(name) {
+            return check(earlier).map(|()| None);
+        }
+        state.grants.check_unused(name)?;
+        // The failure was meant for a poll that has ended.
+        if let Some(Request { polls: 0, progress: Progress::Decided(Err(_) | Ok(None)), .. }) =
+            state.requests.get(name)
+        {
+            state.requests.remove(name);
+        }
+        let most = self.shared.limits.session_grants;
+        let is_full = state.requests.len() + state.grants.len() >= most;
+        let request = match state.requests.entry(name.clone()) {
+            Entry::Occupied(request) => request.into_mut(),
+            Entry::Vacant(_) if is_full => {
+                let detail = format!("a session may hold and await {most} grants: release one");
+                return Err(Problem::new(Code::Limit, detail));
+            }
+            Entry::Vacant(place) => {
+                let (changed, changes) = watch::channel(());
+                let ticket = Ticket { name: name.clone(), changes };
+                place.insert(Request {
+                    terms: terms.clone(),
+                    progress: Progress::Asking,
+                    may_wait,
+                    polls: 0,
+                    lingers_until: LocalTime::ZERO,
+                    changed,
+                    task: tokio::spawn(ticket.run(Arc::downgrade(session), ask)).abort_handle(),
+                })
+            }
+        };
+        check(&request.terms)?;
+        request.may_wait |= may_wait;
+        request.polls += 1;
+        Ok(Some(Poll {
+            visit: self,
+            ticket: Ticket { name: name.clone(), changes: request.changed.subscribe() },
+        }))
+    }
+
+    /// Promises the grant of a decided request, or the grant that another poll has collected.
+    fn collect(&self, Wish { name, terms, .. }: &Wish, ticket: Option<&Ticket>) -> Result<Option<Grant>> {
+        let mut state = self.session.open_state()?;
+        if let Some(request) = ticket.and_then(|ticket| ticket.request(&mut state)) {
+            if let Progress::Decided(Err(problem)) = &request.progress {
+                return Err(problem.clone());
+            }
+            let progress = std::mem::replace(&mut request.progress, Progress::Asking);
+            state.requests.remove(name);
+            if let Progress::Decided(Ok(Some(held))) = progress {
+                state.grants.add(name.clone(), terms.clone(), held);
+            }
+        }
+        let found = state.grants.find(name).filter(|(_, found)| found == terms).map(|(number, _)| number);
+        found.map(|number| self.promise(&mut state.grants, number)).transpose()
+    }
+
+    /// Returns whether the session has a grant with this name, or waits for one.
+    pub(in crate::holding) fn has_asked_for(&self, name: &Name) -> bool {
+        let state = self.session.state.lock();
+        state.grants.find(name).is_some() || state.requests.contains_key(name)
+    }
+
+    /// Ends a request that waits. It never ends a grant: a late repetition could hit a later one.
+    pub(in crate::holding) fn withdraw(&self, name: &Name) -> Result<()> {
+        let mut state = self.session.open_state()?;
+        if let Some((number, _)) = state.grants.find(name) {
+            let detail = format!("this session holds {}: to give it back, add `?grant={number}`", name.path);
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        state.requests.remove(name);
+        Ok(())
+    }
+}

@@ -1,0 +1,311 @@
+//! The grants that a caller has been given, and the promises about them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use atomix::resource::LocalTime;
+use serde::Serialize;
+use tokio::sync::watch;
+use utoipa::ToSchema;
+
+use super::{Name, Visit};
+use crate::holding::held::{Cause, Ending, Grant, Held, Kind, Report, despite_drift};
+use crate::holding::milliseconds;
+use crate::problem::{Code, Problem, Result};
+
+/// Number of ended takes for which a session recognises a repeated request.
+const REMEMBERED: usize = 1_024;
+
+/// The answer to a renewal.
+#[derive(Serialize, ToSchema)]
+pub(in crate::holding) struct Renewal {
+    /// Milliseconds for which the session stays. Count them from the moment before you sent the request.
+    pub(in crate::holding) valid_for_ms: u64,
+    /// All that the session holds. A grant that is missing here has not been renewed.
+    grants: Vec<Grant>,
+    /// Grants that were lost lately. Stop using each, and release it, so that the next holder need not wait.
+    lost: Vec<LostGrant>,
+}
+
+/// A grant that is renewed no more.
+#[derive(Serialize, ToSchema)]
+pub(in crate::holding) struct LostGrant {
+    grant: u64,
+    kind: Kind,
+    path: String,
+    cause: Cause,
+}
+
+#[derive(Default)]
+pub(super) struct Grants {
+    last_number: u64,
+    by_number: BTreeMap<u64, Entry>,
+    ended: VecDeque<EndedTake>,
+    hasher: RandomState,
+}
+
+struct Entry {
+    name: Name,
+    terms: String,
+    /// `None` after a lost grant was given back.
+    held: Option<Held>,
+    /// On the gateway's clock, the caller's validity ends at the latest then.
+    promised_until: LocalTime,
+    /// The cause of the loss, and the time at which the gateway noticed it.
+    loss: Option<(Cause, LocalTime)>,
+}
+
+struct EndedTake {
+    number: u64,
+    /// Hashes of the name, and of kind and path. The texts could take megabytes.
+    name: u64,
+    place: u64,
+    /// How the caller has ended it, and the cluster's answer. `None` if it was lost.
+    report: Option<(&'static str, Reported)>,
+}
+
+/// The cluster's answer to a report. All repetitions of the caller's request get the same one.
+#[derive(Clone)]
+struct Reported(watch::Receiver<Option<Result<bool>>>);
+
+impl Reported {
+    /// The report goes on if the caller disconnects.
+    fn follow(report: Report) -> Self {
+        let (sender, receiver) = watch::channel(None);
+        tokio::spawn(async move { sender.send_replace(Some(report.await)) });
+        Reported(receiver)
+    }
+
+    async fn answer(mut self) -> Result<bool> {
+        let answer = self.0.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
+        answer.unwrap_or_else(|| Err(Problem::new(Code::OutcomeUnknown, "this server is stopping")))
+    }
+}
+
+fn lost(number: u64) -> Problem {
+    Problem::new(Code::Lost, format!("grant {number} is lost: another client may have got it"))
+}
+
+impl Grants {
+    pub(super) fn has_guards(&self) -> bool {
+        self.by_number.values().any(|entry| entry.held.is_some())
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_number.values().filter(|entry| entry.held.is_some()).count()
+    }
+
+    /// Returns the number and the terms of the grant with this name, unless it is lost.
+    pub(super) fn find(&self, name: &Name) -> Option<(u64, &str)> {
+        let found = self.by_number.iter().find(|(_, entry)| entry.loss.is_none() && entry.name == *name);
+        found.map(|(number, entry)| (*number, &*entry.terms))
+    }
+
+    /// Refuses the key of a take that has ended. A late repetition would take a task that no caller expects.
+    pub(super) fn check_unused(&self, name: &Name) -> Result<()> {
+        let hash = self.hasher.hash_one(name);
+        let is_used = || {
+            self.ended.iter().any(|ended| ended.name == hash)
+                || self.by_number.values().any(|entry| entry.name == *name)
+        };
+        if name.key.is_some() && is_used() {
+            let detail = "the take with this `Idempotency-Key` has ended: send a new key for the next one";
+            return Err(Problem::new(Code::Refused, detail));
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, name: Name, terms: String, held: Held) -> u64 {
+        self.last_number += 1;
+        let entry = Entry { name, terms, held: Some(held), promised_until: LocalTime::ZERO, loss: None };
+        self.by_number.insert(self.last_number, entry);
+        self.last_number
+    }
+
+    /// Notes losses, and gives lost grants back whose promises have passed. Returns when the next one is due.
+    pub(super) fn sweep(&mut self, cluster: &dyn atomix::Session, ttl: Duration) -> Option<LocalTime> {
+        let now = cluster.now();
+        let mut forgotten = Vec::new();
+        for (number, entry) in &mut self.by_number {
+            entry.note_loss(cluster);
+            let Some((_, noticed)) = entry.loss.filter(|_| entry.promised_until <= now) else { continue };
+            if let Some(held) = entry.held.take() {
+                held.abandon();
+            }
+            // A caller that renews in time hears of the loss more than once.
+            if noticed + ttl + ttl <= now {
+                forgotten.push(*number);
+            }
+        }
+        for number in forgotten {
+            self.remove(number, None);
+        }
+        self.by_number.values().map(|entry| entry.promised_until).filter(|time| now < *time).min()
+    }
+
+    pub(super) fn abandon_all(&mut self) {
+        self.by_number.values_mut().filter_map(|entry| entry.held.take()).for_each(Held::abandon);
+    }
+
+    fn remove(&mut self, number: u64, report: Option<(&'static str, Reported)>) {
+        let Some(Entry { name, .. }) = self.by_number.remove(&number) else { return };
+        if name.kind.is_taken() {
+            if self.ended.len() == REMEMBERED {
+                self.ended.pop_front();
+            }
+            let place = self.hasher.hash_one((name.kind, &*name.path));
+            self.ended.push_back(EndedTake { number, name: self.hasher.hash_one(&name), place, report });
+        }
+    }
+
+    fn entry(&mut self, kind: Kind, path: &str, number: u64) -> Result<Option<&mut Entry>> {
+        let place = self.hasher.hash_one((kind, path));
+        let is_elsewhere = self.ended.iter().any(|ended| ended.number == number && ended.place != place);
+        let is_known = (1..=self.last_number).contains(&number) && !is_elsewhere;
+        match self.by_number.get_mut(&number) {
+            Some(entry) if entry.name.kind == kind && entry.name.path == path => Ok(Some(entry)),
+            None if is_known => Ok(None),
+            _ => Err(Problem::new(
+                Code::NotFound,
+                format!("this session got no such grant {number} at {path}"),
+            )),
+        }
+    }
+
+    /// Reports the end of a grant, or returns the report of an earlier request. `None` if the grant is gone.
+    fn end(&mut self, kind: Kind, path: &str, number: u64, ending: Ending) -> Result<Option<Reported>> {
+        let how = ending.name();
+        let Some(entry) = self.entry(kind, path, number)? else {
+            let earlier = self.ended.iter().find(|ended| ended.number == number);
+            return match earlier.and_then(|ended| ended.report.clone()) {
+                Some((earlier, _)) if earlier != how => Err(Problem::new(
+                    Code::Refused,
+                    format!("grant {number} was reported as {earlier} before"),
+                )),
+                report => Ok(report.map(|(_, report)| report)),
+            };
+        };
+        // The session may have joined again, and leaving would end that membership.
+        let is_former_member = kind == Kind::Membership && entry.loss.is_some();
+        let held = entry.held.take().filter(|_| !is_former_member);
+        let report = held.map(|held| Reported::follow(held.end(ending)));
+        self.remove(number, report.clone().map(|report| (how, report)));
+        Ok(report)
+    }
+}
+
+impl Entry {
+    fn note_loss(&mut self, cluster: &dyn atomix::Session) {
+        if self.loss.is_none() {
+            self.loss =
+                self.held.as_ref().and_then(|held| held.loss(cluster)).map(|cause| (cause, cluster.now()));
+        }
+    }
+}
+
+impl Visit {
+    /// Returns the time until which the gateway may promise the session.
+    fn horizon(&self) -> LocalTime {
+        let cluster = &self.session.cluster;
+        cluster.valid_until().min(cluster.now() + self.session.ttl)
+    }
+
+    /// Converts a time of the gateway to a validity. The caller sent its request before it arrived, so the
+    /// validity ends before `until`, also if the caller's clock is slow.
+    fn validity(&self, until: LocalTime) -> u64 {
+        milliseconds(despite_drift(until.since(self.arrived)))
+    }
+
+    /// Promises a grant, unless it is lost.
+    fn promise_entry(&self, number: u64, entry: &mut Entry) -> Option<Grant> {
+        // A client revokes its validity before it asks to close. So in this order, either the line stops that
+        // request, or the promise is empty.
+        self.session.line.guard(true);
+        let horizon = self.horizon();
+        entry.note_loss(&*self.session.cluster);
+        let held = entry.held.as_ref().filter(|_| entry.loss.is_none())?;
+        let until = held.deadline().map_or(horizon, |deadline| deadline.min(horizon));
+        entry.promised_until = entry.promised_until.max(until);
+        let mut grant = held.describe(number, entry.name.kind, &entry.name.path);
+        grant.valid_for_ms = self.validity(until);
+        grant.idempotency_key.clone_from(&entry.name.key);
+        Some(grant)
+    }
+
+    /// Promises one grant. The answer has its data.
+    pub(super) fn promise(&self, grants: &mut Grants, number: u64) -> Result<Grant> {
+        let entry = grants.by_number.get_mut(&number).ok_or_else(|| lost(number))?;
+        let mut grant = self.promise_entry(number, entry).ok_or_else(|| lost(number))?;
+        grant.data = entry.held.as_ref().and_then(Held::data);
+        Ok(grant)
+    }
+
+    /// Promises the session and all its grants.
+    pub(in crate::holding) async fn renew(&self) -> Result<Renewal> {
+        // An early refusal leaves the caller the time to try again.
+        self.confirmed(self.session.ttl / 4).await?;
+        let mut state = self.session.open_state()?;
+        let mut renewal =
+            Renewal { valid_for_ms: self.validity(self.horizon()), grants: Vec::new(), lost: Vec::new() };
+        for (&grant, entry) in &mut state.grants.by_number {
+            renewal.grants.extend(self.promise_entry(grant, entry));
+            let Name { kind, path, .. } = &entry.name;
+            renewal.lost.extend(entry.loss.map(|(cause, _)| LostGrant {
+                grant,
+                kind: *kind,
+                path: path.clone(),
+                cause,
+            }));
+        }
+        Ok(renewal)
+    }
+
+    /// Gives a grant back. A grant that is gone already is no error.
+    pub(in crate::holding) async fn release(&self, kind: Kind, path: &str, number: u64) -> Result<()> {
+        let report = self.session.open_state()?.grants.end(kind, path, number, Ending::Release)?;
+        let Some(report) = report else { return Ok(()) };
+        match report.answer().await {
+            Err(problem) if problem.code != Code::Deleted => {
+                // The client sends a release again, so it is never certain that it has no effect.
+                let detail =
+                    format!("the grant is given back at the latest with the session: {}", problem.detail);
+                Err(Problem::new(Code::OutcomeUnknown, detail))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reports the result of an item or a task.
+    pub(in crate::holding) async fn finish(
+        &self,
+        kind: Kind,
+        path: &str,
+        number: u64,
+        ending: Ending,
+    ) -> Result<()> {
+        let report = self.session.open_state()?.grants.end(kind, path, number, ending)?;
+        let has_counted =
+            report.ok_or_else(|| lost(number))?.answer().await.map_err(|problem| self.explain(problem))?;
+        if has_counted { Ok(()) } else { Err(lost(number)) }
+    }
+
+    /// Lets the session keep a task beyond the patience of its queue.
+    pub(in crate::holding) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
+        let kept_until = self.session.cluster.now() + despite_drift(by);
+        let extending = match self.session.open_state()?.grants.entry(Kind::Task, path, number)? {
+            Some(Entry { held: Some(Held::Task(claim, _)), .. }) => claim.task().attempt().extend(by),
+            _ => return Err(lost(number)),
+        };
+        if !extending.await.map_err(|error| self.explain(error.into()))? {
+            return Err(lost(number));
+        }
+        let mut state = self.session.open_state()?;
+        if let Some(Entry { held: Some(Held::Task(_, deadlines)), .. }) =
+            state.grants.by_number.get_mut(&number)
+        {
+            deadlines.patience = deadlines.patience.map(|patience| patience.max(kept_until));
+        }
+        self.promise(&mut state.grants, number)
+    }
+}

@@ -1,0 +1,227 @@
+//! One session: its client in the cluster, and its life from the first request to its end.
+
+mod acquiring;
+mod grants;
+mod line;
+mod table;
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::SessionState;
+use atomix::resource::LocalTime;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use self::acquiring::Request;
+pub(super) use self::acquiring::{Asked, Wish};
+use self::grants::Grants;
+pub(super) use self::grants::Renewal;
+use self::line::Line;
+pub(super) use self::table::SessionHeader;
+pub(crate) use self::table::Sessions;
+use super::held::Kind;
+use crate::callers::{Caller, Client};
+use crate::gateway::Shared;
+use crate::problem::{Code, Problem, Result};
+
+/// The session timeout in the cluster, as a multiple of the time to live. A client sends a keep-alive after a
+/// third of its timeout, and loses a tenth to drift. So its validity always covers a whole time to live.
+const TIMEOUT_FACTOR: u32 = 2;
+/// Longest time between two checks of a session.
+const UPKEEP: Duration = Duration::from_secs(1);
+/// Time between two checks of a validity that is missing. No event announces its return.
+const VALIDITY_POLL: Duration = Duration::from_millis(10);
+
+/// What makes two requests of a session the same.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Name {
+    pub(super) kind: Kind,
+    pub(super) path: String,
+    /// The idempotency key of a take.
+    pub(super) key: Option<String>,
+}
+
+impl Name {
+    pub(super) fn new(kind: Kind, path: String) -> Self {
+        Name { kind, path, key: None }
+    }
+}
+
+struct Session {
+    identity: String,
+    ttl: Duration,
+    line: Line,
+    client: Arc<Client>,
+    /// The session in the cluster. Its clock counts suspension.
+    cluster: Arc<dyn atomix::Session>,
+    state: Mutex<State>,
+    /// Wakes [`Session::keep`] when a deadline has changed.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// Invariant: while there is no visit, no promise ends later.
+    alive_until: LocalTime,
+    /// Requests in progress. The session does not expire under them.
+    visits: usize,
+    has_ended: bool,
+    /// Requests whose grants the caller has not been given.
+    requests: HashMap<Name, Request>,
+    grants: Grants,
+}
+
+fn ended(cause: impl Display) -> Problem {
+    Problem::new(Code::SessionEnded, format!("{cause}; stop using its grants, and open a new session"))
+}
+
+impl Session {
+    async fn connect(caller: &Caller, ttl: Duration, label: &str) -> Result<Self> {
+        let line = Line::new(caller.transport());
+        let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
+        let separator = if label.is_empty() { "" } else { ": " };
+        let builder = caller.builder()?.transport(Arc::new(line.clone()));
+        let builder = builder.session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR));
+        let builder = builder.label(format!("HTTP{from}{separator}{label}"));
+        let atomix = builder.connect(caller.shared.reception.servers()).await?;
+        Ok(Session {
+            identity: caller.identity(),
+            ttl,
+            line,
+            cluster: atomix.session().await?,
+            client: Arc::new(Client::new(atomix)),
+            state: Mutex::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Returns the state of a session that has not ended.
+    fn open_state(&self) -> Result<MutexGuard<'_, State>> {
+        let state = self.state.lock();
+        if state.has_ended {
+            return Err(ended("the session was closed, or not renewed in time"));
+        }
+        self.cluster.end().map_or(Ok(state), |end| Err(ended(end)))
+    }
+
+    /// Gives back what is no longer promised or wanted, until the session has ended. Then closes it.
+    async fn keep(&self) {
+        while let Some(next) = self.sweep() {
+            self.client.close_idle();
+            tokio::select! {
+                () = self.cluster.sleep_until(next) => {}
+                () = self.changed.notified() => {}
+            }
+        }
+        // After an error, the cluster has ended the session, or will do so at its timeout.
+        let _ = self.client.atomix.close().await;
+    }
+
+    /// Returns the time of the next sweep. `None` after the end.
+    fn sweep(&self) -> Option<LocalTime> {
+        let mut state = self.state.lock();
+        let now = self.cluster.now();
+        if state.visits == 0 && state.alive_until <= now {
+            state.grants.abandon_all();
+            self.end(&mut state);
+        }
+        if state.has_ended {
+            return None;
+        }
+        state.requests.retain(|_, request| request.unwanted_at().is_none_or(|time| now < time));
+        let next_loss = state.grants.sweep(&*self.cluster, self.ttl);
+        self.line.guard(state.grants.has_guards());
+        let unwanted = state.requests.values().filter_map(Request::unwanted_at);
+        let expiry = Some(state.alive_until).filter(|time| now < *time);
+        unwanted.chain(next_loss).chain(expiry).chain([now + UPKEEP]).min()
+    }
+
+    /// Gives everything back. Either the caller has asked for that, or all promises have passed.
+    fn end(&self, state: &mut State) {
+        state.has_ended = true;
+        state.requests.clear();
+        state.grants = Grants::default();
+        self.line.guard(false);
+        self.changed.notify_one();
+    }
+}
+
+impl Drop for Session {
+    /// The guards are dropped after this, so their releases reach no server.
+    fn drop(&mut self) {
+        self.line.cut_if_guarded();
+    }
+}
+
+/// One request in a session. The session lives during the request, and for its time to live afterwards.
+pub(super) struct Visit {
+    session: Arc<Session>,
+    shared: Arc<Shared>,
+    /// A moment after the caller has sent the request.
+    arrived: LocalTime,
+}
+
+impl Visit {
+    fn begin(session: Arc<Session>, shared: Arc<Shared>) -> Result<Self> {
+        session.open_state()?.visits += 1;
+        Ok(Visit { arrived: session.cluster.now(), session, shared })
+    }
+
+    /// Returns the session's client, which has the caller's rights.
+    pub(super) fn client(&self) -> Arc<Client> {
+        self.session.client.clone()
+    }
+
+    /// Returns the session's id in the cluster.
+    pub(super) fn cluster_session(&self) -> u64 {
+        self.session.cluster.id().0
+    }
+
+    /// Waits until the client is in contact with the leader, and has a validity. The leader breaks the contact
+    /// with a client that has lost its rights.
+    pub(super) async fn confirmed(&self, patience: Duration) -> Result<()> {
+        let cluster = &self.session.cluster;
+        let give_up = cluster.now() + patience.min(self.shared.limits.operation_time);
+        loop {
+            drop(self.session.open_state()?);
+            let now = cluster.now();
+            if cluster.state() == SessionState::Connected && now < cluster.valid_until() {
+                return Ok(());
+            }
+            if give_up <= now {
+                let detail =
+                    "no leader confirms the session: try again, and use grants only within their validity";
+                return Err(Problem::new(Code::Unavailable, detail));
+            }
+            cluster.sleep_until(now + VALIDITY_POLL).await;
+        }
+    }
+
+    /// Returns the end of the session in place of a problem that it has caused.
+    pub(super) fn explain(&self, problem: Problem) -> Problem {
+        let is_vague = matches!(problem.code, Code::Unavailable | Code::Refused);
+        self.session.open_state().err().filter(|_| is_vague).unwrap_or(problem)
+    }
+
+    /// Ends the session, and gives everything back.
+    pub(super) async fn close(&self) -> Result<()> {
+        self.session.end(&mut self.session.state.lock());
+        let closed = timeout(self.shared.limits.operation_time, self.session.client.atomix.close()).await;
+        let detail = "the cluster has not answered: it ends the session at the latest at its timeout";
+        closed.map(drop).map_err(|_| Problem::new(Code::OutcomeUnknown, detail))
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        let mut state = self.session.state.lock();
+        state.visits -= 1;
+        // Each promise was made before now, and for at most the time to live.
+        state.alive_until = self.session.cluster.now() + self.session.ttl;
+        self.session.changed.notify_one();
+    }
+}

@@ -1,0 +1,99 @@
+//! Opening, renewing and closing sessions.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::session::{Renewal, SessionHeader, Visit};
+use super::{Options, Sessions, milliseconds};
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::NoParams;
+use crate::request::json::Json;
+
+const DEFAULT_TTL: Duration = Duration::from_secs(10);
+const LABEL_CHARACTERS: usize = 128;
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(open_session)).routes(routes!(renew_session, close_session))
+}
+
+/// The settings of a new session.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SessionSettings {
+    /// Milliseconds without a request after which the session ends: 10,000 by default.
+    #[schema(minimum = 500, maximum = 3_600_000)]
+    ttl_ms: Option<u64>,
+    /// A text that operators see with the session.
+    #[schema(max_length = 128)]
+    label: Option<String>,
+}
+
+/// A new session.
+#[derive(Serialize, ToSchema)]
+struct OpenedSession {
+    /// The secret for the header `Atomix-Session`. It works only at this server, and with the same credentials.
+    session: String,
+    /// The number under which operators and other clients see the session.
+    number: u64,
+    ttl_ms: u64,
+    /// Milliseconds for which the session stays. Count them from the moment before you sent the request.
+    valid_for_ms: u64,
+}
+
+/// Opens a session.
+#[utoipa::path(post, path = "/v1/sessions", tag = "sessions", request_body = Option<SessionSettings>, responses(
+    (status = 201, description = "The session", body = OpenedSession),
+))]
+async fn open_session(
+    caller: Caller,
+    _: NoParams,
+    Options(settings): Options<SessionSettings>,
+) -> Result<(StatusCode, Json<OpenedSession>)> {
+    let limits = &caller.shared.limits;
+    let (shortest, longest, patience) = (limits.shortest_ttl, limits.longest_ttl, limits.operation_time);
+    let ttl = settings.ttl_ms.map_or(DEFAULT_TTL.min(longest).max(shortest), Duration::from_millis);
+    if !(shortest..=longest).contains(&ttl) {
+        let (shortest, longest) = (milliseconds(shortest), milliseconds(longest));
+        return Err(Problem::malformed(format!("`ttl_ms` is from {shortest} to {longest}")));
+    }
+    let label = settings.label.unwrap_or_default();
+    if label.chars().count() > LABEL_CHARACTERS {
+        return Err(Problem::malformed(format!("`label` has at most {LABEL_CHARACTERS} characters")));
+    }
+    let (session, visit) = Sessions::open(caller, ttl, &label).await?;
+    visit.confirmed(patience).await?;
+    let valid_for_ms = visit.renew().await?.valid_for_ms;
+    let opened =
+        OpenedSession { session, number: visit.cluster_session(), ttl_ms: milliseconds(ttl), valid_for_ms };
+    Ok((StatusCode::CREATED, Json(opened)))
+}
+
+/// Renews the session and its grants.
+#[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
+    (status = 200, description = "What the session holds, and for how long", body = Renewal),
+    (status = 410, description = "The session has ended"),
+    (status = 421, description = "The session is not of this server. Its grants stay until their validity ends"),
+))]
+async fn renew_session(visit: Visit, _: NoParams) -> Result<Json<Renewal>> {
+    visit.renew().await.map(Json)
+}
+
+/// Closes the session, and gives back all that it holds.
+#[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
+    (status = 204, description = "The session has ended"),
+    (status = 421, description = "The session is not of this server. Its grants stay until their validity ends"),
+))]
+async fn close_session(visit: Result<Visit>, _: NoParams) -> Result<StatusCode> {
+    match visit {
+        Ok(visit) => visit.close().await?,
+        Err(problem) if problem.code == Code::SessionEnded => {}
+        Err(problem) => return Err(problem),
+    }
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,244 @@
+//! Taking items and tasks, and reporting their results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::queue::Failure;
+use atomix::resource::LocalTime;
+use atomix::{QueueSettings, Session};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::held::{Claim, Deadlines, Ending, Grant, Held, Kind, despite_drift};
+use super::session::{Asked, Name, SessionHeader, Visit, Wish};
+use super::{Options, Wait};
+use crate::gateway::Routes;
+use crate::problem::{Problem, Result};
+use crate::queues::{Queue, TaskQueue};
+use crate::request::json::Json;
+use crate::request::{At, Params, single};
+
+const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const KEY_BYTES: usize = 255;
+/// Bounds of the time for which one request to a queue waits.
+const SHORTEST_ROUND: Duration = Duration::from_millis(100);
+const LONGEST_ROUND: Duration = Duration::from_secs(60);
+
+pub(super) fn routes() -> Routes {
+    let items =
+        Routes::new().routes(routes!(take_item)).routes(routes!(finish_item)).routes(routes!(fail_item));
+    let tasks =
+        Routes::new().routes(routes!(take_task)).routes(routes!(finish_task)).routes(routes!(fail_task));
+    items.merge(tasks.routes(routes!(release_task)).routes(routes!(extend_task)))
+}
+
+/// The name of a take.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+struct TakeKey {
+    /// A new text for each take of the session. A repetition with the same text gets the same grant.
+    #[param(rename = "Idempotency-Key", min_length = 1, max_length = 255)]
+    key: String,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let key = single(&parts.headers, &KEY)?.filter(|key| (1..=KEY_BYTES).contains(&key.len()));
+        let remedy =
+            "send a new `Idempotency-Key` of up to 255 bytes with each take, and the same one to repeat it";
+        key.map(|key| TakeKey { key: key.into() }).ok_or_else(|| Problem::malformed(remedy))
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct InHand {
+    /// The number `grant` that the take has returned.
+    grant: u64,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Extend {
+    /// The number `grant` that the take has returned.
+    grant: u64,
+    /// Milliseconds from now for which the patience of the queue does not end.
+    by_ms: u64,
+}
+
+/// Why a task is not done, and what follows.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TaskFailure {
+    /// The queue keeps the first 1,024 bytes.
+    error: Option<String>,
+    /// With `false`, the task is dead at once.
+    retry: Option<bool>,
+    /// Milliseconds until the next attempt, in place of the queue's backoff.
+    retry_after_ms: Option<u64>,
+}
+
+/// A queue, as one of its two handles.
+enum Source {
+    Items(Queue),
+    Tasks(TaskQueue),
+}
+
+impl Source {
+    async fn settings(&self) -> Result<QueueSettings> {
+        Ok(match self {
+            Source::Items(queue) => queue.inspect().await?.settings,
+            Source::Tasks(tasks) => tasks.inspect().await?.settings,
+        })
+    }
+
+    /// Makes one request. The queue does not tell when it has handed an item out, so its patience and its time
+    /// limit count from the request. A request waits for a quarter of them, so that most of both remains.
+    async fn take(&self, session: &dyn Session, may_wait: bool) -> Result<Option<Held>> {
+        let before = self.settings().await?;
+        let times = before.get_patience().into_iter().chain(before.get_time_limit());
+        let round = times.min().map_or(LONGEST_ROUND, |time| (time / 4).clamp(SHORTEST_ROUND, LONGEST_ROUND));
+        let wait = if may_wait { round } else { Duration::ZERO };
+        let asked = session.now();
+        let none = Deadlines::default();
+        let mut held = match self {
+            Source::Items(queue) => queue.take_for(wait).await?.map(|item| Held::Item(Box::new(item), none)),
+            Source::Tasks(tasks) => {
+                tasks.take_for(wait).await?.map(|task| Held::Task(Claim::new(task), none))
+            }
+        };
+        if let Some(Held::Item(_, deadlines) | Held::Task(_, deadlines)) = &mut held {
+            // An operator may have changed the settings during the wait.
+            let after = self.settings().await?;
+            let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
+                let shortest = time(&before).into_iter().chain(time(&after)).min()?;
+                Some(asked + despite_drift(shortest))
+            };
+            deadlines.patience = end(QueueSettings::get_patience);
+            deadlines.limit = end(QueueSettings::get_time_limit).filter(|_| matches!(self, Source::Tasks(_)));
+        }
+        Ok(held)
+    }
+
+    async fn ask(self, session: Arc<dyn Session>) -> Result<Asked> {
+        let held = self.take(&*session, false).await?;
+        Ok(Asked::or_wait(held, async move {
+            loop {
+                if let Some(held) = self.take(&*session, true).await? {
+                    return Ok(held);
+                }
+            }
+        }))
+    }
+}
+
+async fn take(visit: &Visit, name: Name, wait_ms: Option<u64>) -> Result<Response> {
+    let (client, kind, path) = (visit.client(), name.kind, name.path.clone());
+    let ask = async move {
+        let session = client.atomix.session().await?;
+        if kind == Kind::Task {
+            client.create(&path, |tasks| Source::Tasks(tasks).ask(session.clone())).await
+        } else {
+            client.create(&path, |queue| Source::Items(queue).ask(session.clone())).await
+        }
+    };
+    Ok(match visit.acquire(Wish { name, terms: String::new(), wait_ms }, ask).await? {
+        Some(grant) => Json(grant).into_response(),
+        None => StatusCode::NO_CONTENT.into_response(),
+    })
+}
+
+/// Takes the first item. The queue keeps it until it is done.
+#[utoipa::path(post, path = "/v1/queues/take/{*path}", tag = "queues", params(At, Wait, SessionHeader, TakeKey),
+    responses(
+    (status = 200, description = "The item", body = Grant),
+    (status = 204, description = "There was no item in time"),
+))]
+async fn take_item(visit: Visit, At(path): At, Params(wait): Params<Wait>, key: TakeKey) -> Result<Response> {
+    take(&visit, Name { kind: Kind::Item, path, key: Some(key.key) }, wait.wait_ms).await
+}
+
+/// Removes an item that the session has taken.
+#[utoipa::path(post, path = "/v1/queues/done/{*path}", tag = "queues", params(At, InHand, SessionHeader), responses(
+    (status = 204, description = "The item is removed"),
+    (status = 409, description = "The session has lost the item"),
+))]
+async fn finish_item(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
+    visit.finish(Kind::Item, &path, params.grant, Ending::Done).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Returns an item to its place, as a failed attempt.
+#[utoipa::path(post, path = "/v1/queues/fail/{*path}", tag = "queues", params(At, InHand, SessionHeader),
+    responses((status = 204, description = "The session does not have the item any more")))]
+async fn fail_item(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
+    visit.release(Kind::Item, &path, params.grant).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Takes the next task that is due.
+#[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks", params(At, Wait, SessionHeader, TakeKey),
+    responses(
+    (status = 200, description = "The task", body = Grant),
+    (status = 204, description = "No task was due in time"),
+))]
+async fn take_task(visit: Visit, At(path): At, Params(wait): Params<Wait>, key: TakeKey) -> Result<Response> {
+    take(&visit, Name { kind: Kind::Task, path, key: Some(key.key) }, wait.wait_ms).await
+}
+
+/// Removes a task that the session has done.
+#[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, InHand, SessionHeader), responses(
+    (status = 204, description = "The task is done"),
+    (status = 409, description = "The session has lost the task"),
+))]
+async fn finish_task(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
+    visit.finish(Kind::Task, &path, params.grant, Ending::Done).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Ends the attempt with an error.
+#[utoipa::path(post, path = "/v1/tasks/fail/{*path}", tag = "tasks", params(At, InHand, SessionHeader),
+    request_body = Option<TaskFailure>, responses(
+    (status = 204, description = "The task waits for its next attempt, or is dead"),
+    (status = 409, description = "The session has lost the task"),
+))]
+async fn fail_task(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<InHand>,
+    Options(report): Options<TaskFailure>,
+) -> Result<StatusCode> {
+    let error = Failure::new(report.error.as_deref().unwrap_or("the worker has reported a failure"));
+    let failure = match (report.retry, report.retry_after_ms) {
+        (Some(false), Some(_)) => return Err(Problem::malformed("`retry_after_ms` needs a retry")),
+        (Some(false), None) => Failure::permanent(error),
+        (_, Some(delay)) => Failure::retry_after(Duration::from_millis(delay), error),
+        (_, None) => error,
+    };
+    visit
+        .finish(Kind::Task, &path, params.grant, Ending::Fail(failure))
+        .await
+        .map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Returns a task to its place. The attempt does not count.
+#[utoipa::path(post, path = "/v1/tasks/release/{*path}", tag = "tasks", params(At, InHand, SessionHeader),
+    responses((status = 204, description = "The session does not have the task any more")))]
+async fn release_task(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
+    visit.release(Kind::Task, &path, params.grant).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Keeps a task beyond the patience of its queue, within the queue's time limit.
+#[utoipa::path(post, path = "/v1/tasks/extend/{*path}", tag = "tasks", params(At, Extend, SessionHeader), responses(
+    (status = 200, description = "The task, with its new validity", body = Grant),
+    (status = 409, description = "The session has lost the task"),
+))]
+async fn extend_task(visit: Visit, At(path): At, Params(params): Params<Extend>) -> Result<Json<Grant>> {
+    visit.extend(&path, params.grant, Duration::from_millis(params.by_ms)).await.map(Json)
+}

@@ -1,0 +1,142 @@
+//! Items and tasks in the hands of a session.
+
+use std::time::{Duration, Instant};
+
+use atomix::queue::Returned;
+use atomix::{DistributedQueue, DistributedTaskQueue, QueueSettings};
+use serde_json::{Value, json};
+
+use super::{CURRENT, LONG, SHORT, eventually, session, until, until_waiters, valid_until};
+use crate::support::{Http, Reply, World};
+
+type Tasks = DistributedTaskQueue<u32>;
+
+async fn take(worker: &Http, key: &str) -> Reply {
+    worker.with("idempotency-key", key).post("/v1/tasks/take/t?wait_ms=30000", "").await
+}
+
+async fn report(worker: &Http, verb: &str, grant: &Value, body: Value) -> Reply {
+    worker.post(&format!("/v1/tasks/{verb}/t?grant={}", grant["grant"]), body).await
+}
+
+#[tokio::test]
+async fn a_take_and_its_result_can_be_repeated() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default()).await.unwrap();
+    tasks.submit_all([1, 2, 3]).await.unwrap();
+    let worker = session(&http, LONG).await;
+    assert_eq!(worker.post("/v1/tasks/take/t", "").await.problem(), (400, "malformed"));
+    let first = take(&worker, "a").await.ok();
+    assert_eq!(json!([first["data"], first["attempt"]]), json!([1, 1]));
+    assert_eq!(take(&worker, "a").await.ok()["fence"], first["fence"]);
+    let second = take(&worker, "b").await.ok();
+    let renewal = worker.put(CURRENT, "").await.ok();
+    let in_hand = &renewal["grants"][1];
+    assert_eq!(json!([in_hand["task"], in_hand["idempotency_key"]]), json!([second["task"], "b"]));
+
+    let fenced = http.with("atomix-fence", first["fence"].as_str().unwrap());
+    fenced.put("/v1/maps/entry/m?key=k", 1).await.ok();
+    report(&worker, "done", &first, json!({})).await.ok();
+    report(&worker, "done", &first, json!({})).await.ok();
+    assert_eq!(report(&worker, "fail", &first, json!({})).await.problem(), (409, "refused"));
+    assert_eq!(take(&worker, "a").await.problem(), (409, "refused"));
+    assert_eq!(fenced.put("/v1/maps/entry/m?key=k", 2).await.problem(), (409, "fenced"));
+
+    report(&worker, "release", &second, json!({})).await.ok();
+    let again = take(&worker, "c").await.ok();
+    assert_eq!(json!([again["data"], again["attempt"]]), json!([2, 1]));
+    report(&worker, "fail", &again, json!({"error": "no such file", "retry": false})).await.ok();
+    assert_eq!(http.get("/v1/tasks/list/t?state=dead").await.ok()["tasks"][0]["error"], "no such file");
+    let third = take(&worker, "d").await.ok();
+    report(&worker, "fail", &third, json!({"retry_after_ms": 0})).await.ok();
+    assert_eq!(take(&worker, "e").await.ok()["attempt"], 2);
+}
+
+#[tokio::test]
+async fn a_poll_that_has_ended_takes_nothing() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default().attempts(1)).await.unwrap();
+    let worker = session(&http, LONG).await;
+    assert_eq!(worker.with("idempotency-key", "a").post("/v1/tasks/take/t?wait_ms=20", "").await.status, 204);
+    until_waiters(&atomix, "/t", 0).await;
+    tokio::select! {
+        reply = take(&worker, "a") => panic!("{reply:?}"),
+        () = until_waiters(&atomix, "/t", 1) => {}
+    }
+    until_waiters(&atomix, "/t", 0).await;
+    tasks.submit(&7).await.unwrap();
+    assert_eq!(eventually(tasks.take()).await.unwrap().attempt().number(), 1);
+}
+
+#[tokio::test]
+async fn a_poll_ends_with_its_queue_and_the_next_one_finds_the_new_queue() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let worker = session(&http, LONG).await;
+    let delete = async {
+        until_waiters(&atomix, "/t", 1).await;
+        atomix.delete_forced("/t").await.unwrap();
+    };
+    assert_eq!(tokio::join!(take(&worker, "a"), delete).0.problem(), (409, "deleted"));
+    http.post("/v1/tasks/submit/t", 7).await.ok();
+    assert_eq!(take(&worker, "a").await.ok()["data"], 7);
+}
+
+#[tokio::test]
+async fn l25_a_validity_ends_before_the_patience_and_a_late_result_does_not_count() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let settings = QueueSettings::default().patience(Duration::from_millis(400));
+    let tasks: Tasks =
+        atomix.task_queue("/t", settings.backoff(Duration::ZERO, Duration::ZERO)).await.unwrap();
+    tasks.submit(&7).await.unwrap();
+    let worker = session(&http, LONG).await;
+    let sent = Instant::now();
+    let late = take(&worker, "a").await.ok();
+    let renewed = Instant::now();
+    let renewal = worker.put(CURRENT, "").await.ok();
+    let next = eventually(tasks.take()).await.unwrap();
+    assert!(valid_until(sent, &late).max(valid_until(renewed, &renewal["grants"][0])) <= Instant::now());
+    assert_eq!(report(&worker, "done", &late, json!({})).await.problem(), (409, "lost"));
+    next.give_back().await.unwrap();
+
+    let grant = take(&worker, "b").await.ok();
+    let extend = format!("/v1/tasks/extend/t?grant={}&by_ms={}", grant["grant"], u64::MAX);
+    assert!(worker.post(&extend, "").await.ok()["valid_for_ms"].as_u64().unwrap() > LONG / 2);
+    assert!(tasks.take_for(Duration::from_millis(600)).await.unwrap().is_none());
+    report(&worker, "done", &grant, json!({})).await.ok();
+}
+
+#[tokio::test]
+async fn the_task_of_a_silent_worker_returns_after_its_validity_as_a_failed_attempt() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let settings = QueueSettings::default().backoff(Duration::ZERO, Duration::ZERO);
+    let tasks: Tasks = atomix.task_queue("/t", settings).await.unwrap();
+    tasks.submit(&7).await.unwrap();
+    let worker = session(&http, SHORT).await;
+    let sent = Instant::now();
+    let grant = take(&worker, "a").await.ok();
+    assert_eq!(eventually(tasks.take()).await.unwrap().attempt().number(), 2);
+    assert!(valid_until(sent, &grant) <= Instant::now());
+    until(async || (worker.put(CURRENT, "").await.status == 410).then_some(())).await;
+}
+
+#[tokio::test]
+async fn an_item_stays_in_its_queue_until_it_is_done() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let queue: DistributedQueue<u32> = atomix.queue("/q").await.unwrap();
+    let worker = session(&http, LONG).await;
+    let take =
+        async |key| worker.with("idempotency-key", key).post("/v1/queues/take/q?wait_ms=30000", "").await;
+    let push = async {
+        until_waiters(&atomix, "/q", 1).await;
+        queue.push(&7).await.unwrap();
+    };
+    let first = tokio::join!(take("a"), push).0.ok();
+    worker.post(&format!("/v1/queues/fail/q?grant={}", first["grant"]), "").await.ok();
+    let returned = queue.take().await.unwrap();
+    assert_eq!((*returned, returned.returned()), (7, Some(Returned::Failed)));
+    drop(returned);
+    let third = take("b").await.ok();
+    assert_eq!(json!([third["data"], third["attempt"]]), json!([7, 3]));
+    worker.post(&format!("/v1/queues/done/q?grant={}", third["grant"]), "").await.ok();
+    assert_eq!(http.get("/v1/queues/counts/q").await.ok(), json!({"ready": 0, "in_hand": 0, "dead": 0}));
+}
