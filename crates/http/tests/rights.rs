@@ -106,7 +106,7 @@ async fn rights_at_another_prefix_open_no_resource() {
     let (caller, _) = ruled.caller("neighbour", &[Right::Manage], "/elsewhere").await;
     let description = caller.get("/v1/openapi.json").await.ok();
     let session = caller.post("/v1/sessions", json!({"ttl_ms": 60_000})).await;
-    let caller = caller.with("atomix-session", session.json["id"].as_str().unwrap_or_default());
+    let caller = caller.with("atomix-session", session.json["session"].as_str().unwrap());
     let mut wrong = Vec::new();
     for (path, item) in
         description["paths"].as_object().unwrap().iter().filter(|(path, _)| path.contains("{path}"))
@@ -114,15 +114,20 @@ async fn rights_at_another_prefix_open_no_resource() {
         for (method, operation) in item.as_object().unwrap() {
             let mut uri = path.replace("{path}", "secret?");
             for parameter in operation["parameters"].as_array().unwrap() {
-                if parameter["in"] == "query" && parameter["required"] == true {
+                let is_needed = parameter["required"] == true
+                    || ["id", "grant"].contains(&parameter["name"].as_str().unwrap());
+                if parameter["in"] == "query" && is_needed {
                     let value = sample(&description, &parameter["schema"]).to_string();
                     uri += &format!("&{}={}", parameter["name"].as_str().unwrap(), value.trim_matches('"'));
                 }
             }
             let body = operation.pointer("/requestBody/content/application~1json/schema");
             let body = body.map(|schema| sample(&description, schema).to_string()).unwrap_or_default();
+            let caller =
+                if path.contains("/take/") { caller.with("idempotency-key", "1") } else { caller.clone() };
             let reply = caller.send(&method.to_uppercase(), &uri, body).await;
-            if reply.status != 403 {
+            // The session has got no grant that it could name.
+            if reply.status != if uri.contains("&grant=") { 404 } else { 403 } {
                 wrong.push(format!("{method} {uri}: {}", reply.json));
             }
         }
