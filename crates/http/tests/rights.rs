@@ -85,6 +85,11 @@ fn sample(description: &Value, schema: &Value) -> Value {
     if let Some(name) = schema["$ref"].as_str() {
         return sample(description, description.pointer(&name[1..]).unwrap());
     }
+    if let Some(named) =
+        schema["oneOf"].as_array().and_then(|all| all.iter().find(|one| one["$ref"].is_string()))
+    {
+        return sample(description, named);
+    }
     if let Some(first) = schema["enum"].get(0) {
         return first.clone();
     }
