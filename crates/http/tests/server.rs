@@ -13,7 +13,7 @@ use atomix::tls::{Authority, Issued, TlsTransport, Validity};
 use atomix::{Atomix, Replica};
 use atomix_http::server::{ConnectionLimits, Https, Server, ServerBuilder};
 use atomix_http::{Gateway, Peer};
-use atomix_transport::MemoryNetwork;
+use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, TransportError};
 use axum::body::Body;
 use axum::routing::{any, get};
 use axum::{Extension, Router};
@@ -238,6 +238,46 @@ async fn a_stop_has_a_bound() {
     until(&mut endless, "\r\n\r\n").await;
     timeout(PATIENCE, server.stop()).await.unwrap();
     assert_eq!(rest(endless).await, "");
+}
+
+/// A network in which each attempt to connect fails after a while. It notes the most attempts at one time.
+#[derive(Default)]
+struct Dialing {
+    attempts: Arc<()>,
+    most: AtomicUsize,
+}
+
+#[async_trait::async_trait]
+impl Transport for Dialing {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let attempt = self.attempts.clone();
+        self.most.fetch_max(Arc::strong_count(&attempt) - 1, Ordering::Relaxed);
+        sleep(SHORT / 4).await;
+        MemoryNetwork::new().connect(address).await
+    }
+
+    async fn listen(&self, _: &str) -> Result<Box<dyn Listener>, TransportError> {
+        unreachable!("a gateway only dials")
+    }
+}
+
+#[tokio::test]
+async fn a_burst_of_new_callers_opens_few_connections_to_the_cluster() {
+    let network = Arc::new(Dialing::default());
+    let reception =
+        atomix::guests::Reception::new(Atomix::builder().transport(network.clone()), "127.0.0.1:1");
+    let server = builder(|_| ()).start(Gateway::builder(reception.unwrap()).build().router()).unwrap();
+    let mut callers = Vec::new();
+    for token in 0..40 {
+        let headers = format!("authorization: Bearer {token}\r\nconnection: close");
+        callers.push(
+            send(server.address(), &format!("GET /v1/openapi.json HTTP/1.1\r\n{headers}\r\n\r\n")).await,
+        );
+    }
+    for caller in callers {
+        check_problem(&rest(caller).await, 503, "unavailable");
+    }
+    assert!((1..=8).contains(&network.most.load(Ordering::Relaxed)), "{:?}", network.most);
 }
 
 fn authority() -> (Authority, Issued) {

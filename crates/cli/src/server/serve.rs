@@ -10,7 +10,8 @@ use std::time::Duration;
 use atomix::resource::Registry;
 use atomix::tls::TlsFiles;
 use atomix::{Address, Error, Replica, ReplicaBuilder, parse_addresses};
-use atomix_http::{Gateway, GatewayBuilder};
+use atomix_http::server::ConnectionLimits;
+use atomix_http::{Gateway, GatewayBuilder, Limits};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::lookup_host;
 
@@ -120,8 +121,14 @@ fn start_http(
 }
 
 fn gateway(replica: &Replica, args: &Settings) -> Gateway {
+    // Each caller and each session takes up to two descriptors: both ends of a connection to this server.
+    let most = ConnectionLimits::default().usable_connections() / 2;
+    let mut limits = Limits::default();
+    limits.callers = limits.callers.min(most);
+    limits.sessions = limits.sessions.min(most);
+    let builder = Gateway::builder(&replica.atomix()).limits(limits);
     let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
-    hosts.map(String::as_str).fold(Gateway::builder(&replica.atomix()), GatewayBuilder::host).build()
+    hosts.map(String::as_str).fold(builder, GatewayBuilder::host).build()
 }
 
 /// Warns if `bootstrap` lists a server under two names. The servers would wait for the second one for ever.

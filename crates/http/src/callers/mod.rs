@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::client::Client;
@@ -25,6 +26,8 @@ use crate::problem::{Code, Problem, Result};
 const ADMISSION: Duration = Duration::from_secs(2);
 /// Longest wait for a server to admit a caller.
 const ADMISSION_WAIT: Duration = Duration::from_secs(2);
+/// Most new callers whose admission runs at one time. Each needs a connection to each server.
+const ADMISSIONS: usize = 8;
 /// Time without a request after which a caller's session closes.
 const IDLE: Duration = Duration::from_secs(60);
 /// Time between two searches for idle callers and handles.
@@ -33,12 +36,13 @@ const SWEEP: Duration = Duration::from_secs(1);
 /// The callers that the cluster has admitted.
 pub(crate) struct Callers {
     known: Mutex<HashMap<String, Arc<Known>>>,
+    admissions: Semaphore,
     sweeper: Once,
 }
 
 impl Default for Callers {
     fn default() -> Self {
-        Callers { known: Mutex::default(), sweeper: Once::new() }
+        Callers { known: Mutex::default(), admissions: Semaphore::new(ADMISSIONS), sweeper: Once::new() }
     }
 }
 
@@ -85,12 +89,7 @@ impl Caller {
                 }
                 _ => known,
             },
-            None => {
-                let transport = shared.reception.transport(&guest);
-                let transport = transport.map_err(|error| Problem::new(Code::Unauthenticated, error))?;
-                ask_servers(&shared, &transport).await?;
-                Callers::add(&shared, identity, Known::new(guest, transport))?
-            }
+            None => Callers::admit_new(&shared, identity, guest).await?,
         };
         Ok(Caller { shared, address, known })
     }
@@ -177,6 +176,20 @@ impl Known {
 }
 
 impl Callers {
+    /// New callers take turns, so that a burst of requests can't use up descriptors, or flood the cluster.
+    async fn admit_new(shared: &Arc<Shared>, identity: String, guest: Guest) -> Result<Arc<Known>> {
+        let turn = timeout(shared.limits.operation_time, shared.callers.admissions.acquire()).await;
+        let _turn =
+            turn.map_err(|_| Problem::new(Code::Unavailable, "too many new callers wait: try again"))?;
+        if let Some(known) = shared.callers.known.lock().get(&identity) {
+            return Ok(known.clone());
+        }
+        let transport = shared.reception.transport(&guest);
+        let transport = transport.map_err(|error| Problem::new(Code::Unauthenticated, error))?;
+        ask_servers(shared, &transport).await?;
+        Callers::add(shared, identity, Known::new(guest, transport))
+    }
+
     fn add(shared: &Arc<Shared>, identity: String, new: Known) -> Result<Arc<Known>> {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(shared)))));
         let mut known = shared.callers.known.lock();
