@@ -81,6 +81,7 @@ fn completed(mut document: Value) -> Value {
     document["servers"] = json!([{ "url": ".." }]);
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     document["security"] = json!([{ "token": [] }, {}]);
+    allow_null_data(&mut document);
     let mut paths = Map::new();
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
@@ -91,6 +92,23 @@ fn completed(mut document: Value) -> Value {
     }
     document["paths"] = paths.into();
     document
+}
+
+/// utoipa describes `Option<Data>` as exactly one of `Data` and `null`. That excludes `null`, which is both.
+fn allow_null_data(schema: &mut Value) {
+    let is_data = |choice: &Value| choice["$ref"] == "#/components/schemas/Data";
+    match schema {
+        Value::Object(fields) => {
+            if fields.get("oneOf").and_then(Value::as_array).is_some_and(|all| all.iter().any(is_data))
+                && let Some(choices) = fields.remove("oneOf")
+            {
+                fields.insert("anyOf".into(), choices);
+            }
+            fields.values_mut().for_each(allow_null_data);
+        }
+        Value::Array(items) => items.iter_mut().for_each(allow_null_data),
+        _ => {}
+    }
 }
 
 /// Gives each error the schema of a problem, also those that a route names itself.

@@ -58,7 +58,7 @@ def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
         if method == "PUT":
             return permits
         open_session()
-        return {"grant": call("PUT", f"{noun}/{GRANTS[noun]}/{path}", **permits)["grant"]}
+        return dict(call("PUT", f"{noun}/{GRANTS[noun]}/{path}", **permits))
     if noun not in ("queues", "tasks"):
         return {}
     added = call("POST", f"queues/push/{path}" if noun == "queues" else f"tasks/submit/{path}", 1)
@@ -78,6 +78,7 @@ def lead(case: Any, is_plain: bool) -> None:
     if noun == "cluster":
         named = prepare(OPERATED.get(aspect, "maps"), "", "GET", path)
         named["id"] = open_session() if aspect == "session" else None
+        path = os.environ["SET_PATH"] if aspect == "sample" else path
     else:
         named = prepare(noun, aspect, case.method.upper(), path)
     if "{path}" in operation.path:

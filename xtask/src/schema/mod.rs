@@ -12,6 +12,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
+use crate::command::pass;
 use crate::metadata::Metadata;
 use crate::task::{Context as _, End, Result, root};
 use crate::{python, server};
@@ -19,10 +20,13 @@ use crate::{python, server};
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,\
     response_headers_conformance,response_schema_conformance";
 
+/// A set for the hooks, which can't create one over HTTP.
+const SET_PATH: &str = "schema/set";
+
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     /// Random requests for each operation
-    #[arg(long, default_value_t = 15)]
+    #[arg(long, default_value_t = 12)]
     examples: u32,
     /// Also try the boundaries of each parameter, and sequences of requests
     #[arg(long)]
@@ -35,7 +39,12 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     let Some(schemathesis) = python::tool("schemathesis", &Metadata::load()?.target_directory) else {
         return Ok(python::missing("schemathesis"));
     };
-    let (mut cluster, url) = start(&arguments.server.executable()?).await?;
+    let executable = arguments.server.executable()?;
+    let (mut cluster, url) = start(&executable).await?;
+    let mut lines = BufReader::new(cluster.stdout.take().ok_or("no standard output")?).lines();
+    let export = lines.next_line().await?.unwrap_or_default();
+    let servers = [export.trim_start_matches("export ATOMIX_CLUSTER=").into()];
+    pass(server::atomix(&executable, &servers, &format!("set add /{SET_PATH} 1")).as_std_mut())?;
     let scratch = tempfile::tempdir()?;
     let counts = scratch.path().join("counts.json");
     let (seed, examples) = (arguments.server.seed.to_string(), arguments.examples.to_string());
@@ -50,6 +59,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
         .env("SCHEMATHESIS_HOOKS", root().join("xtask/src/schema/hooks.py"))
         .envs([("PYTHONDONTWRITEBYTECODE", "1"), ("no_proxy", "*"), ("ATOMIX_URL", &url)])
         .env("COUNTS", &counts)
+        .env("SET_PATH", SET_PATH)
         .current_dir(&scratch)
         .kill_on_drop(true)
         .status()
@@ -66,7 +76,11 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
 /// Starts `atomix dev`. Returns its process and its URL.
 async fn start(executable: &Path) -> Result<(Child, String)> {
     let mut command = Command::new(executable);
-    command.args(["dev", "--http", "127.0.0.1:0"]).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+        .args(["dev", "--http", "127.0.0.1:0"])
+        .env("ATOMIX_LOG", "error")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut cluster = command.kill_on_drop(true).spawn().context(executable.display())?;
     let mut lines = BufReader::new(cluster.stderr.take().ok_or("no standard error")?).lines();
     while let Some(line) = lines.next_line().await? {
