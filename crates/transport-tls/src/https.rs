@@ -166,7 +166,7 @@ impl Separate {
         let [certificate, key] = &in_use;
         let pair: CertifiedKey = pair(certificate.certificates()?, certificate, key, provider)?;
         let expires_at = pair.cert.first().and_then(|leaf| not_after(leaf));
-        // A refusal would keep the whole server from starting, and the cluster does not need this certificate.
+        // A refusal would keep the server from starting, although consensus does not need this certificate.
         if expires_at.is_some_and(|end| end < SystemTime::now()) {
             warn!("the {} has expired, so callers will refuse it: replace it", certificate.file);
         }

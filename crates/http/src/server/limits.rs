@@ -50,8 +50,8 @@ impl Default for ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// Returns [`connections`](Self::connections) after the cut for the limit of open files. Callers' clients,
-    /// a server of the cluster and its log need descriptors too.
+    /// Returns [`connections`](Self::connections) after the cut for the limit of open files. Callers'
+    /// clients, a server of the cluster and its log need descriptors too.
     #[must_use]
     pub fn usable_connections(&self) -> usize {
         #[cfg(unix)]
