@@ -6,6 +6,7 @@ extern crate harness;
 mod bench;
 mod ci;
 mod copy;
+mod dashboard;
 #[cfg(feature = "servers")]
 mod examples;
 #[cfg(feature = "servers")]
@@ -54,6 +55,8 @@ enum Task {
         #[arg(long)]
         plant: bool,
     },
+    /// Check the types, the lints and the format of the dashboard's files
+    Dashboard,
     /// Check the licences of everything that is linked
     Licences,
     /// Package every crate, and compile clients for Windows and macOS
@@ -141,6 +144,7 @@ fn run(task: Task) -> Result<End> {
         Task::Ci => ci::run(),
         Task::Fix => fix(),
         Task::Layers { plant } => layers::run(plant),
+        Task::Dashboard => dashboard::run(),
         Task::Licences => licences::run(),
         Task::Packages => packages::run(),
         Task::Python => python::run(),

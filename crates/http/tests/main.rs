@@ -1,6 +1,7 @@
 //! Tests of the HTTP API, against clusters in the test's process.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod dashboard;
 mod data;
 mod events;
 mod holding;

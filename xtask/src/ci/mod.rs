@@ -46,6 +46,7 @@ const FOREGROUND: &[Step] = &[
 const BACKGROUND: &[Step] = &[
     Step("clippy", CLIPPY, Nothing),
     Step("docs", DOCS, Nothing),
+    Step("dashboard", "xtask dashboard", Skips),
     Step("python", "xtask python", Skips),
     Step("packages", "xtask packages", Skips),
     Step("mutants", "xtask mutants --rotating", Nothing),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use atomix::{Replica, Status};
+use atomix_http::Controls;
 use atomix_http::server::{ConnectionLimits, Server};
 use axum::Router;
 use axum::http::header::{ALLOW, CONTENT_TYPE, HeaderValue};
@@ -41,7 +42,14 @@ pub(crate) struct Health {
     /// Not set if the program has its own recorder, or if no address serves metrics.
     metrics: OnceLock<PrometheusHandle>,
     /// Not set while the servers recover.
-    servers: OnceLock<Vec<watch::Receiver<Status>>>,
+    servers: OnceLock<Servers>,
+}
+
+#[derive(Debug)]
+enum Servers {
+    Fixed(Vec<watch::Receiver<Status>>),
+    /// Those of `atomix dev`, which the dashboard kills and restarts.
+    Controlled(Controls),
 }
 
 /// The server at the admin address.
@@ -107,7 +115,12 @@ impl Health {
 
     /// From now on, the process is ready while one of these servers is.
     pub(crate) fn watch<'a>(&self, replicas: impl IntoIterator<Item = &'a Replica>) {
-        self.servers.get_or_init(|| replicas.into_iter().map(Replica::statuses).collect());
+        self.servers.get_or_init(|| Servers::Fixed(replicas.into_iter().map(Replica::statuses).collect()));
+    }
+
+    /// From now on, the process is ready while one of the servers that clients can reach is.
+    pub(crate) fn watch_controlled(&self, controls: Controls) {
+        self.servers.get_or_init(|| Servers::Controlled(controls));
     }
 
     pub(crate) fn answer(&self, method: &Method, path: &str) -> Response<String> {
@@ -134,7 +147,11 @@ impl Health {
     }
 
     fn why_not_ready(&self) -> Option<String> {
-        let Some(servers) = self.servers.get() else { return Some("the server recovers its data".into()) };
+        let servers = match self.servers.get() {
+            None => return Some("the server recovers its data".into()),
+            Some(Servers::Fixed(servers)) => servers,
+            Some(Servers::Controlled(controls)) => &controls.statuses(),
+        };
         let reason = |server: &watch::Receiver<Status>| match &*server.borrow() {
             _ if server.has_changed().is_err() => Some("the server has stopped".into()),
             status if status.is_ready() => None,

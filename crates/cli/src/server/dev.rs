@@ -6,7 +6,7 @@ use std::sync::Arc;
 use atomix::guests::Reception;
 use atomix::resource::Registry;
 use atomix::{Address, Cluster, Error};
-use atomix_http::{Gateway, GatewayBuilder};
+use atomix_http::{Controls, Gateway, GatewayBuilder};
 
 use crate::args::Dev;
 use crate::args::sources::from_environment;
@@ -52,15 +52,18 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         })
     };
     let cluster = signals.interrupt(starting).await?;
-    health.watch((0..args.servers).filter_map(|server| cluster.replica(server)));
-    let http = if args.no_http { None } else { Some(serve_http(&args, listener, &cluster, &health)?) };
+    let addresses = Vec::from_iter(cluster.addresses().iter().map(Address::as_str)).join(",");
+    let reception = Reception::new(cluster.client_builder(), cluster.addresses())?;
+    let controls = Controls::new(cluster);
+    health.watch_controlled(controls.clone());
+    let gateway = Gateway::builder(reception).controls(controls.clone());
+    let http = if args.no_http { None } else { Some(serve_http(&args, listener, gateway, &health)?) };
     if let Some(admin) = &admin {
         note(&format!("metrics are at http://{}/metrics", admin.address));
     }
     note(&format!(
         "the cluster is ready, with its data in {place}; Ctrl-C stops it. In another terminal, run:"
     ));
-    let addresses = Vec::from_iter(cluster.addresses().iter().map(Address::as_str)).join(",");
     say!("export ATOMIX_CLUSTER={addresses}");
     loop {
         tokio::select! {
@@ -72,7 +75,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         if let Some(http) = http {
             http.stop().await;
         }
-        Ok(cluster.shutdown().await?)
+        Ok(controls.shutdown().await?)
     };
     signals.interrupt(stopping).await
 }
@@ -81,7 +84,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
 fn serve_http(
     args: &Dev,
     listener: Option<TcpListener>,
-    cluster: &Cluster,
+    gateway: GatewayBuilder,
     health: &Arc<Health>,
 ) -> Result<Http> {
     // The servers listen already, so the default gives way to them, and to another `atomix dev`.
@@ -90,9 +93,8 @@ fn serve_http(
         None => TcpListener::bind(HTTP).or_else(|_| TcpListener::bind("127.0.0.1:0"))?,
     };
     http::check_exposure(&listener, false)?;
-    let reception = Reception::new(cluster.client_builder(), cluster.addresses())?;
     let hosts = args.http.iter().chain(&args.http_host).map(String::as_str);
-    let gateway = hosts.fold(Gateway::builder(reception), GatewayBuilder::host).build();
+    let gateway = hosts.fold(gateway, GatewayBuilder::host).build();
     let http = Http::start(listener, None, health)?;
     http.open(gateway.clone(), gateway.router());
     // Scripts read standard output as one line, so this one is not there.

@@ -1,7 +1,109 @@
-//! The files of the dashboard.
+//! Serves the files of the dashboard, which are in the folder `dashboard/src` of this crate.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use axum::Router;
+use axum::body::Body;
+use axum::extract::OriginalUri;
+use axum::http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+macro_rules! files {
+    ($($name:literal),* $(,)?) => {
+        &[$((concat!("/dashboard/", $name), include_str!(concat!("../../dashboard/src/", $name)))),*]
+    };
+}
+
+const PAGE: &str = include_str!("../../dashboard/src/index.html");
+/// Path and content of each file that the page loads.
+const FILES: &[(&str, &str)] = files![
+    "data/api.js",
+    "data/catalog.js",
+    "data/cluster.js",
+    "data/json.js",
+    "data/poll.js",
+    "data/stream.js",
+    "dom.js",
+    "format.js",
+    "icon.svg",
+    "live.js",
+    "main.js",
+    "pages/content.js",
+    "pages/holders.js",
+    "pages/members.js",
+    "pages/overview.js",
+    "pages/resources.js",
+    "pages/sessions.js",
+    "pages/tasks.js",
+    "pages/tree.js",
+    "parts/blocks.js",
+    "parts/chart.js",
+    "parts/clients.js",
+    "parts/dialog.js",
+    "parts/frame.js",
+    "parts/text.js",
+    "route.js",
+    "styles/pages.css",
+    "styles/parts.css",
+    "styles/theme.css",
+];
+
+/// No inline script or style runs, no text can become markup, and no other page can frame the buttons.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+const HEADERS: [(&str, &str); 6] = [
+    ("content-security-policy", POLICY),
+    // A browser asks again each time, so it never mixes the files of two versions from its cache.
+    ("cache-control", "no-cache"),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+];
+/// The characters of a prefix that could mean something in HTML.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'%')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b'@')
+    .remove(b':');
 
 pub(crate) fn files() -> Router {
-    Router::new()
+    FILES.iter().fold(Router::new().route("/", get(page)), |router, &(path, content)| {
+        let kind = match path.rsplit('.').next() {
+            Some("js") => "text/javascript; charset=utf-8",
+            Some("css") => "text/css; charset=utf-8",
+            _ => "image/svg+xml",
+        };
+        router.route(path, get(async move |request: HeaderMap| respond(&request, kind, content)))
+    })
+}
+
+async fn page(OriginalUri(uri): OriginalUri, request: HeaderMap) -> Response {
+    // At `/prefix`, a browser looks for relative addresses beside the prefix, and not below it.
+    let page = match uri.path().rsplit('/').next() {
+        None | Some("") => PAGE.into(),
+        Some(last) => {
+            PAGE.replace("\"dashboard/", &format!("\"./{}/dashboard/", utf8_percent_encode(last, ESCAPED)))
+        }
+    };
+    respond(&request, "text/html; charset=utf-8", page)
+}
+
+fn respond(request: &HeaderMap, kind: &'static str, content: impl Hash + Into<Body>) -> Response {
+    let mut hasher = DefaultHasher::new();
+    content.hash(&mut hasher);
+    let tag = format!("\"{:016x}\"", hasher.finish());
+    // A proxy that compresses makes the tag a weak one.
+    let known = request.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
+    if known.is_some_and(|tags| tags.contains(&tag)) {
+        return (StatusCode::NOT_MODIFIED, HEADERS, [(ETAG, tag)]).into_response();
+    }
+    (HEADERS, [(ETAG, tag)], [(CONTENT_TYPE, kind)], content.into()).into_response()
 }

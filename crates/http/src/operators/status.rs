@@ -111,9 +111,13 @@ async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterS
 }
 
 fn unanswered(readings: &BTreeMap<Address, Reading>) -> Problem {
-    let reason =
-        |(address, reading): (&Address, &Reading)| Some(format!("{address}: {}", reading.as_ref().err()?));
-    let reasons = Vec::from_iter(readings.iter().filter_map(reason)).join("; ");
+    let failures = readings.iter().filter_map(|(address, reading)| Some((address, reading.as_ref().err()?)));
+    // The caller may have lost its rights since its admission.
+    if let Some((_, denial)) = failures.clone().find(|(_, problem)| problem.code != Code::Unavailable) {
+        return denial.clone();
+    }
+    let reasons = failures.map(|(address, problem)| format!("{address}: {}", problem.detail));
+    let reasons = Vec::from_iter(reasons).join("; ");
     Problem::new(Code::Unavailable, format!("no server answers: {reasons}"))
 }
 
@@ -122,7 +126,7 @@ fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &St
     let mut answers = direct.into_iter().chain(readings.values()).flatten();
     let answer = answers.find(|answer| answer.status.incarnation == member.incarnation);
     let error = answer.is_none().then(|| match direct {
-        Some(Err(reason)) => reason.clone(),
+        Some(Err(problem)) => problem.detail.clone(),
         Some(Ok(_)) => "a server with another data directory answers there".into(),
         None => "it has just joined, and was not asked yet".into(),
     });

@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::problem::{Code, Problem};
+
 /// Age of an answer from which on a request asks again.
 const FRESH: Duration = Duration::from_millis(100);
 /// The same for a failure. Each new attempt also asks the other servers for a relay.
@@ -35,7 +37,7 @@ pub(super) struct Answer {
 }
 
 /// An answer, or the reason why there is none.
-pub(super) type Reading = Result<Arc<Answer>, String>;
+pub(super) type Reading = Result<Arc<Answer>, Problem>;
 
 /// The connections of one caller to the single servers.
 pub(crate) struct Survey {
@@ -156,8 +158,8 @@ impl Line {
                 *self.link.lock() = link;
                 Ok(Arc::new(answer))
             }
-            Ok(Err(Error::Unreachable { reason, .. })) => Err(reason),
-            Ok(Err(error)) => Err(error.to_string()),
+            Ok(Err(Error::Unreachable { reason, .. })) => Err(Problem::new(Code::Unavailable, reason)),
+            Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(silent()),
         };
         self.state.send_replace(LineState { last: Some((Instant::now(), reading)), asking: None });
@@ -213,6 +215,6 @@ impl Link {
     }
 }
 
-fn silent() -> String {
-    format!("no answer within {} s", SILENCE.as_secs())
+fn silent() -> Problem {
+    Problem::new(Code::Unavailable, format!("no answer within {} s", SILENCE.as_secs()))
 }

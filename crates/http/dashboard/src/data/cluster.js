@@ -1,0 +1,121 @@
+// The cluster's status, the caller's rights, and what this tab has seen of both over time.
+
+import { call } from "./api.js";
+import { usePoll } from "./poll.js";
+
+/** @typedef {{ at: number, value: number | null }} Point */
+
+/** The time that the charts show. */
+export const WINDOW_MS = 120_000;
+/** Longest time between two points that a line connects. */
+export const GAP_MS = 3500;
+const STATUS_PAUSE_MS = 200;
+const SAMPLE_MS = 1000;
+const MOST_CHANGES = 50;
+
+export const history = {
+  /** @type {Point[]} */ writes: [],
+  /** @type {Point[]} */ reads: [],
+  /** @type {Point[]} */ readMs: [],
+  /** @type {Point[]} */ syncMs: [],
+  /** @type {{ at: number, time: Date, text: string, tone: string, isElection: boolean }[]} */ changes: [],
+};
+
+/** @type {ClusterStatus | undefined} */
+let latest;
+/** @type {{ at: number, status: ClusterStatus } | undefined} */
+let sampled;
+
+export function useStatus() {
+  /** @type {(signal: AbortSignal) => Promise<ClusterStatus>} */
+  const load = async (signal) => {
+    const status = await call("cluster/status", { signal });
+    if (latest) noteChanges(latest, status);
+    latest = status;
+    sample(status);
+    return status;
+  };
+  // The gateway shares one round of questions between all requests, so a slow answer needs no longer pause.
+  return usePoll("status", STATUS_PAUSE_MS, load, 0);
+}
+
+/** Returns whether the caller has the right `manage` at `/`. That is unknown until a leader has answered. */
+export function useManages() {
+  /** @type {(signal: AbortSignal) => Promise<Probe>} */
+  const load = async (signal) => {
+    const probe = await call("cluster/probe", { signal });
+    add(history.readMs, probe.read_micros / 1000);
+    return probe;
+  };
+  return usePoll("probe", SAMPLE_MS, load, 0).data?.manages;
+}
+
+/**
+ * Returns the leader's own status, if it answers.
+ * @param {ClusterStatus} status
+ */
+export function leaderOf(status) {
+  return status.members.find((member) => member.server === status.leader)?.status ?? null;
+}
+
+/**
+ * @param {Point[]} points
+ * @param {number | null} value
+ */
+function add(points, value) {
+  const at = performance.now();
+  points.push({ at, value });
+  while (points[0] && points[0].at < at - WINDOW_MS) points.shift();
+}
+
+/** @param {ClusterStatus} status */
+function sample(status) {
+  const at = performance.now();
+  const before = sampled;
+  if (before && at - before.at < SAMPLE_MS) return;
+  sampled = { at, status };
+  const sync = leaderOf(status)?.gauges.disk_sync_micros;
+  add(history.syncMs, sync === undefined ? null : sync / 1000);
+  if (!before || at - before.at > GAP_MS) return;
+  /** @type {(member: Member, counter: keyof ServerStatus["counters"]) => number} */
+  const rate = ({ server, status: now }, counter) => {
+    const then = before.status.members.find((member) => member.server === server)?.status;
+    const ms = now && then ? at - now.age_ms - (before.at - then.age_ms) : 0;
+    // A restart sets the counters back.
+    return now && then && ms > 0
+      ? (Math.max(0, now.counters[counter] - then.counters[counter]) * 1000) / ms
+      : 0;
+  };
+  // A follower that catches up applies old commands, so only the leader counts.
+  const leader = status.members.find((member) => member.server === status.leader);
+  add(history.writes, leader ? rate(leader, "commands_applied") : 0);
+  add(
+    history.reads,
+    status.members.reduce((sum, member) => sum + rate(member, "queries_answered"), 0),
+  );
+}
+
+/**
+ * @param {ClusterStatus} before
+ * @param {ClusterStatus} now
+ */
+function noteChanges(before, now) {
+  /** @type {(text: string, tone: string, isElection?: boolean) => void} */
+  const note = (text, tone, isElection = false) => {
+    history.changes.unshift({ at: performance.now(), time: new Date(), text, tone, isElection });
+    history.changes.splice(MOST_CHANGES);
+  };
+  for (const { server, status } of now.members) {
+    const then = before.members.find((member) => member.server === server);
+    if (!then) note(`Server ${server} has joined.`, "good");
+    else if (then.status && !status) note(`Server ${server} has stopped answering.`, "bad");
+    else if (!then.status && status) note(`Server ${server} answers again.`, "good");
+  }
+  for (const { server } of before.members) {
+    if (!now.members.some((member) => member.server === server)) note(`Server ${server} has left.`, "plain");
+  }
+  if (now.leader === null && before.leader !== null) note("No server leads.", "warn");
+  if (now.leader !== null && (now.leader !== before.leader || now.term !== before.term)) {
+    note(`Server ${now.leader} leads in term ${now.term}.`, "accent", true);
+  }
+}

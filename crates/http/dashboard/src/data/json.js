@@ -1,0 +1,52 @@
+// Reads users' JSON without `JSON.parse`, which would round large integers and reorder keys.
+
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
+
+/**
+ * Parses an answer. The fields with these names keep their JSON, as a string.
+ * @param {string} text
+ * @param {string[]} rawFields
+ */
+export function parse(text, rawFields) {
+  if (rawFields.length === 0) return JSON.parse(text);
+  const names = new Set(rawFields.map((name) => JSON.stringify(name)));
+  let result = "";
+  let copied = 0;
+  let previous = "";
+  let start = -1;
+  let depth = 0;
+  for (const { 0: token, index } of text.matchAll(TOKEN)) {
+    if (start < 0) {
+      if (token === ":" && names.has(previous)) start = index + 1;
+      previous = token;
+      continue;
+    }
+    if (token === "{" || token === "[") depth += 1;
+    if (token === "}" || token === "]") depth -= 1;
+    if (depth === 0) {
+      result += text.slice(copied, start) + JSON.stringify(text.slice(start, index + token.length).trim());
+      copied = index + token.length;
+      start = -1;
+    }
+  }
+  return JSON.parse(result + text.slice(copied));
+}
+
+/**
+ * Returns JSON with one line for each field and element.
+ * @param {RawJson} json
+ */
+export function indented(json) {
+  let depth = 0;
+  let previous = "";
+  let result = "";
+  for (const [token] of json.matchAll(TOKEN)) {
+    const hasOpened = previous === "{" || previous === "[";
+    const closes = token === "}" || token === "]";
+    depth += Number(hasOpened) - Number(closes);
+    if (previous === "," || hasOpened !== closes) result += `\n${"  ".repeat(depth)}`;
+    result += token === ":" ? ": " : token;
+    previous = token;
+  }
+  return result;
+}

@@ -1,0 +1,98 @@
+// Follows server-sent events. `EventSource` can't send a token, so this reads them from `fetch`.
+
+import { redraw } from "../live.js";
+import { at, call, Problem, send } from "./api.js";
+
+const RETRY_MS = 1000;
+/** The gateway sends a comment each 15 s, so a longer silence means that the connection is dead. */
+const SILENCE_MS = 40_000;
+
+/** A stream is closed while the tab is hidden, because all tabs share six connections to a server. */
+export class Stream {
+  /** @type {"connecting" | "live" | "suspended" | "ended"} */
+  state = "connecting";
+  /** @type {Problem | undefined} */
+  error;
+  /** @type {string | undefined} */
+  #lastEventId;
+  #stopped = new AbortController();
+  #attempt = new AbortController();
+  #listener;
+
+  /**
+   * @param {string} noun such as `maps`
+   * @param {string} path
+   * @param {(name: string, data: RawJson) => void} listener gets each event, also `ready` and `gap`
+   */
+  constructor(noun, path, listener) {
+    this.#listener = listener;
+    const { signal } = this.#stopped;
+    document.addEventListener("visibilitychange", () => this.#attempt.abort(), { signal });
+    this.#run(noun, path);
+  }
+
+  stop() {
+    this.#stopped.abort();
+    this.#attempt.abort();
+  }
+
+  /**
+   * @param {string} noun such as `maps`
+   * @param {string} path
+   */
+  async #run(noun, path) {
+    while (!this.#stopped.signal.aborted) {
+      this.#attempt = new AbortController();
+      const { signal } = this.#attempt;
+      try {
+        if (!document.hidden) {
+          // A watch creates its resource, and looking at a deleted one must not bring it back.
+          const found = await call("cluster/resources", { query: { under: path, limit: 1 }, signal });
+          if (found.resources[0]?.path !== path)
+            throw new Problem({ status: 404, detail: "the resource is gone" });
+          await this.#read(
+            await send(at(`${noun}/events`, path), { signal, lastEventId: this.#lastEventId }),
+          );
+        }
+      } catch (error) {
+        this.error = signal.aborted ? undefined : Problem.from(error);
+      }
+      this.#attempt.abort();
+      this.state = [400, 401, 403].includes(this.error?.status ?? 0) ? "ended" : "connecting";
+      redraw();
+      if (this.state === "ended") return;
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
+  }
+
+  /** @param {Response} response */
+  async #read(response) {
+    const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+    const attempt = this.#attempt;
+    let rest = "";
+    while (reader) {
+      const timer = setTimeout(() => attempt.abort(), SILENCE_MS);
+      const { value, done } = await reader.read().finally(() => clearTimeout(timer));
+      if (done) return;
+      const events = (rest + value).split("\n\n");
+      rest = events.pop() ?? "";
+      for (const event of events) this.#take(event.split("\n"));
+      redraw();
+    }
+  }
+
+  /** @param {string[]} lines */
+  #take(lines) {
+    /** @param {string} start */
+    const field = (start) => lines.find((line) => line.startsWith(start))?.slice(start.length);
+    const name = field("event: ");
+    const data = field("data: ") ?? "null";
+    if (name === undefined) return;
+    if (name === "end") throw new Problem(JSON.parse(data));
+    this.#lastEventId = field("id: ") ?? this.#lastEventId;
+    this.error = undefined;
+    if (name === "suspended") this.state = "suspended";
+    else if (name === "connected" || this.state === "connecting") this.state = "live";
+    this.#listener(name, data);
+  }
+}

@@ -1,0 +1,63 @@
+// Numbers, sizes and times in words.
+
+const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+
+/** @param {number} value */
+export function count(value) {
+  return whole.format(value);
+}
+
+/**
+ * Returns a measured value with three digits, or with all before the point.
+ * @param {number} value
+ */
+export function measure(value) {
+  return value >= 100 ? whole.format(value) : short.format(Math.round(value * 1000) / 1000);
+}
+
+/**
+ * @param {number} value
+ * @param {string} one
+ * @param {string} many
+ */
+export function counted(value, one, many = `${one}s`) {
+  return `${count(value)} ${value === 1 ? one : many}`;
+}
+
+/** @param {number} value */
+export function bytes(value) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, value)) / 10));
+  if (power === 0) return `${value} B`;
+  return `${(value / 1024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB`;
+}
+
+/**
+ * @param {number | null} ms
+ * @param {boolean} isLowerBound
+ */
+export function duration(ms, isLowerBound = false) {
+  if (ms === null) return "–";
+  const sign = isLowerBound ? "> " : "";
+  const seconds = Math.floor(ms / 1000);
+  const minutes = Math.floor(seconds / 60);
+  const hours = Math.floor(minutes / 60);
+  if (seconds === 0) return isLowerBound ? "–" : "< 1 s";
+  if (minutes === 0) return `${sign}${seconds} s`;
+  if (hours === 0) return `${sign}${minutes} min ${seconds % 60} s`;
+  if (hours < 24) return `${sign}${hours} h ${minutes % 60} min`;
+  return `${sign}${Math.floor(hours / 24)} d ${hours % 24} h`;
+}
+
+/** @param {Date} time */
+export function clock(time) {
+  return time.toLocaleTimeString("en-GB");
+}
+
+/**
+ * Returns a text of the API as a sentence.
+ * @param {string} text
+ */
+export function sentence(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
+}

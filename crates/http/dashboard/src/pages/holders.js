@@ -1,0 +1,45 @@
+// The page of holders and waiters.
+
+import { scope } from "../data/catalog.js";
+import { useRoute } from "../data/poll.js";
+import { h } from "../dom.js";
+import { count, counted } from "../format.js";
+import { useState } from "../live.js";
+import { empty, filterField, loaded, NAME_A_FOLDER, notice, pageHead, scopeField } from "../parts/blocks.js";
+import { participantTable, reported, verified } from "../parts/clients.js";
+
+const MOST = 5000;
+
+/** @returns {import("../dom.js").View} */
+export function holders() {
+  /** @type {import("../data/poll.js").Poll<ParticipantPage>} */
+  const poll = useRoute("cluster/participants", 1000, { query: { under: scope.under, limit: MOST } });
+  const state = useState("holders", { filter: "" });
+  const wanted = state.filter.trim().toLowerCase();
+  /** @param {Participant} participant */
+  const fits = ({ path, kind, session, client }) =>
+    !wanted ||
+    [path, kind, session, verified(client), reported(client)].join("\n").toLowerCase().includes(wanted);
+  /** @param {ParticipantPage} page */
+  const list = ({ participants, total }) => {
+    const rows = participants.filter(fits);
+    return [
+      total > participants.length &&
+        notice(
+          "plain",
+          `These are the first ${count(MOST)} of ${count(total)}. Enter a folder to see others.`,
+        ),
+      rows.length > 0
+        ? participantTable(rows, { hasPaths: true, hasClients: true })
+        : empty(total > 0 ? "No row matches." : "No client holds anything, or waits."),
+    ];
+  };
+  /** @param {string} role */
+  const having = (role) =>
+    counted(poll.data?.participants.filter((row) => row.role === role).length ?? 0, role);
+  const summary = poll.data ? `${having("holder")} · ${having("waiter")}` : "\u00a0";
+  return [
+    pageHead("Holders and waiters", summary, scopeField(), filterField("Filter by path or client", state)),
+    h("section.card", {}, loaded(poll, list, NAME_A_FOLDER)),
+  ];
+}

@@ -1,0 +1,190 @@
+// The blocks of which the pages consist.
+
+import { scope, setScope } from "../data/catalog.js";
+import { h } from "../dom.js";
+import { count, duration, sentence } from "../format.js";
+import { redraw, useState } from "../live.js";
+import { message } from "./text.js";
+
+/** @import { View } from "../dom.js" */
+
+/** Rows that a list shows at first, and adds on demand. */
+const ROWS = 100;
+
+/** @type {(title: string, summary: View, ...tools: View[]) => View} */
+export const pageHead = (title, summary, ...tools) =>
+  h(
+    "header.page-head",
+    {},
+    h("div", {}, h("h1", {}, title), h("p.muted", {}, summary)),
+    h("div.tools", {}, tools),
+  );
+
+/** @type {(title: View, aside: View, ...content: View[]) => View} */
+export const card = (title, aside, ...content) =>
+  h("section.card", {}, h("header", {}, h("h2", {}, title), h("div.tools", {}, aside)), content);
+
+/** @type {(label: View, tone?: string) => View} */
+export const badge = (label, tone = "plain") => h("span.badge", { "data-tone": tone }, label);
+
+/** @type {(...content: View[]) => View} */
+export const empty = (...content) => h("p.empty", {}, content);
+
+/** @type {(tone: string, ...content: View[]) => View} */
+export const notice = (tone, ...content) => h("p.notice", { "data-tone": tone }, content);
+
+/**
+ * Returns a list of names and values.
+ * @param {[string, View][]} rows
+ */
+export function facts(rows) {
+  return h(
+    "dl.facts",
+    {},
+    rows.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
+  );
+}
+
+/**
+ * Returns a button. With an `obstacle` it does nothing, but keeps its focus and tells the reason.
+ * @param {string} label
+ * @param {() => void} action
+ * @param {{ obstacle?: string | false, tone?: string, name?: string, key?: string, pressed?: boolean }} options
+ */
+export function button(label, action, { obstacle, tone, name, key, pressed } = {}) {
+  const onclick = () => {
+    if (!obstacle) action();
+    redraw();
+  };
+  const aria = {
+    "aria-disabled": obstacle && "true",
+    "aria-label": name,
+    "aria-pressed": pressed?.toString(),
+  };
+  return h("button", { type: "button", key, onclick, title: obstacle, "data-tone": tone, ...aria }, label);
+}
+
+/**
+ * Returns a field that writes each change into `state.filter`.
+ * @param {string} label
+ * @param {{ filter: string }} state
+ */
+export function filterField(label, state) {
+  /** @param {{ target: HTMLInputElement }} event */
+  const oninput = ({ target }) => {
+    state.filter = target.value;
+    redraw();
+  };
+  return h("input", {
+    type: "search",
+    placeholder: label,
+    "aria-label": label,
+    value: state.filter,
+    oninput,
+  });
+}
+
+/** Returns the field for the folder that the pages show. */
+export function scopeField() {
+  /** @param {{ target: HTMLInputElement }} event */
+  const onchange = ({ target }) => {
+    setScope(target.value);
+    redraw();
+  };
+  return h(
+    "label.scope",
+    {},
+    "Folder",
+    h("input.mono", { value: scope.under, spellcheck: "false", onchange }),
+  );
+}
+
+/**
+ * Returns a table. A head that begins with `#` has a column of numbers, and one with `!` a column of buttons.
+ * @param {string} name its class, which sets the widths of its columns
+ * @param {string[]} heads
+ * @param {{ key: string | number, cells: View[], class?: string | false }[]} rows
+ */
+export function table(name, heads, rows) {
+  const classes = heads.map((head) => ({ "#": "number", "!": "actions" })[head.charAt(0)]);
+  const titles = heads.map((head, at) =>
+    h("th", { class: classes[at] }, h("span", {}, head.replace(/^[#!]/, ""))),
+  );
+  const body = rows.map((row) =>
+    h(
+      "tr",
+      { key: row.key, class: row.class },
+      row.cells.map((cell, at) => h("td", { class: classes[at] }, cell)),
+    ),
+  );
+  return h(
+    "div.scrolls",
+    {},
+    h("table", { class: name }, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, body)),
+  );
+}
+
+/**
+ * Shows the first rows of a list, and a button for more.
+ * @template T
+ * @param {string} key
+ * @param {T[]} rows
+ * @param {(shown: T[]) => View} view
+ * @returns {View}
+ */
+export function firstRows(key, rows, view) {
+  const state = useState(`rows ${key}`, { most: ROWS });
+  const more = button("Show more", () => {
+    state.most += ROWS;
+  });
+  const hasMore = rows.length > state.most;
+  return [
+    view(rows.slice(0, state.most)),
+    hasMore && h("footer", {}, `${count(state.most)} of ${count(rows.length)}`, more),
+  ];
+}
+
+/**
+ * Returns the cursor of a list that the API gives in pages, and the buttons that move it.
+ * @param {string} key
+ */
+export function usePages(key) {
+  const { cursors } = useState(`pages ${key}`, { cursors: /** @type {string[]} */ ([]) });
+  /** @type {(next: string | null | undefined) => View} */
+  const buttons = (next) =>
+    (Boolean(next) || cursors.length > 0) &&
+    h(
+      "footer",
+      {},
+      `Page ${cursors.length + 1}`,
+      button("Previous", () => cursors.pop(), {
+        obstacle: cursors.length === 0 && "This is the first page.",
+      }),
+      button("Next", () => cursors.push(next ?? ""), { obstacle: !next && "This is the last page." }),
+    );
+  return { page: cursors.at(-1), buttons };
+}
+
+/**
+ * Shows the data of a poll. It says so if the data is missing or stale.
+ * @template T
+ * @param {import("../data/poll.js").Poll<T>} poll
+ * @param {(data: T) => View} view
+ * @param {View} ifForbidden advice for a caller that lacks the right
+ * @returns {View}
+ */
+export function loaded(poll, view, ifForbidden = null) {
+  const { data, error } = poll;
+  const reason = message(sentence(error?.message ?? "the cluster is slow to answer"));
+  if (data === undefined || error?.isFinal) {
+    if (!error) return empty("Loading…");
+    return notice(error.isFinal ? "plain" : "warn", reason, " ", error.status === 403 && ifForbidden);
+  }
+  const age = duration(performance.now() - poll.loadedAt);
+  return [
+    poll.isStale && notice("warn", h("strong", {}, `Stale: this is ${age} old. `), reason),
+    h("div.loaded", { class: poll.isStale && "stale" }, view(data)),
+  ];
+}
+
+export const NAME_A_FOLDER = "Enter a folder that you may read in the field above.";

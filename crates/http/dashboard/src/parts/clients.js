@@ -1,0 +1,115 @@
+// Clients, holders and waiters, and the revocation of a grant.
+
+import { at, call } from "../data/api.js";
+import { useManages } from "../data/cluster.js";
+import { h } from "../dom.js";
+import { duration } from "../format.js";
+import { href } from "../route.js";
+import { badge, button, firstRows, table } from "./blocks.js";
+import { confirm } from "./dialog.js";
+import { paragraph, text, visible } from "./text.js";
+
+/** @import { View } from "../dom.js" */
+
+/** The kinds whose grants an operator can revoke. */
+const REVOCABLE = new Set(["lock", "election", "semaphore", "shards"]);
+/** @type {Record<string, [string, string]>} */
+const ROLES = { holder: ["holds", "accent"], waiter: ["waits", "plain"], watcher: ["watches", "plain"] };
+
+/**
+ * Returns what the cluster has verified of a client.
+ * @param {Client} client
+ */
+export function verified({ name, address }) {
+  return `${name ?? "anonymous"}${address ? ` at ${address}` : ""}`;
+}
+
+/**
+ * Returns what a client reports of itself.
+ * @param {Client} client
+ */
+export function reported({ reported }) {
+  const { label, program, host, pid } = reported ?? {};
+  return [label, program, host, pid && `pid ${pid}`].filter(Boolean).join(" · ");
+}
+
+/**
+ * @param {Client} client
+ * @returns {View}
+ */
+export function clientCell(client) {
+  const own = reported(client);
+  return [text(verified(client)), own && text(`reports ${own}`, "muted small")];
+}
+
+/**
+ * @param {Client} client
+ * @returns {[string, View][]}
+ */
+export function clientFacts(client) {
+  return [
+    ["Client", paragraph(verified(client))],
+    ["Reports", paragraph(visible(reported(client)) || "nothing")],
+  ];
+}
+
+/** @param {Participant} grant */
+function askToRevoke({ path, detail, token, session, client }) {
+  confirm({
+    title: "Revoke this grant?",
+    subject: [
+      ["Resource", paragraph(visible(path), "mono")],
+      ["Grant", paragraph(`${visible(detail)}, with token ${token}`)],
+      ["Session", session],
+      ...clientFacts(client),
+    ],
+    consequence:
+      "The holder learns of it at once, and also loses its earlier grants of this resource. The next client " +
+      "goes on when the holder has let go. If it does not, the cluster ends its session.",
+    verb: "Revoke",
+    run: async () => {
+      await call(at("cluster/revoke", path), { method: "POST", query: { token, session } });
+      return `The grant of session ${session} is revoked.`;
+    },
+  });
+}
+
+/**
+ * @param {Participant[]} participants
+ * @param {{ hasPaths: boolean, hasClients: boolean }} columns
+ */
+export function participantTable(participants, { hasPaths, hasClients }) {
+  // Only a manager of the whole cluster can read the rules, so the cluster decides about other callers.
+  const hint = useManages() === false ? " (needs the right manage at this path)" : "";
+  /** @type {(participant: Participant, index: number, all: Participant[]) => Parameters<typeof table>[2][0]} */
+  const row = (participant, index, all) => {
+    const { path, kind, role, detail, token, revoked, session, client } = participant;
+    const [verb, tone] = ROLES[role] ?? ["uses", "plain"];
+    const continues = hasPaths && hasClients && all[index - 1]?.path === path;
+    const link = h("a", { href: href("resources", { path }) }, text(path, "mono"));
+    const name = `Revoke the grant of session ${session} at ${visible(path)}${hint}`;
+    const canRevoke = role === "holder" && REVOCABLE.has(kind) && token !== null && !revoked;
+    const cells = [
+      hasPaths && [!continues && [link, text(kind, "muted small")]],
+      [h("div.beside", {}, revoked ? badge("revoked", "warn") : badge(verb, tone), text(detail))],
+      hasClients && [clientCell(client)],
+      hasClients && [h("a", { href: href("sessions", { id: String(session) }) }, session)],
+      [token ?? "–"],
+      [duration(participant.duration_ms, participant.duration_is_lower_bound)],
+      [canRevoke && button("Revoke", () => askToRevoke(participant), { name })],
+    ];
+    const key = JSON.stringify([path, role, session, token, detail]);
+    return { key, cells: cells.filter(Boolean), class: continues && "continues" };
+  };
+  const heads = [
+    hasPaths && "Resource",
+    "State",
+    hasClients && "Client",
+    hasClients && "#Session",
+    "#Token",
+    "#For",
+    "!Action",
+  ];
+  const shown = heads.filter((head) => head !== false);
+  return firstRows("participants", participants, (rows) => table("participants", shown, rows.map(row)));
+}

@@ -1,0 +1,114 @@
+// Asks for a confirmation before an action, and reports its result.
+
+import { Problem } from "../data/api.js";
+import { refreshAll } from "../data/poll.js";
+import { h } from "../dom.js";
+import { sentence } from "../format.js";
+import { redraw } from "../live.js";
+import { button, facts, notice } from "./blocks.js";
+import { message } from "./text.js";
+
+/** @import { View } from "../dom.js" */
+
+/**
+ * It holds the values that the operator has seen, so no later update can change what the action hits.
+ * @typedef {object} Question
+ * @property {string} title
+ * @property {[string, View][]} subject
+ * @property {string} consequence
+ * @property {string} verb
+ * @property {() => Promise<string>} run returns the report of a success
+ */
+
+const REPORT_MS = 8000;
+
+/** @typedef {{ question: Question, isRunning: boolean, error?: Problem }} Asked */
+
+/** @type {Asked | undefined} */
+let open;
+let lastReport = { text: "", until: 0 };
+
+/** @param {Question} question */
+export function confirm(question) {
+  open = { question, isRunning: false };
+  redraw();
+}
+
+/**
+ * Shows a sentence for some seconds.
+ * @param {string} text
+ */
+export function report(text) {
+  lastReport = { text, until: performance.now() + REPORT_MS };
+  redraw();
+}
+
+/** @param {Problem} problem */
+export function explain(problem) {
+  const doubt = problem.effect === "unknown" ? " The action may have taken effect, or may yet." : "";
+  return sentence(problem.message) + doubt;
+}
+
+/** @param {Asked} asked */
+async function run(asked) {
+  asked.isRunning = true;
+  asked.error = undefined;
+  try {
+    report(await asked.question.run());
+    if (open === asked) close();
+  } catch (error) {
+    asked.error = Problem.from(error);
+    if (open !== asked) report(explain(asked.error));
+  }
+  asked.isRunning = false;
+  refreshAll();
+  redraw();
+}
+
+/** The browser then returns the focus to the button that has opened the dialog. */
+function close() {
+  document.querySelector("dialog")?.close();
+}
+
+/** @param {Asked} asked */
+function content(asked) {
+  const { question, isRunning, error } = asked;
+  const obstacle = isRunning && "The request is under way.";
+  return [
+    h("h2", { id: "question" }, question.title),
+    facts(question.subject),
+    h("p.muted", { id: "consequence" }, question.consequence),
+    h("div", { role: "alert" }, error && notice("bad", message(explain(error)))),
+    h(
+      "div.tools",
+      {},
+      h(
+        "button",
+        { type: "button", autofocus: true, onclick: close },
+        isRunning || error ? "Close" : "Cancel",
+      ),
+      button(isRunning ? "Working…" : question.verb, () => run(asked), { tone: "danger", obstacle }),
+    ),
+  ];
+}
+
+/** @returns {View} */
+export function dialog() {
+  const asked = open;
+  const onclose = () => {
+    if (open === asked) open = undefined;
+    redraw();
+  };
+  /** @param {HTMLDialogElement} element */
+  const drawn = (element) => {
+    // A closed dialog has this mark until its event arrives.
+    if (!element.hasAttribute("data-shown")) element.showModal();
+    element.setAttribute("data-shown", "");
+  };
+  const props = { "aria-labelledby": "question", "aria-describedby": "consequence", onclose, drawn };
+  const isReporting = performance.now() < lastReport.until;
+  return [
+    asked && h("dialog", props, content(asked)),
+    h("div.reports", { role: "status" }, isReporting && h("p", {}, message(lastReport.text))),
+  ];
+}

@@ -1,0 +1,113 @@
+// The answers of the API, as far as the dashboard reads them. `/v1/openapi.json` describes them in full.
+
+/** A user's JSON, exactly as the API has written it. */
+type RawJson = string;
+
+interface ClusterStatus {
+  cluster: string | null;
+  leader: number | null;
+  term: number;
+  joint: boolean;
+  controls: boolean;
+  members: Member[];
+}
+
+interface Member {
+  server: number;
+  address: string;
+  kind: string;
+  status: ServerStatus | null;
+  error: string | null;
+}
+
+interface ServerStatus {
+  age_ms: number;
+  role: string;
+  term: number;
+  ready: boolean;
+  full: boolean;
+  notice: string;
+  version: string | null;
+  lag: number | null;
+  commit_index: number;
+  sessions: number;
+  counters: { commands_applied: number; queries_answered: number };
+  gauges: Record<string, number>;
+}
+
+interface Probe {
+  read_micros: number;
+  manages: boolean;
+}
+
+interface DoctorReport {
+  findings: { severity: string; subject: string; problem: string; remedy: string }[];
+}
+
+interface DevServers {
+  servers: { server: number | null; condition: string }[];
+}
+
+interface Resource {
+  path: string;
+  kind: string;
+  entries: number;
+  bytes: number;
+  stopped: boolean;
+}
+
+interface Client {
+  name: string | null;
+  address: string | null;
+  reported: Record<"program" | "host" | "pid" | "version" | "label", string | number | null> | null;
+}
+
+interface Participant {
+  path: string;
+  kind: string;
+  role: string;
+  detail: string;
+  token: number | null;
+  revoked: boolean;
+  duration_ms: number | null;
+  duration_is_lower_bound: boolean;
+  session: number;
+  client: Client;
+}
+
+interface ParticipantPage {
+  participants: Participant[];
+  total: number;
+}
+
+interface Session {
+  session: number;
+  client: Client;
+  age_ms: number | null;
+  age_is_lower_bound: boolean;
+  timeout_ms: number;
+  silence_ms: number | null;
+  ending: boolean;
+  commands: number;
+  requests_per_second: number;
+  own: boolean;
+}
+
+interface EntryPage {
+  entries: { key: RawJson; value: RawJson; version: number }[];
+  next: string | null;
+}
+
+interface Task {
+  id: number;
+  state: string;
+  attempts: number;
+  errors: { attempt: number; age_ms: number; text: string }[];
+  key: string | null;
+  age_ms: number | null;
+  delay_ms: number;
+  running_ms: number | null;
+  data: RawJson;
+}
+
+type TaskCounts = Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead", number>;

@@ -1,0 +1,90 @@
+//! What an operator does in the dashboard.
+
+use atomix::Loss;
+use axum::Router;
+
+use super::browser::{Browser, ENTER, ESCAPE, TAB};
+use crate::operators::add_rules;
+use crate::support::{World, serve};
+
+const REVOKE: &str = "button[aria-label^=Revoke]";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keyboard_revokes_the_grant_that_was_shown_and_ends_a_session() {
+    let World { atomix, cluster, http, .. } = World::new(1).await;
+    let lock = atomix.lock("/jobs/nightly").await.unwrap();
+    let first = lock.lock().await.unwrap();
+    let Some(browser) = Browser::open(&http, "/#/holders").await else { return };
+    browser.tab_to(REVOKE).await;
+    let other = cluster.client().await.unwrap();
+    let other_guard = other.lock("/a/lock/in/the/row/above").await.unwrap().lock().await.unwrap();
+    browser.shows("/a/lock/in/the/row/above").await;
+    browser.press(ENTER).await;
+    browser.shows(&format!("with token {}", first.token())).await;
+    browser.press(ESCAPE).await;
+    browser.until("!$('dialog') && document.activeElement.ariaLabel.includes('/jobs/nightly')").await;
+
+    // The lock changes hands while the dialog is open.
+    browser.press(ENTER).await;
+    browser.until("$('dialog[open]') && document.activeElement.textContent === 'Cancel'").await;
+    drop(first);
+    let second = lock.lock().await.unwrap();
+    browser.press(&format!("{TAB}{ENTER}")).await;
+    browser.shows("/jobs/nightly has another holder now").await;
+    assert_eq!(second.loss(), None);
+    browser.press(ESCAPE).await;
+    browser
+        .until(&format!(
+            "!$('dialog') && all('td').some((cell) => cell.textContent === '{}')",
+            second.token()
+        ))
+        .await;
+
+    browser.tab_to("button[aria-label*='/jobs/nightly']").await;
+    browser.press(ENTER).await;
+    browser.shows(&format!("with token {}", second.token())).await;
+    browser.press(&format!("{TAB}{ENTER}")).await;
+    second.lost().await;
+    assert_eq!((second.loss(), other_guard.loss()), (Some(Loss::Revoked), None));
+    drop(second);
+    browser.until("shows('is revoked.') && !shows('/jobs/nightly')").await;
+
+    let session = other.session().await.unwrap().id();
+    browser.go("#/sessions").await;
+    browser.tab_to(&format!("[aria-label='End session {session}']")).await;
+    browser.press(ENTER).await;
+    browser.shows(&format!("End session {session}?")).await;
+    browser.press(&format!("{TAB}{ENTER}")).await;
+    other_guard.lost().await;
+    browser.shows(&format!("Session {session} is ending.")).await;
+    browser.close(&[412]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_opens_its_own_folder_below_a_prefix() {
+    let World { atomix, gateway, http, cluster: _cluster } = World::new(1).await;
+    http.put("/v1/values/value/shop/motto", "\"first motto\"").await.ok();
+    let [manager, reader] = add_rules(&atomix).await;
+    let nested = serve(Router::new().nest("/tools/atomix", gateway.router())).await;
+    let Some(browser) = Browser::open(&nested, "/tools/atomix#/resources?path=/shop/motto").await else {
+        return;
+    };
+    let asks = "document.activeElement.name === 'token'";
+    browser.until(asks).await;
+    browser.press(&format!("a-guess{ENTER}")).await;
+    browser.until(&format!("$('[role=alert] .notice') && {asks}")).await;
+    browser.press(&format!("{}{ENTER}", reader.expose())).await;
+
+    browser.until("shows('Limited rights') && shows('Enter a folder that you may read')").await;
+    browser.tab_to(".scope input").await;
+    browser.press(&format!("shop{ENTER}")).await;
+    browser.shows("first motto").await;
+    http.with_token(&manager).put("/v1/values/value/shop/motto", "\"second motto\"").await.ok();
+    browser.shows("second motto").await;
+    browser.go("#/overview").await;
+    browser.shows("The doctor needs the right").await;
+
+    browser.click(".bar button:last-child").await;
+    browser.until(&format!("{asks} && sessionStorage.length <= 1")).await;
+    browser.close(&[401, 403]).await;
+}
