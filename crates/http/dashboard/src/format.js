@@ -9,11 +9,12 @@ export function count(value) {
 }
 
 /**
- * Returns a measured value with three digits, or with all before the point.
+ * Returns a measured value with about two digits, and all before the point.
  * @param {number} value
  */
 export function measure(value) {
-  return value >= 100 ? whole.format(value) : short.format(Math.round(value * 1000) / 1000);
+  const steps = value < 0.1 ? 1000 : value < 1 ? 100 : 10;
+  return value >= 100 ? whole.format(value) : short.format(Math.round(value * steps) / steps);
 }
 
 /**

@@ -99,7 +99,7 @@ interface EntryPage {
 }
 
 interface Task {
-  id: number;
+  id: RawJson;
   state: string;
   attempts: number;
   errors: { attempt: number; age_ms: number; text: string }[];

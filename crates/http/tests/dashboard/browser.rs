@@ -16,6 +16,7 @@ pub(super) const ENTER: &str = "\u{e007}";
 pub(super) const ESCAPE: &str = "\u{e00c}";
 pub(super) const END: &str = "\u{e010}";
 
+const SKIPPED: &str = "skipped: the tests in a browser need Chromium and chromedriver";
 /// A test that waits this long has hung.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Chromium reaches only loopback, and starts none of its own services. As root it can't use its sandbox.
@@ -51,7 +52,7 @@ impl Browser {
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").env("TMPDIR", files.path()).stdout(Stdio::piped()).stderr(Stdio::null());
         let Ok(mut process) = command.kill_on_drop(true).spawn() else {
-            println!("skipped: the tests in a browser need Chromium and chromedriver");
+            println!("{SKIPPED}");
             return None;
         };
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
@@ -64,7 +65,12 @@ impl Browser {
         let driver = Http::new(([127, 0, 0, 1], port).into());
         let wanted =
             json!({"goog:chromeOptions": {"args": ARGUMENTS}, "goog:loggingPrefs": {"browser": "WARNING"}});
-        let session = driver.post("/session", json!({"capabilities": {"alwaysMatch": wanted}})).await.ok();
+        let session = driver.post("/session", json!({"capabilities": {"alwaysMatch": wanted}})).await;
+        if session.json["value"]["message"].to_string().contains("cannot find Chrome binary") {
+            println!("{SKIPPED}");
+            return None;
+        }
+        let session = session.ok();
         let session = format!("/session/{}", session["value"]["sessionId"].as_str().unwrap());
         let browser = Browser { driver, session, _process: process, _files: files };
         browser.post("url", json!({"url": format!("http://{}{page}", gateway.address)})).await;

@@ -89,9 +89,11 @@ export class Poll {
         pause = this.error.isFinal ? AFTER_REFUSAL_MS : 1000;
       }
       this.#openSince = undefined;
+      // The events of a busy map ask for a refresh all the time.
+      const least = Math.min(pause, Math.max(LEAST_PAUSE_MS, performance.now() - begun), 1000);
       redraw();
-      await new Promise((resolve) => setTimeout(resolve, LEAST_PAUSE_MS));
-      if (!this.#isDue && !signal.aborted) await this.#sleep(pause - LEAST_PAUSE_MS);
+      await new Promise((resolve) => setTimeout(resolve, least));
+      if (!this.#isDue && !signal.aborted) await this.#sleep(pause - least);
     }
   }
 

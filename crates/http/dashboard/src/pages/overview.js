@@ -7,7 +7,7 @@ import { h } from "../dom.js";
 import { bytes, clock, counted, duration, sentence } from "../format.js";
 import { useState } from "../live.js";
 import { badge, button, card, empty, loaded, pageHead } from "../parts/blocks.js";
-import { chart } from "../parts/chart.js";
+import { chart, linear, logarithmic } from "../parts/chart.js";
 import { message } from "../parts/text.js";
 import { members } from "./members.js";
 
@@ -28,8 +28,8 @@ export function overview() {
     { name: "Reads", points: history.reads },
   ];
   const times = [
-    { name: "Read", points: history.readMs },
     { name: "Disk sync", points: history.syncMs },
+    { name: "Read", points: history.readMs },
   ];
   return [
     pageHead("Overview", status.data ? summary(status.data) : "\u00a0"),
@@ -39,15 +39,15 @@ export function overview() {
       {},
       chart(
         "Requests per second",
-        "",
+        linear,
         rates,
         "Commands that the leader applies, and queries at all servers. The dashboard's own reads count too.",
       ),
       chart(
-        "Latency",
-        " ms",
+        "Latency in ms",
+        logarithmic,
         times,
-        "One linearizable read by the gateway each second, and the leader's typical sync. Clients' own times may differ.",
+        "The leader's typical sync, and one linearizable read by the gateway each second, on a logarithmic scale. Clients' own times may differ.",
       ),
     ),
     h("div.pair", {}, doctor(), changes()),
@@ -113,7 +113,7 @@ function changes() {
   const rows = history.changes.map(({ time, text, tone }) =>
     h("li", { "data-tone": tone }, h("time.muted", {}, clock(time)), h("span.dot"), text),
   );
-  const none = empty("No server has failed, joined or taken the lead.");
+  const none = empty("Nothing has changed since this page was opened.");
   const list = h("ol.changes", { tabindex: 0, "aria-label": "Changes" }, rows);
   return card("Changes", h("span.muted.small", {}, "seen by this tab"), rows.length > 0 ? list : none);
 }

@@ -111,7 +111,10 @@ function queue(path, chosen) {
 function taskList(path, state) {
   const { page, buttons } = usePages(`${path} ${state}`);
   /** @type {Poll<{ tasks: Task[], next: string | null }>} */
-  const poll = useRoute(at("tasks/list", path), 2000, { query: { state, page, limit: PAGE }, raw: ["data"] });
+  const poll = useRoute(at("tasks/list", path), 2000, {
+    query: { state, page, limit: PAGE },
+    raw: ["id", "data"],
+  });
   return loaded(poll, ({ tasks, next }) => [
     tasks.length > 0
       ? h(

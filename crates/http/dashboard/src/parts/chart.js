@@ -11,13 +11,28 @@ const WIDTH = 600;
 const HEIGHT = 100;
 
 /**
- * Returns a round number that is at least `value`, and whose half is round too.
- * @param {number} value
+ * An axis: its marks from the top down at equal distances, and the share of its height that a value has.
+ * @typedef {(values: number[]) => { marks: number[], share: (value: number) => number }} Scale
  */
-function ceiling(value) {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * ([1, 2, 3, 4, 6, 8].find((step) => step * power >= value) ?? 10);
-}
+
+/** @type {Scale} */
+export const linear = (values) => {
+  const most = Math.max(4, ...values) * 1.05;
+  const power = 10 ** Math.floor(Math.log10(most));
+  const top = power * ([1, 2, 3, 4, 6, 8].find((step) => step * power >= most) ?? 10);
+  return { marks: [top, top / 2, 0], share: (value) => value / top };
+};
+
+/**
+ * One slow read during an election would flatten all other times on a linear axis.
+ * @type {Scale}
+ */
+export const logarithmic = (values) => {
+  const low = Math.max(-2, Math.floor(Math.log10(Math.min(0.1, ...values))));
+  const high = Math.ceil(Math.log10(Math.max(10, ...values)));
+  const marks = Array.from({ length: high - low + 1 }, (_, step) => 10 ** (high - step));
+  return { marks, share: (value) => Math.max(0, Math.log10(value) - low) / (high - low) };
+};
 
 /**
  * Splits a series where it has no value, so that no line stands for a time without data.
@@ -40,35 +55,36 @@ function runs(points, since) {
 
 /**
  * @param {string} title
- * @param {string} unit
+ * @param {Scale} scale
  * @param {{ name: string, points: Point[] }[]} series
  * @param {string} caption
  */
-export function chart(title, unit, series, caption) {
+export function chart(title, scale, series, caption) {
   const now = performance.now();
   const since = now - WINDOW_MS;
   const lines = series.map(({ points }) => runs(points, since));
-  const top = ceiling(Math.max(1, ...lines.flat(2).map(({ value }) => value * 1.05)));
+  const { marks, share } = scale(lines.flat(2).map(({ value }) => value));
   /** @param {number} at */
   const x = (at) => (((at - since) / WINDOW_MS) * WIDTH).toFixed(1);
   const shapes = lines.map((line, index) =>
     line.map((run) => {
-      const path = run.map(({ at, value }) => `${x(at)},${(HEIGHT * (1 - value / top)).toFixed(1)}`);
+      const path = run.map(({ at, value }) => `${x(at)},${(HEIGHT * (1 - share(value))).toFixed(1)}`);
       const base = `L${x(run.at(-1)?.at ?? now)},${HEIGHT}H${x(run[0]?.at ?? now)}Z`;
       return [
-        h("path.area", { "data-series": index, d: `M${path.join("L")}${base}` }),
+        scale === linear && h("path.area", { "data-series": index, d: `M${path.join("L")}${base}` }),
         h("path.curve", { "data-series": index, d: `M${path.join("L")}h0` }),
       ];
     }),
   );
-  const grid = [0, HEIGHT / 2, HEIGHT].map((y) => h("line.grid", { x1: 0, x2: WIDTH, y1: y, y2: y }));
+  const grid = marks
+    .map((mark) => HEIGHT * (1 - share(mark)))
+    .map((y) => h("line.grid", { x1: 0, x2: WIDTH, y1: y, y2: y }));
   const elections = history.changes
     .filter(({ at, isElection }) => isElection && at >= since)
     .map(({ at }) => h("line.election", { x1: x(at), x2: x(at), y1: 0, y2: HEIGHT }));
   const legend = series.map(({ name, points }, index) => {
     const last = points.at(-1);
-    const value =
-      last && last.value !== null && now - last.at < GAP_MS ? `${measure(last.value)}${unit}` : "–";
+    const value = last && last.value !== null && now - last.at < GAP_MS ? measure(last.value) : "–";
     return h("span.legend", { "data-series": index }, name, h("strong", {}, value));
   });
   const picture = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img" };
@@ -81,7 +97,7 @@ export function chart(title, unit, series, caption) {
       h(
         "div.y-axis",
         {},
-        [top, top / 2, 0].map((value) => h("span", {}, measure(value))),
+        marks.map((value) => h("span", {}, measure(value))),
       ),
       h("svg", { ...picture, "aria-label": `${title} in the last two minutes` }, grid, shapes, elections),
       h(

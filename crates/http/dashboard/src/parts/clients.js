@@ -53,8 +53,11 @@ export function clientFacts(client) {
   ];
 }
 
-/** @param {Participant} grant */
-function askToRevoke({ path, detail, token, session, client }) {
+/**
+ * @param {Participant} grant
+ * @param {string} caveat
+ */
+function askToRevoke({ path, detail, token, session, client }, caveat) {
   confirm({
     title: "Revoke this grant?",
     subject: [
@@ -65,7 +68,7 @@ function askToRevoke({ path, detail, token, session, client }) {
     ],
     consequence:
       "The holder learns of it at once, and also loses its earlier grants of this resource. The next client " +
-      "goes on when the holder has let go. If it does not, the cluster ends its session.",
+      `goes on when the holder has let go. If it does not, the cluster ends its session.${caveat}`,
     verb: "Revoke",
     run: async () => {
       await call(at("cluster/revoke", path), { method: "POST", query: { token, session } });
@@ -80,23 +83,30 @@ function askToRevoke({ path, detail, token, session, client }) {
  */
 export function participantTable(participants, { hasPaths, hasClients }) {
   // Only a manager of the whole cluster can read the rules, so the cluster decides about other callers.
-  const hint = useManages() === false ? " (needs the right manage at this path)" : "";
+  const caveat = useManages() === false ? " You need the right manage at this path." : "";
   /** @type {(participant: Participant, index: number, all: Participant[]) => Parameters<typeof table>[2][0]} */
   const row = (participant, index, all) => {
     const { path, kind, role, detail, token, revoked, session, client } = participant;
     const [verb, tone] = ROLES[role] ?? ["uses", "plain"];
     const continues = hasPaths && hasClients && all[index - 1]?.path === path;
     const link = h("a", { href: href("resources", { path }) }, text(path, "mono"));
-    const name = `Revoke the grant of session ${session} at ${visible(path)}${hint}`;
+    const name = `Revoke the grant of session ${session} at ${visible(path)}`;
     const canRevoke = role === "holder" && REVOCABLE.has(kind) && token !== null && !revoked;
     const cells = [
       hasPaths && [!continues && [link, text(kind, "muted small")]],
-      [h("div.beside", {}, revoked ? badge("revoked", "warn") : badge(verb, tone), text(detail))],
+      [
+        h(
+          "div.beside",
+          {},
+          revoked ? badge("revoked", "warn") : badge(role === "waiter" && detail ? "waits for" : verb, tone),
+          text(detail),
+        ),
+      ],
       hasClients && [clientCell(client)],
       hasClients && [h("a", { href: href("sessions", { id: String(session) }) }, session)],
       [token ?? "–"],
       [duration(participant.duration_ms, participant.duration_is_lower_bound)],
-      [canRevoke && button("Revoke", () => askToRevoke(participant), { name })],
+      [canRevoke && button("Revoke", () => askToRevoke(participant, caveat), { name })],
     ];
     const key = JSON.stringify([path, role, session, token, detail]);
     return { key, cells: cells.filter(Boolean), class: continues && "continues" };
@@ -111,5 +121,7 @@ export function participantTable(participants, { hasPaths, hasClients }) {
     "!Action",
   ];
   const shown = heads.filter((head) => head !== false);
-  return firstRows("participants", participants, (rows) => table("participants", shown, rows.map(row)));
+  return firstRows("participants", participants, (rows) =>
+    table(hasPaths ? "participants" : "participants of-one", shown, rows.map(row)),
+  );
 }

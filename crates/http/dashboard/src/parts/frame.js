@@ -108,6 +108,7 @@ export function signIn() {
       message("The dashboard has the rights of your token. `atomix permit token add NAME` makes one."),
     ),
     h("div", { role: "alert" }, access.refusal && notice("bad", message(sentence(access.refusal)))),
+    !isSecureContext && notice("warn", "This connection has no HTTPS, so the token travels in the clear."),
     h("label", {}, "Token", h("input.mono", field)),
     h(
       "div.tools",
