@@ -112,6 +112,8 @@ mod opaque;
 mod path;
 pub mod permissions;
 pub mod prelude;
+#[doc(hidden)]
+pub mod receipts;
 mod registry;
 pub mod revocation;
 mod state;

@@ -17,6 +17,7 @@ use super::instance::OpenInstance;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::fencing::wire;
+use crate::receipts::Attempt;
 
 /// Returns the error of a reply that does not decode.
 fn unreadable(error: EncodingError) -> ResourceError {
@@ -42,6 +43,8 @@ pub struct Call<T> {
     pub(crate) operation: u16,
     /// Decoder of the reply, in the encoding of the kind.
     pub(crate) decode: fn(&[u8]) -> Result<T, EncodingError>,
+    /// Set if the command has an idempotency key.
+    pub(crate) attempt: Option<Attempt>,
     /// Keeps the instance open: a query could arrive behind the operation that closes it.
     pub(crate) _instance: Option<Arc<OpenInstance>>,
 }
@@ -61,7 +64,11 @@ impl<T: DeserializeOwned> Future for Call<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
-        let outcome = ready!(Pin::new(completion).poll(cx))?;
+        let outcome = ready!(Pin::new(completion).poll(cx));
+        let outcome = match &self.attempt {
+            Some(attempt) => attempt.settle(outcome)??,
+            None => outcome?,
+        };
         let reply = own_reply(&outcome.body, self.kind, self.operation)?;
         Poll::Ready(Ok((outcome.index, (self.decode)(&reply).map_err(unreadable)?)))
     }

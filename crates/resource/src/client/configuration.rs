@@ -73,7 +73,7 @@ where
             }
             other => other,
         })?;
-        check(handle.clone()).await?;
+        crate::receipts::without_key(async { check(handle.clone()).await }).await?;
         handle.check_again(move |later| {
             let outcome = check(later);
             Box::pin(async move {

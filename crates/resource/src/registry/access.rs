@@ -21,6 +21,7 @@ use super::state::Slot;
 use super::stopped::guarded;
 use crate::path::counted_prefixes;
 use crate::permissions::{PATH, Permissions};
+use crate::receipts::wire::{self as receipts, Keyed};
 use crate::registry::Registry;
 use crate::revocation::Progress;
 use crate::state::resource::Resource;
@@ -152,6 +153,11 @@ impl Registry {
                         && commit.commands().all(|command| allows(command, false))
                 })
             }
+            Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL => Keyed::decode(&open.configuration)
+                .is_some_and(|keyed| match &keyed.command {
+                    Some(command) => self.allows_body(may, session, command, false),
+                    None => may(Right::Write, &open.path),
+                }),
             Ok(Envelope::Open(open)) => {
                 may(self.right_to_create(&open), &open.path)
                     || (may(Right::Read, &open.path) && self.can_only_find(&open))
@@ -235,7 +241,7 @@ impl Access for Registry {
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        if open.kind == REVOCATIONS || open.kind == transactions::LEVEL {
+        if [REVOCATIONS, transactions::LEVEL, receipts::LEVEL].contains(&open.kind.as_str()) {
             return None;
         }
         let found = self.existing(&open);
@@ -251,7 +257,8 @@ impl Access for Registry {
 
     fn confine(&self, client: &str, command: &Bytes) -> Option<Bytes> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        if open.kind == transactions::LEVEL || self.may(client, self.right_to_create(&open), &open.path) {
+        let opens_nothing = open.kind == transactions::LEVEL || open.kind == receipts::LEVEL;
+        if opens_nothing || self.may(client, self.right_to_create(&open), &open.path) {
             return None;
         }
         Some(Envelope::Open(OpenResource { configuration: NO_CONFIGURATION, ..open }).encode())

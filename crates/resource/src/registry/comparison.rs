@@ -10,6 +10,7 @@ use super::machine::Kind;
 use super::state::Slot;
 use crate::encoding::first_difference;
 use crate::fencing::wire;
+use crate::receipts::wire::{self as receipts, Keyed};
 
 impl Kind {
     fn describe(&self, number: u16) -> String {
@@ -44,6 +45,9 @@ impl Registry {
     pub fn describe_request(&self, session: SessionId, request: &Bytes) -> Option<String> {
         match Envelope::decode(request).ok()? {
             Envelope::Open(open) if open.kind == TRANSACTIONS => Some("a transaction".into()),
+            Envelope::Open(open) if open.kind == receipts::LEVEL => {
+                self.describe_request(session, &Keyed::decode(&open.configuration)?.command?)
+            }
             Envelope::Open(open) => Some(format!("the opening of a {}", open.kind)),
             Envelope::Operation(operation, body) => {
                 let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;

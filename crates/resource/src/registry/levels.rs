@@ -1,17 +1,20 @@
 //! The levels that a registry offers beside those of its kinds, and what a level demands of it (M2, M3).
 
-use atomix_protocol::Index;
 use atomix_protocol::digest::DIGESTS;
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::stop::revision_of;
+use atomix_protocol::{Index, limits};
 use atomix_session::{CLIENTS, EVENT_ROOM, KindLevel};
 
 use super::machine::Kind;
 use super::{Registry, releases};
 use crate::fencing::wire;
 use crate::transaction::wire as transactions;
-use crate::unwritten;
+use crate::{receipts, unwritten};
+
+/// Room for the levels of features, among the kinds that a server may announce.
+const FEATURES: usize = 16;
 
 impl Registry {
     /// Makes the registry behave like that of an older binary, which knows a kind's operations only up to
@@ -27,6 +30,7 @@ impl Registry {
             self.is_before_clients |= kind == CLIENTS;
             self.is_before_revocations |= kind == REVOCATIONS;
             self.is_before_transactions |= kind == transactions::LEVEL;
+            self.is_before_receipts |= kind == receipts::LEVEL;
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -54,12 +58,19 @@ impl Registry {
         !self.is_before_transactions && !self.kinds.is_empty()
     }
 
+    /// Returns whether this registry offers the level of commands with a key.
+    pub(crate) fn has_receipts(&self) -> bool {
+        !self.is_before_receipts && !self.kinds.is_empty()
+    }
+
     /// Returns the revisions of the program's own kinds, and a level for each feature.
     pub(super) fn revisions_and_features(&self) -> Vec<KindLevel> {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
         let mut levels: Vec<_> = self.kinds.values().filter_map(revision).collect();
         let has_revisions = !levels.is_empty();
         let has_event_room = !self.is_before_event_room && !self.kinds.is_empty();
+        // Other servers refuse too many kinds, so this level gives way to those of the program.
+        let has_room = self.kinds.len() + levels.len() + FEATURES <= limits::KINDS;
         let features = [
             (EVENT_ROOM, has_event_room),
             (CLIENTS, !self.is_before_clients && !self.kinds.is_empty()),
@@ -70,6 +81,7 @@ impl Registry {
             (unwritten::LEVEL, self.can_remove_unwritten()),
             (REVOCATIONS, self.can_revoke()),
             (transactions::LEVEL, self.has_transactions()),
+            (receipts::LEVEL, self.has_receipts() && has_room),
         ];
         for (feature, is_offered) in features {
             if is_offered {
@@ -82,7 +94,8 @@ impl Registry {
     /// Returns whether a name has a level, but is no kind and has no command. Its opening would stop all
     /// servers, as if they lacked a kind (M2).
     pub(super) fn is_only_a_level(&self, name: &str) -> bool {
-        let has_command = [wire::LEVEL, unwritten::LEVEL, REVOCATIONS, transactions::LEVEL].contains(&name);
+        let has_command = [wire::LEVEL, unwritten::LEVEL, REVOCATIONS, transactions::LEVEL, receipts::LEVEL]
+            .contains(&name);
         let is_level = (name.starts_with('(') && !has_command) || name.ends_with(&revision_of(""));
         is_level && !self.kinds.contains_key(name)
     }

@@ -221,6 +221,7 @@ pub(crate) struct Kind {
     pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
     /// Returns what the command with this number and body can do to the size of the state.
     pub(crate) growth: fn(u16, &Bytes) -> Growth,
+    pub(crate) reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
     /// Encodes a state again, without the fields that this binary does not know.
@@ -269,6 +270,7 @@ impl Kind {
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,
             growth: growth::<R>,
+            reply_for_receipt: R::reply_for_receipt,
             create,
             restore,
             without_new_fields: without_new_fields::<R>,

@@ -45,6 +45,7 @@ use self::state::{Instance, Slot, State};
 use self::stopped::{CallOutcome, Notification, guarded, is_guarded};
 use crate::fencing::{TokenCheck, wire};
 use crate::path::is_valid_path;
+use crate::receipts;
 use crate::revocation::Progress;
 use crate::state::context::{Caller, QueryContext, with_query_revision};
 use crate::state::operation::Reply;
@@ -86,6 +87,8 @@ pub struct Registry {
     is_before_revocations: bool,
     /// Whether this registry stands for a version without transactions.
     is_before_transactions: bool,
+    /// Whether this registry stands for a version without idempotency keys.
+    is_before_receipts: bool,
 }
 
 impl Registry {
@@ -305,6 +308,7 @@ impl StateMachine for Registry {
         let Some(session) = cx.session() else {
             return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
         };
+        self.state.receipts.expire(cx.time());
         match Envelope::decode(command) {
             Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
             Ok(Envelope::Open(open)) if self.is_order(cx, &open) => {
@@ -313,6 +317,7 @@ impl StateMachine for Registry {
             Ok(Envelope::Open(open)) if self.is_transaction(cx, &open) => {
                 self.apply_transaction(cx, session, &open.configuration)
             }
+            Ok(Envelope::Open(open)) if self.is_keyed(cx, &open) => self.apply_keyed(cx, session, &open),
             Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
             Ok(Envelope::Operation(operation, body)) => {
                 self.command(cx, session, operation, &body, None).into_bytes()
@@ -350,6 +355,9 @@ impl StateMachine for Registry {
             Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
                 return self.admits_transaction(session, &open.configuration);
             }
+            Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL => {
+                return self.admits_keyed(session, &open.configuration);
+            }
             Ok(Envelope::Open(open)) if self.is_only_a_level(&open.kind) => return false,
             Ok(Envelope::Open(open)) => (self.kinds.get(open.kind.as_str()), None, open.configuration),
             Ok(Envelope::Operation(operation, body)) => {
@@ -365,7 +373,7 @@ impl StateMachine for Registry {
 
     fn serves_readers(&self, command: &Bytes) -> bool {
         match Envelope::decode(command) {
-            Ok(Envelope::Open(open)) => open.kind != transactions::LEVEL,
+            Ok(Envelope::Open(open)) => open.kind != transactions::LEVEL && open.kind != receipts::LEVEL,
             Ok(Envelope::Operation(envelope::Operation { instance, number }, _)) => {
                 let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
                 let slot = resource.and_then(|resource| self.state.resources.get(&resource));

@@ -21,7 +21,7 @@ use crate::fencing::wire;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
 use crate::transaction::wire as transactions;
-use crate::unwritten;
+use crate::{receipts, unwritten};
 
 /// Bytes of a resource in a snapshot, beside its path, its kind and its state.
 const HEADER_BYTES: usize = 32;
@@ -206,6 +206,9 @@ impl Sizes for Registry {
         let known = match Envelope::decode(command) {
             Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
                 Some(self.growth_by_transaction(session, &open.configuration))
+            }
+            Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL => {
+                Some(self.growth_by_keyed(session, &open.configuration))
             }
             Ok(Envelope::Open(open)) => self.growth_by_opening(command, &open),
             Ok(Envelope::Operation(operation, body)) => self.growth_by_operation(session, operation, body),

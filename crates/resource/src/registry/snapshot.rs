@@ -39,6 +39,7 @@ const TOKENS: &str = "tokens";
 const UNWRITTEN: &str = "unwritten";
 const DELETED_KINDS: &str = "deleted kinds";
 const REVOCATIONS: &str = "revocations";
+const RECEIPTS: &str = "receipts";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -92,6 +93,9 @@ impl SnapshotSource for State {
         if self.revocations != Revocations::default() {
             write_one(REVOCATIONS, &self.revocations, out)?;
         }
+        if !self.receipts.is_empty() {
+            write_one(RECEIPTS, &self.receipts, out)?;
+        }
         Ok(())
     }
 }
@@ -126,6 +130,9 @@ impl State {
         }
         if has_next(REVOCATIONS, &bytes) {
             state.revocations = read_one(REVOCATIONS, &mut bytes)?;
+        }
+        if has_next(RECEIPTS, &bytes) {
+            state.receipts = read_one(RECEIPTS, &mut bytes)?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));

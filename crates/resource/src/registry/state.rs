@@ -19,6 +19,7 @@ use super::stopped::StopRecord;
 use crate::fencing::Tokens;
 use crate::path::counted_prefixes;
 use crate::permissions;
+use crate::receipts::Receipts;
 use crate::revocation::Revocations;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
@@ -76,6 +77,8 @@ pub(crate) struct State {
     pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
     /// What operators have revoked, and the sessions that are expelled.
     pub(crate) revocations: Revocations,
+    /// The receipts of commands with a key.
+    pub(crate) receipts: Receipts,
     /// The agreed releases of a program's own kinds.
     pub(crate) releases: Releases,
     /// What undoes calls of a program's own resources. Not replicated.

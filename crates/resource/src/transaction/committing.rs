@@ -12,13 +12,21 @@ use super::wire::{Call, Cause, Commit, Condition, Effect, Expectation, Failure, 
 use crate::client::call::own_reply;
 use crate::client::handle::delivered;
 use crate::error::ResourceError;
+use crate::receipts::{Attempt, KeyedRequest};
 
 /// Most requests of one commit that follow a value which has other bytes, but is equal for the program.
 const MOST_COMPARISONS: usize = 64;
 
+/// A request that is on its way, with its idempotency key.
+type Submitted = (Completion, Option<Attempt>);
+
 impl Draft {
     /// Submits the draft immediately. `None` if there is nothing to ask: the reads were of one state.
-    pub(super) fn submit(&self) -> Result<Option<Completion>, TransactionError> {
+    pub(super) fn submit(&self) -> Result<Option<Submitted>, TransactionError> {
+        self.submit_for(KeyedRequest::current())
+    }
+
+    fn submit_for(&self, keyed: Option<KeyedRequest>) -> Result<Option<Submitted>, TransactionError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
@@ -41,23 +49,31 @@ impl Draft {
         } else {
             Request::Commit(Commit { conditions, effects: self.effects.iter().map(effect).collect() })
         };
-        Ok(Some(self.targets.submit(request, self.bytes)))
+        let attempt = keyed.filter(|_| !self.effects.is_empty()).map(|keyed| keyed.attempt());
+        let completion = match &attempt {
+            Some(attempt) => self.targets.submit_keyed(request, attempt),
+            None => self.targets.submit(request, self.bytes),
+        };
+        Ok(Some((completion, attempt)))
     }
 
     /// Waits for the outcome of [`Draft::submit`].
     pub(super) async fn finish(
         &mut self,
-        mut submitted: Option<Completion>,
+        mut submitted: Option<Submitted>,
     ) -> Result<Index, TransactionError> {
         let mut comparisons = 0;
-        while let Some(completion) = submitted {
-            let outcome = completion.await;
+        while let Some((completion, attempt)) = submitted {
+            let outcome = match &attempt {
+                Some(attempt) => attempt.settle(completion.await)?,
+                None => completion.await,
+            };
             let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), &self.effects)?;
             match decision {
                 Ok(replies) => return self.complete(index, replies).await,
                 Err(failure) if comparisons < MOST_COMPARISONS && self.accept_equal_value(&failure) => {
                     comparisons += 1;
-                    submitted = self.submit()?;
+                    submitted = self.submit_for(attempt.map(|attempt| attempt.request))?;
                 }
                 Err(failure) => {
                     self.reads.index = index;

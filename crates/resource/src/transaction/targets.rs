@@ -9,6 +9,7 @@ use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session, 
 use super::wire::{Call, Commit, Condition, Reading};
 use crate::client::handle::refusal;
 use crate::client::instance::InstanceRef;
+use crate::receipts::Attempt;
 
 /// What a transaction keeps of a handle.
 #[derive(Clone)]
@@ -88,14 +89,19 @@ impl Targets {
                     Request::Reading(_) => CallKind::Query,
                 };
                 let targets = self.clone();
-                client.submit_across_sessions(kind, bytes, move || targets.submit_now(request.clone()))
+                client.submit_across_sessions(kind, bytes, move || targets.submit_now(request.clone(), None))
             }
-            _ => self.submit_now(request),
+            _ => self.submit_now(request, None),
         };
         completion.of(client)
     }
 
-    fn submit_now(&self, mut request: Request) -> Completion {
+    /// Submits a commit with an idempotency key immediately. There must be a target.
+    pub(super) fn submit_keyed(&self, commit: Request, attempt: &Attempt) -> Completion {
+        self.submit_now(commit, Some(attempt)).of(self.client())
+    }
+
+    fn submit_now(&self, mut request: Request, attempt: Option<&Attempt>) -> Completion {
         let instances: Vec<_> = self.0.iter().map(|target| target.instance.current()).collect();
         let session = &instances[0].session;
         if instances.iter().any(|instance| !Arc::ptr_eq(&instance.session, session)) {
@@ -108,8 +114,12 @@ impl Targets {
         request.for_each_call(|call| {
             call.operation.instance = instances[call.operation.instance.0 as usize].id;
         });
+        let path = &self.0[0].path;
         match &request {
-            Request::Commit(commit) => session.submit(commit.encode(&self.0[0].path), &mut |_| ()),
+            Request::Commit(commit) if let Some(attempt) = attempt => {
+                attempt.submit(&**session, path, commit.encode(path))
+            }
+            Request::Commit(commit) => session.submit(commit.encode(path), &mut |_| ()),
             Request::Reading(reading) => session.query(reading.encode(), Consistency::Linearizable),
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::{Deadlines, Watchers};
+use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
@@ -50,6 +51,15 @@ impl Resource for Value {
     fn is_removal(command: u16, body: &Bytes) -> bool {
         decode_as::<Set>(command, body).is_some_and(|set| set.value.is_none())
             || decode_as::<SetKeeping>(command, body).is_some_and(|set| set.value.is_none())
+    }
+
+    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
+        let without_value = |written: Written| Written {
+            before: written.before.map(|held| Held { value: Bytes::new(), ..held }),
+            ..written
+        };
+        changed_reply::<Set>(command, reply, without_value)
+            .or_else(|| changed_reply::<SetKeeping>(command, reply, without_value))
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {

@@ -255,6 +255,9 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
+        if let Some(call) = self.keyed_call(command, self.fence.map(Form::Wrapped)) {
+            return call;
+        }
         if self.patient_client().is_some() {
             let is_reserved = self.is_reserved;
             return self.patient_call(command, CallKind::Command, move |session, command| {
@@ -296,6 +299,9 @@ impl<R: Resource> Handle<R> {
         R: Apply<Fenced<O>>,
     {
         let command = Fenced { token: guard.fencing_token(), operation };
+        if let Some(call) = self.keyed_call(&command, Some(Form::Marked)) {
+            return call;
+        }
         self.call(&command, |session, encoded| {
             session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
         })

@@ -18,7 +18,8 @@ use crate::client::call::{Call, deleted};
 use crate::client::instance::{Absence, InstanceRef, OpenInstance};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
-use crate::fencing::FencingToken;
+use crate::fencing::{FencingToken, Form};
+use crate::receipts::KeyedRequest;
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 use crate::transaction::Target;
@@ -142,6 +143,20 @@ impl<R: Resource> Handle<R> {
         self.await_reply::<O>(completion, instance)
     }
 
+    /// Submits a command with the key of the present request. `None` if there is no such request, or if the
+    /// command is no write of the program.
+    pub(super) fn keyed_call<O: Operation>(&self, command: &O, form: Option<Form>) -> Option<Call<O::Reply>> {
+        let request = KeyedRequest::current()?;
+        if self.is_reserved || R::COMMANDS_OF_READERS.contains(&O::NUMBER) {
+            return None;
+        }
+        let attempt = request.attempt();
+        let call = self.call(command, |session, encoded| {
+            attempt.submit(session, &self.path, self.in_form(form, encoded))
+        });
+        Some(Call { attempt: Some(attempt), ..call })
+    }
+
     /// As [`Handle::call`], and again in the next session if the present one has ended without doing the
     /// operation.
     pub(super) fn patient_call<O: Operation>(
@@ -180,6 +195,7 @@ impl<R: Resource> Handle<R> {
             kind: R::KIND,
             operation: O::NUMBER,
             decode: CodecOf::<R>::decode,
+            attempt: None,
             _instance: Some(instance).filter(|instance| instance.can_be_closed()),
         }
     }

@@ -295,6 +295,7 @@ impl Registry {
             unwritten: _,
             deleted_kinds,
             revocations: _,
+            receipts: _,
             totals: _,
             releases: _,
             journals: _,

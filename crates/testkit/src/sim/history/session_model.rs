@@ -331,6 +331,11 @@ impl Model {
             self.note(Situation::TransactionApplied, reply.get(1) == Some(&0));
             self.note(Situation::TransactionRefused, reply.get(1) == Some(&1));
         }
+        if matches!(Envelope::decode(body), Ok(Envelope::Open(open)) if open.kind == atomix_resource::receipts::LEVEL)
+        {
+            // The reply is a tag and a verdict.
+            self.note(Situation::WriteReplayed, reply.get(1) == Some(&2));
+        }
         if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
             && operation.number == Acquire::NUMBER
             && let Some(lock) = self.reference.lock_of(operation.instance)

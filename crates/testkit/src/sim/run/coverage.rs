@@ -117,6 +117,8 @@ situations! {
     TransactionApplied "transaction applied" FULL;
     /// A part of a transaction failed, so servers applied none of them.
     TransactionRefused "transaction refused" FULL;
+    /// A command with an idempotency key got the reply of an earlier one.
+    WriteReplayed "write replayed" FULL;
     /// A client had seen a later state than that of a restored backup.
     ClientOutlivedRestore "client ahead of a restored cluster" FULL;
     /// A majority worked alone, while the other servers were stopped or cut off.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
 use atomix_resource::parts::Deadlines;
+use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
@@ -118,6 +119,15 @@ impl<K: TableKind> Resource for Table<K> {
     fn is_removal(command: u16, body: &Bytes) -> bool {
         decode_as::<Write>(command, body).is_some_and(|write| write.value.is_none())
             || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
+    }
+
+    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
+        let without_value = |written: Written| Written {
+            before: written.before.map(|entry| Entry { value: Bytes::new(), ..entry }),
+            ..written
+        };
+        changed_reply::<Write>(command, reply, |reply| reply.map(without_value))
+            .or_else(|| changed_reply::<WriteKeeping>(command, reply, |reply| reply.map(without_value)))
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {

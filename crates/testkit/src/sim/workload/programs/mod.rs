@@ -17,6 +17,7 @@ mod map;
 mod own_data;
 mod permits;
 mod queue;
+mod receipts;
 mod revocation;
 mod shards;
 mod tasks;
@@ -121,6 +122,7 @@ pub(crate) struct SharedResults {
     /// For each round of the barrier, whether a client was the last party.
     rounds: BTreeMap<Index, bool>,
     bus: bus_calls::Network,
+    keys: receipts::Keys,
     /// The sessions that an operator may end.
     sessions: BTreeSet<SessionId>,
     /// Whether operators revoke no more grants, and end no more sessions.
@@ -134,6 +136,7 @@ impl SharedResults {
         self.given.clear();
         self.rounds.clear();
         self.runs.clear();
+        self.keys.restored();
     }
 }
 
@@ -222,6 +225,7 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
     }
     tasks.push(user().repeat(User::intervene));
     tasks.extend(settings.demand.current.then(|| user().repeat(User::transact)));
+    tasks.extend(settings.demand.current.then(|| user().repeat(User::repeat_writes)));
     tasks
 }
 

@@ -1,0 +1,184 @@
+//! Runs on servers: applies a command with a key, or answers it from its receipt (M11).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use atomix_protocol::access::Right;
+use atomix_protocol::envelope::{Envelope, OpenResource, OperationStatus};
+use atomix_protocol::{InstanceId, SessionId, codec};
+use atomix_session::{Context as EntryContext, Growth, Sizes, StateMachine};
+use bytes::Bytes;
+
+use super::table::Receipt;
+use super::wire::{Hash, Keyed, LEVEL, Verdict, hash};
+use crate::fencing::wire::{innermost, refusal_in};
+use crate::path::is_valid_path;
+use crate::registry::Registry;
+use crate::registry::machine::Kind;
+use crate::state::operation::Reply;
+use crate::transaction::wire::{Call, Commit, decode_decision};
+
+/// Longest note that counts as no data, for the quota and for full disks.
+const SHORT_NOTE: usize = 4 << 10;
+
+/// The resources and operations of a request. They decide which rights it needs.
+#[derive(Default)]
+struct Subject {
+    /// Path and kind of each resource, with the numbers of its commands. Queries have none, because a repeat
+    /// may read other pages.
+    parts: BTreeSet<(Arc<str>, &'static str, Option<u16>)>,
+    /// The paths at which the request needs the right to write.
+    written: Vec<Arc<str>>,
+    /// Whether a command needs more than the right to read.
+    has_write: bool,
+    /// The kind and the number of the operation, unless the command is a transaction.
+    operation: Option<(Kind, u16)>,
+}
+
+impl Subject {
+    fn of_note(path: &str) -> Self {
+        let path = Arc::<str>::from(path);
+        let parts = [(path.clone(), LEVEL, None)].into();
+        Subject { parts, written: vec![path], has_write: true, operation: None }
+    }
+
+    fn hash(&self) -> Hash {
+        hash(self.parts.iter().map(|(path, kind, number)| codec::to_bytes(&(&**path, kind, number))))
+    }
+
+    /// Returns the reply as its receipt keeps it. `None` if the command has not reached its resource, or if
+    /// it is a transaction that has failed. Its client may repeat that with other conditions.
+    fn kept(&self, reply: &[u8]) -> Option<Bytes> {
+        let Some((kind, number)) = &self.operation else {
+            return matches!(decode_decision(reply), Some(Ok(_))).then(|| Bytes::copy_from_slice(reply));
+        };
+        let done = [OperationStatus::Ok as u8];
+        match reply.strip_prefix(&done) {
+            Some(own) => {
+                let shorter = (kind.reply_for_receipt)(*number, own);
+                Some([&done[..], shorter.as_deref().unwrap_or(own)].concat().into())
+            }
+            None => refusal_in(reply).map(|_| Bytes::copy_from_slice(reply)),
+        }
+    }
+
+    /// Answers a request whose key has a receipt.
+    fn replay(&self, keyed: &Keyed, receipt: &Receipt) -> Bytes {
+        let is_of_note = |path: &Arc<str>| Subject::of_note(path).hash() == receipt.subject;
+        match (&receipt.reply, &keyed.command) {
+            _ if receipt.fingerprint != keyed.fingerprint => Verdict::Reused.encode(&[]),
+            (None, _) if self.written.iter().any(is_of_note) => {
+                Verdict::Noted(receipt.note.clone()).encode(&[])
+            }
+            (Some(_), None) => Verdict::Applied.encode(&[]),
+            (Some(reply), Some(_)) if self.hash() == receipt.subject => {
+                Verdict::Replayed(receipt.index, receipt.note.clone()).encode(reply)
+            }
+            _ => Verdict::Reused.encode(&[]),
+        }
+    }
+}
+
+impl Registry {
+    /// Returns whether an opening is a command with a key. An earlier server stops at exactly these openings.
+    pub(crate) fn is_keyed(&self, cx: &EntryContext<'_>, open: &OpenResource) -> bool {
+        open.kind == LEVEL && self.has_receipts() && cx.level(LEVEL) > 0 && is_valid_path(&open.path)
+    }
+
+    /// Applies an encoded [`Keyed`].
+    pub(crate) fn apply_keyed(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        session: SessionId,
+        open: &OpenResource,
+    ) -> Bytes {
+        let malformed = || Verdict::NotRecorded.encode(Reply::refused(OperationStatus::Malformed).as_bytes());
+        let Some(keyed) = Keyed::decode(&open.configuration) else { return malformed() };
+        let subject = match &keyed.command {
+            Some(command) => self.subject_of(session, command),
+            None => Some(Subject::of_note(&open.path)),
+        };
+        let Some(subject) = subject else { return Verdict::Deleted.encode(&[]) };
+        // Otherwise a client that may only read could use up the room for receipts.
+        if !subject.has_write {
+            return malformed();
+        }
+        if let Some(receipt) = self.state.receipts.get(&keyed.key) {
+            return subject.replay(&keyed, receipt);
+        }
+        if self.state.receipts.is_full() {
+            return Verdict::Full.encode(&[]);
+        }
+        let Keyed { key, fingerprint, note, command } = keyed;
+        let reply = command.map(|command| self.apply(cx, &command));
+        let kept = reply.as_ref().and_then(|reply| subject.kept(reply));
+        if let (Some(reply), None) = (&reply, &kept) {
+            return Verdict::NotRecorded.encode(reply);
+        }
+        let (index, time) = (cx.index(), cx.time());
+        let subject = subject.hash();
+        self.state.receipts.add(Receipt { key, fingerprint, subject, index, time, note, reply: kept });
+        Verdict::Recorded.encode(&reply.unwrap_or_default())
+    }
+
+    /// Returns whether a leader may log an encoded [`Keyed`].
+    pub(crate) fn admits_keyed(&self, session: SessionId, keyed: &[u8]) -> bool {
+        Keyed::decode(keyed)
+            .is_some_and(|keyed| keyed.command.is_none_or(|inner| self.admits(session, &inner)))
+    }
+
+    /// Returns what an encoded [`Keyed`] can do to the size of the state. Receipts have a limit of their own.
+    pub(crate) fn growth_by_keyed(&self, session: SessionId, keyed: &[u8]) -> Growth {
+        let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
+        let growth = match keyed.command.as_ref().map(|command| (command, Envelope::decode(command))) {
+            // The opening of its instance may not be applied yet.
+            Some((_, Ok(Envelope::Operation(operation, body)))) => {
+                self.growth_by_operation(session, operation, body).unwrap_or(Growth::Stores)
+            }
+            Some((command, _)) => self.growth(session, command),
+            None => Growth::Passing,
+        };
+        match growth {
+            // The first request may have reached the quota, and its repeat must still get the reply.
+            Growth::Stores if self.state.receipts.get(&keyed.key).is_some() => Growth::Passing,
+            Growth::Frees | Growth::Reads if keyed.note.len() > SHORT_NOTE => Growth::Passing,
+            growth => growth,
+        }
+    }
+
+    /// Returns `None` if an instance of the command has no resource.
+    fn subject_of(&self, session: SessionId, command: &Bytes) -> Option<Subject> {
+        let find = |instance: InstanceId| {
+            let slot = self.state.resources.get(&self.state.instance_of(session, instance)?)?;
+            Some((slot.path.clone(), *self.kinds.get(slot.kind)?))
+        };
+        let mut subject = Subject::default();
+        let commands = match Envelope::decode(command) {
+            Ok(Envelope::Operation(operation, body)) => {
+                let (number, _) = innermost(operation.number, body);
+                subject.operation = Some((find(operation.instance)?.1, number));
+                vec![(operation.instance, number)]
+            }
+            Ok(Envelope::Open(open)) if let Some(commit) = Commit::decode(&open.configuration) => {
+                for query in commit.queries() {
+                    let (path, kind) = find(query.operation.instance)?;
+                    subject.parts.insert((path, kind.name, None));
+                }
+                commit
+                    .commands()
+                    .map(|call: &Call| (call.operation.instance, call.operation.number))
+                    .collect()
+            }
+            _ => Vec::new(),
+        };
+        for (instance, number) in commands {
+            let (path, kind) = find(instance)?;
+            let is_new = subject.parts.insert((path.clone(), kind.name, Some(number)));
+            if is_new && !kind.is_for_readers(number) {
+                subject.has_write = true;
+                subject.written.extend((kind.right == Right::Write).then_some(path));
+            }
+        }
+        Some(subject)
+    }
+}
