@@ -57,7 +57,8 @@ impl Gateway {
     /// Returns the router, with the API below `/v1` and the dashboard at `/`. It needs a tokio runtime only
     /// when it answers.
     pub fn router(&self) -> Router {
-        let repeatable = data::routes().merge(queues::routes());
+        let repeatable =
+            request::idempotency::repeatable(data::routes().merge(queues::routes()), &self.shared);
         let routes = repeatable.merge(holding::routes()).merge(operators::routes(&self.shared));
         let api = description::serve(routes)
             .method_not_allowed_fallback(async || {

@@ -37,6 +37,8 @@ mod queues;
 mod request;
 #[cfg(feature = "server")]
 pub mod server;
+#[doc(hidden)]
+pub mod transactions;
 
 pub use crate::gateway::{Gateway, GatewayBuilder};
 pub use crate::limits::Limits;

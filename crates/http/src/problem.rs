@@ -41,6 +41,8 @@ pub(crate) enum Code {
     SessionEnded,
     SessionElsewhere,
     ConditionFailed,
+    Contended,
+    KeyReused,
     TooLarge,
     UnknownHost,
     Limit,
@@ -68,6 +70,8 @@ impl Code {
             Code::SessionEnded => StatusCode::GONE,
             Code::SessionElsewhere => StatusCode::MISDIRECTED_REQUEST,
             Code::ConditionFailed => StatusCode::PRECONDITION_FAILED,
+            Code::Contended => StatusCode::TOO_MANY_REQUESTS,
+            Code::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
             Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Code::UnknownHost => StatusCode::MISDIRECTED_REQUEST,
             Code::Limit => StatusCode::TOO_MANY_REQUESTS,
@@ -79,7 +83,7 @@ impl Code {
         }
     }
 
-    fn effect(self) -> Outcome {
+    pub(crate) fn effect(self) -> Outcome {
         match self {
             Code::OutcomeUnknown => Outcome::Unknown,
             Code::ResultLost => Outcome::Done,
@@ -142,6 +146,15 @@ impl Problem {
         }
     }
 
+    /// Returns a response whose body also has these fields.
+    pub(crate) fn with_fields(self, fields: serde_json::Value) -> Response {
+        let mut body = serde_json::json!(self.body());
+        for (name, value) in fields.as_object().into_iter().flatten() {
+            body[name] = value.clone();
+        }
+        self.into_response().map(|_| (body.to_string() + "\n").into())
+    }
+
     pub(crate) fn body(&self) -> ProblemBody<'_> {
         let status = self.code.status();
         ProblemBody {
@@ -160,7 +173,7 @@ impl IntoResponse for Problem {
         let mut response = (self.code.status(), [(CONTENT_TYPE, PROBLEM_JSON)], body).into_response();
         let advice = match self.code {
             Code::Unauthenticated => Some((WWW_AUTHENTICATE, "Bearer")),
-            Code::Unavailable | Code::Limit => Some((RETRY_AFTER, "1")),
+            Code::Unavailable | Code::Limit | Code::Contended => Some((RETRY_AFTER, "1")),
             _ => None,
         };
         response.headers_mut().extend(advice.map(|(name, value)| (name, HeaderValue::from_static(value))));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use atomix::{Address, MemberKind, Right, parse_addresses};
+pub(crate) use atomix_http::transactions::duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::operations::status::kind_in_words;
@@ -38,25 +39,6 @@ pub(super) fn http_address(text: &str) -> Result<String, String> {
 pub(super) fn addresses(text: &str) -> Result<String, String> {
     let addresses = parse_addresses([text]).map_err(|error| error.to_string())?;
     Ok(addresses.iter().map(Address::as_str).collect::<Vec<_>>().join(","))
-}
-
-/// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let units = "ms, s, m, h or d";
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: u64 =
-        text[..digits].parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
-    let milliseconds = match text[digits..].trim() {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        "" => return Err(format!("`{text}` needs a unit: {units}")),
-        _ => return Err(format!("`{text}` is not a duration: write a whole number and one of {units}")),
-    };
-    Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
 }
 
 /// Parses `300ms..600ms`.

@@ -129,7 +129,7 @@ impl Client {
     }
 
     /// Names the right that the caller lacks.
-    fn explain(&self, path: &str, problem: Problem) -> Problem {
+    pub(crate) fn explain(&self, path: &str, problem: Problem) -> Problem {
         match self.atomix.missing_right().filter(|_| problem.code == Code::Forbidden) {
             Some(missing) if missing.path() == path => Problem::new(Code::Forbidden, missing),
             _ => problem,

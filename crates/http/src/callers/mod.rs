@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::client::Client;
+pub(crate) use self::client::{Client, Plain};
 use crate::gateway::Shared;
 use crate::operators::Survey;
 use crate::problem::{Code, Problem, Result};

@@ -3,6 +3,7 @@
 mod maps;
 mod numbers;
 mod topics;
+mod transactions;
 mod values;
 
 use std::time::Duration;
@@ -19,7 +20,11 @@ use crate::request::entity_tag;
 use crate::request::json::Json;
 
 pub(crate) fn routes() -> Routes {
-    maps::routes().merge(values::routes()).merge(numbers::routes()).merge(topics::routes())
+    maps::routes()
+        .merge(values::routes())
+        .merge(numbers::routes())
+        .merge(topics::routes())
+        .merge(transactions::routes())
 }
 
 /// How new a read must be. A `sequential` one is cheaper, and sees the caller's writes through this server.

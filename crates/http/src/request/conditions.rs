@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 
 use crate::problem::{Code, Problem, Result};
 
-const FENCE: HeaderName = HeaderName::from_static("atomix-fence");
+pub(super) const FENCE: HeaderName = HeaderName::from_static("atomix-fence");
 
 /// Returns the header with a version.
 pub(crate) fn entity_tag(version: Version) -> [(HeaderName, String); 1] {

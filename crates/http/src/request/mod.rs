@@ -1,6 +1,7 @@
 //! What every request passes, and the parts that routes take from it.
 
 mod conditions;
+pub(crate) mod idempotency;
 pub(crate) mod json;
 mod origin;
 mod params;
@@ -43,11 +44,15 @@ pub struct Peer {
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
     let room = Arc::new(Room::new(shared.clone()));
+    let is_keyed = idempotency::is_keyed(&request);
     let mut response = match with_caller(shared, request).await {
         Ok(mut request) => {
             request.extensions_mut().insert(room.clone());
             next.run(request).await
         }
+        Ok(request) => next.run(request).await,
+        Ok(request) => next.run(request).await,
+        Err(problem) if is_keyed => idempotency::undecided(problem),
         Err(problem) => problem.into_response(),
     };
     if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {

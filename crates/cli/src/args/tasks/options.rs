@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
-use atomix::collections::queue::op::NAME_BYTES;
+use atomix_http::transactions::task_key;
 use clap::Args;
 
 use crate::args::Job;
@@ -105,15 +105,6 @@ fn backoff(text: &str) -> Result<(Duration, Duration), String> {
             Err("a wait of zero never grows: begin with a longer one, as in 10ms..5m".into())
         }
         waits => Ok(waits),
-    }
-}
-
-pub(crate) fn task_key(text: &str) -> Result<String, String> {
-    match text.len() {
-        // An unset variable of a script would give all its tasks the same key.
-        0 => Err("it is empty".into()),
-        1..=NAME_BYTES => Ok(text.into()),
-        _ => Err(format!("a key has at most {NAME_BYTES} bytes")),
     }
 }
 

@@ -1,30 +1,13 @@
-//! `atomix txn`.
-//!
-//! | module | content |
-//! |---|---|
-//! | `input` | from an argument, a file or standard input to JSON |
-//! | `plan`, `fields` | from JSON to parts, and the fields of one part |
-//! | `conditions`, `reads`, `effects` | the operations of each list, and their calls of the library |
-//! | `handles`, `compared` | the open resources, and the equality of values |
-//! | `answer` | how results are printed |
+//! `atomix txn`. It shares the parser and the operations with the HTTP API: see `atomix_http::transactions`.
 
 mod answer;
-mod compared;
-mod conditions;
-mod effects;
-mod fields;
-mod handles;
 mod input;
-mod plan;
-mod reads;
 
 use std::time::{Duration, Instant};
 
-use atomix::{Atomix, Transaction, TransactionError};
+use atomix::{Atomix, Error, NotDone, ResourceError, Right, TransactionError};
+use atomix_http::transactions::{Handles, Place, Plan, Report, attempt};
 
-use self::answer::Report;
-use self::handles::Handles;
-use self::plan::{Place, Plan};
 use super::tasks::forms::exact;
 use crate::args::Txn;
 use crate::client::session;
@@ -41,12 +24,14 @@ enum Outcome<'a> {
 
 /// Runs the command. Returns the exit code.
 pub(crate) async fn run(args: Txn) -> Result<u8> {
-    let plan = Plan::parse(&input::read(args.transaction.as_deref(), args.file.as_deref())?)?;
-    changes::expect(!plan.effects.is_empty());
+    let json = input::read(args.transaction.as_deref(), args.file.as_deref())?;
+    let plan = Plan::parse(&json).map_err(|message| Failure::new(Exit::Usage, message))?;
+    plan.check_length().map_err(|message| failure!("{message}"))?;
+    changes::expect(plan.first_effect().is_some());
     let execute = async |atomix: &Atomix| execute(atomix, &plan, args.cluster.timeout).await;
     match session::with(&args.cluster, execute).await? {
         Outcome::Done(report) => {
-            report.print(args.json);
+            answer::print(&report, args.json);
             Ok(Exit::Ok as u8)
         }
         Outcome::Unmet(place) => {
@@ -63,18 +48,20 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
 async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Result<Outcome<'a>> {
     let mut handles = Handles::default();
     for place in plan.places() {
-        if !handles.open(atomix, place).await.map_err(|failure| place.blame(failure))? {
-            return Ok(Outcome::Unmet(place));
+        match handles.open(atomix, place).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(Outcome::Unmet(place)),
+            Err(error) => return Err(blame(place, &explained(atomix, &place.path, error).await)),
         }
     }
     let begin = Instant::now();
     loop {
-        let error = match attempt(&handles, plan).await {
+        let error = match attempt(&handles, plan, |_, _| ()).await {
             Ok(report) => return Ok(Outcome::Done(report)),
             Err(error) => error,
         };
         let Some(place) = error.part().and_then(|part| plan.place_of(part)) else {
-            return Err(atomix::Error::from(error).into());
+            return Err(Error::from(error).into());
         };
         let failure = match error {
             TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
@@ -86,24 +73,38 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
             ),
             TransactionError::Refused(_, reason) => failure!("not done: {reason}; nothing was changed"),
             TransactionError::Failed(_, error) => Failure::from(error),
-            error => atomix::Error::from(error).into(),
+            error => Error::from(error).into(),
         };
-        return Err(place.blame(failure));
+        return Err(blame(place, &failure));
     }
 }
 
-/// Adds the parts in the order of [`Plan::places`], and commits them.
-async fn attempt(handles: &Handles, plan: &Plan) -> Result<Report, TransactionError> {
-    let txn = Transaction::new();
-    for (place, condition) in &plan.conditions {
-        condition.add(handles, &place.path, &txn);
+/// Names a part in its failure.
+fn blame(place: &Place, failure: &Failure) -> Failure {
+    Failure::new(failure.exit, format!("{place}: {failure}"))
+}
+
+/// Explains why a client that only reads needs a further right.
+async fn explained(atomix: &Atomix, path: &str, error: Error) -> Failure {
+    let is_forbidden = error == Error::Resource(ResourceError::NotDone(NotDone::Forbidden));
+    let mut failure = Failure::from(error);
+    // Without the right to read, the question would replace the missing right of the opening.
+    let may_read = atomix.missing_right().is_some_and(|missing| missing.right() != Right::Read);
+    if is_forbidden && may_read && matches!(atomix.exists(path).await, Ok(None)) {
+        failure.message += &format!("; {path} does not exist yet, and a transaction has to create it first");
     }
-    // The reads begin before the effects are added, so they show the state before the transaction.
-    let reads = Vec::from_iter(plan.reads.iter().map(|(place, read)| read.begin(handles, &place.path, &txn)));
-    let results = plan.effects.iter().map(|(place, effect)| effect.add(handles, &place.path, &txn));
-    let results = Vec::from_iter(results);
-    let reads = futures_util::future::try_join_all(reads).await?;
-    let index = txn.commit().await?;
-    let effects = results.iter().map(|result| result()).collect::<Result<Vec<_>, _>>()?;
-    Ok(Report { version: (!effects.is_empty()).then_some(index), reads, effects })
+    failure
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::args::command_line;
+
+    #[test]
+    fn the_help_names_each_operation() {
+        let help = command_line().find_subcommand("txn").unwrap().get_after_help().unwrap().to_string();
+        for name in atomix_http::transactions::operation_names() {
+            assert!(help.contains(name), "{name}");
+        }
+    }
 }

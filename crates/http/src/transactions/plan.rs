@@ -10,11 +10,9 @@ use atomix::transaction::{MOST_PARTS, Part};
 
 use super::conditions::{CONDITIONS, Condition};
 use super::effects::{EFFECTS, Effect};
-use super::fields::{Fields, Parsed, object, unknown};
+use super::fields::{Fields, Parsed, excerpt, object, unknown};
 use super::handles::Kind;
 use super::reads::{READS, Read};
-use crate::exit::{Exit, Failure, Result, bail};
-use crate::output::text::excerpt;
 
 const IF: &str = "if";
 const READ: &str = "read";
@@ -40,19 +38,14 @@ pub(super) const fn op<T>(
 }
 
 /// Where a part stands in the JSON, and which resource it uses.
-pub(super) struct Place {
+#[derive(Debug)]
+pub struct Place {
     /// Such as `if[1]`.
-    pub(super) name: String,
+    pub name: String,
     operation: &'static str,
     pub(super) kind: Kind,
-    pub(super) path: String,
-}
-
-impl Place {
-    /// Names this part in a failure.
-    pub(super) fn blame(&self, failure: Failure) -> Failure {
-        Failure::new(failure.exit, format!("{self}: {failure}"))
-    }
+    /// Path of the resource.
+    pub path: String,
 }
 
 impl fmt::Display for Place {
@@ -61,22 +54,25 @@ impl fmt::Display for Place {
     }
 }
 
-pub(super) struct Plan {
+/// A transaction that has been parsed.
+pub struct Plan {
     pub(super) conditions: Vec<(Place, Condition)>,
     pub(super) reads: Vec<(Place, Read)>,
     pub(super) effects: Vec<(Place, Effect)>,
 }
 
-impl Plan {
-    pub(super) fn parse(json: &Any) -> Result<Self> {
-        let plan = Self::of_lists(json).map_err(|message| Failure::new(Exit::Usage, message))?;
-        if let Some(place) = plan.places().nth(MOST_PARTS) {
-            bail!("{place}: not done: a transaction has at most {MOST_PARTS} parts; split it");
-        }
-        Ok(plan)
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.places()).finish()
     }
+}
 
-    fn of_lists(json: &Any) -> Parsed<Self> {
+impl Plan {
+    /// Parses a transaction.
+    ///
+    /// # Errors
+    /// The wrong part, and the remedy.
+    pub fn parse(json: &Any) -> Result<Self, String> {
         let lists = object(json).filter(|lists| !lists.is_empty()).ok_or(
             "a transaction is an object with the lists \"if\", \"read\" or \"then\": see `atomix txn --help`",
         )?;
@@ -95,8 +91,27 @@ impl Plan {
         })
     }
 
+    /// Checks the number of parts.
+    ///
+    /// # Errors
+    /// The first part beyond the limit, and the remedy.
+    pub fn check_length(&self) -> Result<(), String> {
+        match self.places().nth(MOST_PARTS) {
+            Some(place) => {
+                Err(format!("{place}: not done: a transaction has at most {MOST_PARTS} parts; split it"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the first part of the list `then`. `None` if the transaction changes nothing.
+    #[must_use]
+    pub fn first_effect(&self) -> Option<&Place> {
+        self.effects.first().map(|(place, _)| place)
+    }
+
     /// Returns the conditions, the reads and the effects, in this order.
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
+    pub fn places(&self) -> impl Iterator<Item = &Place> {
         let conditions = self.conditions.iter().map(|(place, _)| place);
         let reads = self.reads.iter().map(|(place, _)| place);
         conditions.chain(reads).chain(self.effects.iter().map(|(place, _)| place))
@@ -104,7 +119,8 @@ impl Plan {
 
     /// Returns the place of a part of the library. Each further page of a long list is a part after all
     /// others.
-    pub(super) fn place_of(&self, part: &Part) -> Option<&Place> {
+    #[must_use]
+    pub fn place_of(&self, part: &Part) -> Option<&Place> {
         let has_page = |(place, read): &&(Place, Read)| read.has_pages() && part.path() == Some(&place.path);
         let of_page = || self.reads.iter().find(has_page).map(|(place, _)| place);
         self.places().nth(part.number() - 1).or_else(of_page)
@@ -165,16 +181,36 @@ fn names<T>(table: &[Operation<T>]) -> Vec<&'static str> {
     table.iter().map(|operation| operation.name).collect()
 }
 
+/// The name of an operation, and its fields beside `op` and `path`.
+pub(crate) struct Form {
+    pub(crate) name: &'static str,
+    pub(crate) fields: &'static [&'static str],
+}
+
+/// Returns each list with its operations.
+pub(crate) fn forms() -> [(&'static str, Vec<Form>); 3] {
+    fn of<T>(table: &[Operation<T>]) -> Vec<Form> {
+        table.iter().map(|operation| Form { name: operation.name, fields: operation.fields }).collect()
+    }
+    [(IF, of(CONDITIONS)), (READ, of(READS)), (THEN, of(EFFECTS))]
+}
+
+/// Returns the names of all operations.
+#[must_use]
+pub fn operation_names() -> Vec<&'static str> {
+    [names(CONDITIONS), names(READS), names(EFFECTS)].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::command_line;
-    use crate::resources::txn::input;
 
     #[track_caller]
     fn refused(text: &str, words: &str) {
-        let Err(failure) = Plan::parse(&input::parse(text).unwrap()) else { panic!("{text} is accepted") };
-        assert!(failure.exit == Exit::Usage && failure.message.contains(words), "{text}: {failure}");
+        let Err(failure) = Plan::parse(&serde_json::from_str(text).unwrap()) else {
+            panic!("{text} is accepted")
+        };
+        assert!(failure.contains(words), "{text}: {failure}");
     }
 
     #[test]
@@ -233,14 +269,6 @@ mod tests {
             (r#""op": "tasks cancel", "id": 1, "key": "k""#, r#"either "id" or "key""#),
         ] {
             refused(&format!(r#"{{"then": [{{"path": "/p", {fields}}}]}}"#), words);
-        }
-    }
-
-    #[test]
-    fn the_help_names_each_operation() {
-        let help = command_line().find_subcommand("txn").unwrap().get_after_help().unwrap().to_string();
-        for name in [names(CONDITIONS), names(READS), names(EFFECTS)].concat() {
-            assert!(help.contains(name), "{name}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use atomix::collections::map::Prefix;
 use atomix::resource::encoding::Any;
 use atomix::{Transaction, TransactionError, Versioned};
-use futures_util::future::{LocalBoxFuture, TryFutureExt};
+use futures_util::future::{BoxFuture, TryFutureExt};
 
 use super::answer::{Answer, integer};
 use super::fields::Fields;
@@ -50,7 +50,7 @@ impl Read {
         handles: &'a Handles,
         path: &str,
         txn: &'a Transaction,
-    ) -> LocalBoxFuture<'a, Result<Answer, TransactionError>> {
+    ) -> BoxFuture<'a, Result<Answer, TransactionError>> {
         let map = || handles.maps[path].within(txn);
         let set = || handles.sets[path].within(txn);
         let queue = || handles.queues[path].within(txn);

@@ -6,16 +6,44 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use atomix::resource::encoding::Any;
+use atomix::resource::text::shortened;
 use atomix::{Index, Version};
-
-use crate::args::values::duration;
-use crate::output::text::excerpt;
 
 /// Most slips of the finger between a misspelled name and the one that a message proposes.
 const SLIPS: usize = 2;
 
+/// Characters of a text that a message repeats.
+const SHOWN: usize = 100;
+
 /// The error has cause and remedy.
 pub(super) type Parsed<T> = Result<T, String>;
+
+/// Returns the beginning of a user's text, for a message.
+pub(super) fn excerpt(text: &str) -> String {
+    shortened(text, SHOWN, 0)
+}
+
+/// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
+///
+/// # Errors
+/// The cause and the remedy.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let units = "ms, s, m, h or d";
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let number: u64 =
+        text[..digits].parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
+    let milliseconds = match text[digits..].trim() {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        "" => return Err(format!("`{text}` needs a unit: {units}")),
+        _ => return Err(format!("`{text}` is not a duration: write a whole number and one of {units}")),
+    };
+    Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
+}
 
 /// Returns the fields of a JSON object, in their order and with repetitions.
 pub(super) fn object(json: &Any) -> Option<Vec<(&str, &Any)>> {

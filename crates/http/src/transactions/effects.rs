@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix::collections::queue::op::NAME_BYTES;
 use atomix::collections::queue::{Submitted, TaskOptions};
 use atomix::resource::encoding::Any;
 use atomix::{Deferred, Index, Transaction, TransactionError};
@@ -10,12 +11,11 @@ use super::answer::{Answer, integer};
 use super::fields::{Fields, Parsed};
 use super::handles::{Handles, Kind};
 use super::plan::{Operation, op};
-use crate::args::task_key;
 
 type Ttl = Option<Duration>;
 
 /// Returns the result of an effect, after the commit.
-pub(super) type Later = Box<dyn Fn() -> Result<Answer, TransactionError>>;
+pub(super) type Later = Box<dyn Fn() -> Result<Answer, TransactionError> + Send + Sync>;
 
 pub(super) enum Effect {
     MapPut(Any, Any, Ttl),
@@ -83,6 +83,19 @@ fn cancel(part: &Fields<'_>) -> Parsed<Effect> {
         (true, false) => part.index("id").map(CancelById),
         (false, true) => key_of_task(part).map(CancelByKey),
         _ => Err("name the task with either \"id\" or \"key\"".into()),
+    }
+}
+
+/// Checks the key of a task.
+///
+/// # Errors
+/// The cause.
+pub fn task_key(text: &str) -> Result<String, String> {
+    match text.len() {
+        // An unset variable of a script would give all its tasks the same key.
+        0 => Err("it is empty".into()),
+        1..=NAME_BYTES => Ok(text.into()),
+        _ => Err(format!("a key has at most {NAME_BYTES} bytes")),
     }
 }
 

@@ -1,0 +1,173 @@
+//! Transactions, with the JSON of `atomix txn`.
+
+mod schema;
+
+use atomix::resource::encoding::Any;
+use atomix::resource::receipts::{Finding, KeyedRequest};
+use atomix::{Transaction, TransactionError};
+use axum::Extension;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use self::schema::TransactionBody;
+use crate::callers::{Caller, Client};
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::idempotency::Writes;
+use crate::request::json::{Data, Json};
+use crate::request::{Fence, FenceHeader, NoParams};
+use crate::transactions::{Answer, Handles, Place, Plan, Report, attempt, list};
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(run_transaction))
+}
+
+/// The results of a transaction. A part without a result has `null`.
+#[derive(Serialize, ToSchema)]
+struct TransactionResult {
+    /// Always `true`.
+    done: bool,
+    /// The version of all writes. `null` if there are no effects.
+    #[schema(required)]
+    version: Option<u64>,
+    /// The state before the effects. In a replay it is `null` if it had more than 256 KiB.
+    #[schema(required, value_type = Option<Vec<Data>>)]
+    read: Option<Box<RawValue>>,
+    #[schema(value_type = Vec<Data>)]
+    then: Data,
+}
+
+/// The end of a transaction that the cluster has decided.
+enum Outcome<'a> {
+    Done(Report),
+    Unmet(&'a Place),
+}
+
+/// A transaction, with the headers of its request.
+struct Run<'a> {
+    plan: &'a Plan,
+    fence: Option<Fence>,
+    keyed: Option<&'a KeyedRequest>,
+}
+
+/// Checks conditions, reads, and applies effects on several resources: all in one step, or nothing.
+#[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
+    request_body = TransactionBody, responses(
+    (status = 200, description = "The transaction is done", body = TransactionResult),
+    (status = 409, description = "A part is refused, or the grant of `Atomix-Fence` is not held"),
+    (status = 412, description = "A condition does not hold. The further field `unmet` names it, as in `if[0]`"),
+))]
+async fn run_transaction(
+    caller: Caller,
+    _: NoParams,
+    fence: Option<Fence>,
+    keyed: Option<Extension<KeyedRequest>>,
+    Json(Data(json)): Json<Data>,
+) -> Result<Response> {
+    let plan = parse(&json)?;
+    let written = plan.first_effect().map(|place| place.path.clone());
+    let keyed = keyed.as_ref().map(|Extension(keyed)| keyed).filter(|_| written.is_some());
+    let response = match (Run { plan: &plan, fence, keyed }).until_decided(&caller).await {
+        Ok(Outcome::Done(report)) => done(&report, keyed),
+        Ok(Outcome::Unmet(place)) => {
+            let detail = format!("not done: {place} does not hold; nothing was changed");
+            Problem::new(Code::ConditionFailed, detail)
+                .with_fields(json!({ "done": false, "unmet": place.name }))
+        }
+        Err(problem) if written.is_none() => problem.of_read().into_response(),
+        Err(problem) => problem.into_response(),
+    };
+    Ok((Extension(written.map_or(Writes::Nothing, Writes::At)), response).into_response())
+}
+
+fn parse(json: &Any) -> Result<Plan> {
+    let plan = Plan::parse(json).map_err(Problem::malformed)?;
+    plan.check_length().map_err(|reason| Problem::new(Code::TooLarge, reason))?;
+    Ok(plan)
+}
+
+fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
+    let read = match keyed.and_then(KeyedRequest::finding) {
+        // The reads of this request show the state after the effects.
+        Some(Finding::Replayed(note)) => serde_json::from_slice(&note).ok(),
+        _ => RawValue::from_string(list(&report.reads).to_string()).ok(),
+    };
+    let version = report.version.map(|version| version.0);
+    Json(TransactionResult { done: true, version, read, then: Data(list(&report.effects)) }).into_response()
+}
+
+/// Names a part in its problem.
+fn blame(place: &Place, problem: Problem) -> Problem {
+    Problem::new(problem.code, format!("{place}: {}", problem.detail))
+}
+
+impl<'a> Run<'a> {
+    async fn until_decided(&self, caller: &Caller) -> Result<Outcome<'a>> {
+        let client = caller.client().await?;
+        let give_up = Instant::now() + caller.shared.limits.operation_time;
+        match self.with_handles(&client, give_up).await {
+            // A handle that the client has kept may be of an earlier resource at its path.
+            Err(problem) if problem.code == Code::Deleted => {
+                self.plan.places().for_each(|place| Handles::forget(&client, place));
+                self.with_handles(&client, give_up).await
+            }
+            result => result,
+        }
+    }
+
+    async fn with_handles(&self, client: &Client, give_up: Instant) -> Result<Outcome<'a>> {
+        let mut handles = Handles::default();
+        let places = Vec::from_iter(self.plan.places());
+        for place in places {
+            // An opening changes nothing that the caller has asked for, so its failure is *not done*.
+            let failed = |error| blame(place, client.explain(&place.path, Problem::from(error).of_read()));
+            if !handles.open_kept(client, place).await.map_err(failed)? {
+                return Ok(Outcome::Unmet(place));
+            }
+        }
+        loop {
+            let error = match attempt(&handles, self.plan, |txn, reads| self.complete(txn, reads)).await {
+                Ok(report) => return Ok(Outcome::Done(report)),
+                Err(error) => error,
+            };
+            let Some(place) = error.part().and_then(|part| self.plan.place_of(part)) else {
+                return Err(match error {
+                    TransactionError::Unmet(_) => {
+                        Problem::new(Code::Fenced, "not done: the grant of `Atomix-Fence` is not held")
+                    }
+                    error => error.into(),
+                });
+            };
+            let problem = match error {
+                TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
+                TransactionError::Conflict(_) if Instant::now() < give_up => continue,
+                TransactionError::Conflict(_) => Problem::new(
+                    Code::Contended,
+                    "not done: other clients have changed its result again and again; try again, or move this \
+                     read into a transaction without effects",
+                ),
+                TransactionError::Refused(_, reason) => {
+                    Problem::new(Code::Refused, format!("not done: {reason}; nothing was changed"))
+                }
+                TransactionError::Failed(_, error) => client.explain(&place.path, error.into()),
+                error => error.into(),
+            };
+            return Err(blame(place, problem));
+        }
+    }
+
+    /// Adds what the headers demand. The receipt keeps the reads, because a repeat can't read that state.
+    fn complete(&self, txn: &Transaction, reads: &[Answer]) {
+        if let Some(Fence(token)) = &self.fence {
+            txn.require_held(token);
+        }
+        if let Some(keyed) = self.keyed {
+            keyed.set_note(list(reads).to_string().into());
+        }
+    }
+}

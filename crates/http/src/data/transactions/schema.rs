@@ -1,0 +1,73 @@
+//! The description of a transaction. It comes from the parser's tables of operations.
+
+use atomix::transaction::MOST_PARTS;
+use utoipa::openapi::schema::{
+    AdditionalProperties, ArrayBuilder, ObjectBuilder, OneOfBuilder, SchemaType, Type,
+};
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
+
+use crate::transactions::{Form, forms};
+
+/// The description of the body.
+pub(super) struct TransactionBody;
+
+impl ToSchema for TransactionBody {
+    fn name() -> std::borrow::Cow<'static, str> {
+        "Transaction".into()
+    }
+}
+
+impl PartialSchema for TransactionBody {
+    fn schema() -> RefOr<Schema> {
+        let summary =
+            "Conditions (`if`), reads of the state before the effects (`read`), and effects (`then`).";
+        let mut transaction = closed().description(Some(summary)).min_properties(Some(1));
+        for (list, forms) in forms() {
+            let parts = forms.iter().fold(OneOfBuilder::new(), |parts, form| parts.item(part(form)));
+            let parts = ArrayBuilder::new().items(Schema::from(parts.build())).max_items(Some(MOST_PARTS));
+            transaction = transaction.property(list, parts);
+        }
+        transaction.into()
+    }
+}
+
+fn closed() -> ObjectBuilder {
+    ObjectBuilder::new().additional_properties(Some(AdditionalProperties::FreeForm(false)))
+}
+
+fn of_type(kind: impl Into<SchemaType>) -> ObjectBuilder {
+    ObjectBuilder::new().schema_type(kind)
+}
+
+fn part(form: &Form) -> ObjectBuilder {
+    let path = of_type(Type::String).min_length(Some(1)).examples(["/examples/one"]);
+    let op = of_type(Type::String).enum_values(Some([form.name]));
+    let mut part = closed().title(Some(form.name)).property("op", op).required("op");
+    part = part.property("path", path).required("path");
+    for name in form.fields.iter().copied() {
+        part = part.property(name, field(form.name, name));
+        let names_a_task = form.name.starts_with("tasks") && ["key", "id"].contains(&name);
+        if !names_a_task && !["ttl", "delay", "priority", "prefix"].contains(&name) {
+            part = part.required(name);
+        }
+    }
+    part
+}
+
+fn field(operation: &str, name: &str) -> ObjectBuilder {
+    let integer = || {
+        of_type(SchemaType::from_iter([Type::Integer, Type::String]))
+            .description(Some("A whole number. It may have quotes."))
+    };
+    match name {
+        "version" | "token" | "id" | "priority" => integer(),
+        "value" if operation.starts_with("long") => integer(),
+        "ttl" | "delay" => {
+            of_type(Type::String).pattern(Some("^ *[0-9]+ *(ms|s|m|h|d) *$")).examples(["30s"])
+        }
+        "prefix" => of_type(Type::String),
+        "key" if operation.starts_with("tasks") => of_type(Type::String).min_length(Some(1)),
+        _ => of_type(SchemaType::AnyValue),
+    }
+}

@@ -1,0 +1,197 @@
+//! The header `Idempotency-Key`: a write takes effect at most once, and each repeat gets the first answer.
+//!
+//! The cluster keeps the receipts, so a repeat may come to any server. The handler runs for each repeat. Its
+//! write then gets the first reply from the receipt, and the handler makes the same response of it.
+//!
+//! A handler can also answer without a receipt, for example after a transaction has failed. The gateway then
+//! closes the key, with the response as the note. Otherwise an earlier request could still take effect.
+
+use std::sync::Arc;
+
+use atomix::resource::receipts::{Finding, KEPT_FOR, KeyedRequest, MOST_BYTES, NOTE_BYTES};
+use axum::body::{Body, to_bytes};
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use serde_json::json;
+use utoipa::IntoParams;
+
+use super::conditions::{FENCE, single};
+use super::{At, json};
+use crate::callers::Caller;
+use crate::gateway::{Routes, Shared};
+use crate::problem::{Code, Outcome, PROBLEM_JSON, Problem, Result};
+
+const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+const LONGEST_KEY: usize = 255;
+
+/// What a request writes. A route without `{*path}` adds this to the extensions of its response.
+#[derive(Clone)]
+pub(crate) enum Writes {
+    /// It needs no receipt, and a repeat runs again.
+    Nothing,
+    /// The resource at this path, and perhaps others.
+    At(String),
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "only the description uses the field")]
+struct KeyHeader {
+    /// A text that only this request and its repeats have, such as a UUID. For 10 minutes, each server gives a
+    /// repeat the first answer, with the header `Idempotent-Replayed: true`. Another request gets 422.
+    #[param(rename = "Idempotency-Key", nullable = false, pattern = "^[!-~]{1,255}$")]
+    key: Option<String>,
+}
+
+/// Lets the writes of these routes take a key. Each must make at most one command or transaction.
+pub(crate) fn repeatable(mut routes: Routes, shared: &Arc<Shared>) -> Routes {
+    for item in routes.get_openapi_mut().paths.paths.values_mut() {
+        for write in [&mut item.put, &mut item.post, &mut item.delete, &mut item.patch].into_iter().flatten()
+        {
+            write.parameters.get_or_insert_default().extend(KeyHeader::into_params(|| None));
+        }
+    }
+    routes.route_layer(from_fn_with_state(shared.clone(), with_key))
+}
+
+/// Returns whether a request is a write with a key.
+pub(super) fn is_keyed(request: &Request) -> bool {
+    !request.method().is_safe() && request.headers().contains_key(KEY)
+}
+
+/// Answers a request about whose key the cluster has not decided. It may be a repeat, so *not done* could be
+/// wrong. Only a request that is wrong in itself is *not done* at each server.
+pub(super) fn undecided(problem: Problem) -> Response {
+    if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
+        return problem.into_response();
+    }
+    let detail = format!("{}; an earlier request with this key may have taken effect", problem.detail);
+    Problem::new(problem.code, detail).with_fields(json!({ "effect": Outcome::Unknown }))
+}
+
+async fn with_key(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    if !is_keyed(&request) {
+        return next.run(request).await;
+    }
+    // The box keeps the future of a request without a key small.
+    Box::pin(answer(&shared, request, next)).await.unwrap_or_else(undecided)
+}
+
+async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Response> {
+    let (mut parts, body) = request.into_parts();
+    let caller = Caller::from_request_parts(&mut parts, &()).await?;
+    let key = key_of(&parts)?.to_owned();
+    let body = Bytes::from(json::read(body, shared).await?);
+    let keyed = keyed_request(&caller, &key, &parts, &body);
+    parts.extensions.insert(keyed.clone());
+    // The second run gets the reply of a request that has overtaken the first one.
+    for _ in 0..2 {
+        let run = next.clone().run(Request::from_parts(parts.clone(), Body::from(body.clone())));
+        let mut response = keyed.scope(run).await;
+        let finding = match (keyed.finding(), response.extensions_mut().remove::<Writes>()) {
+            (Some(finding), _) => finding,
+            (None, Some(Writes::Nothing)) => return Ok(response),
+            (None, writes) => {
+                if let Some(problem) = response.extensions().get::<Problem>()
+                    && !is_final(problem.code)
+                {
+                    return Err(problem.clone());
+                }
+                let path = match writes {
+                    Some(Writes::At(path)) => path,
+                    _ => At::from_request_parts(&mut parts, &()).await?.0,
+                };
+                let note = note_of(response).await?;
+                response = response_of(&note);
+                let session = caller.client().await?.atomix.session().await?;
+                keyed.close(&*session, &path, note).await?
+            }
+        };
+        if let Some(answer) = conclusion(finding, response) {
+            return answer;
+        }
+    }
+    Err(Problem::new(
+        Code::Deleted,
+        "the resource of the first request was deleted, so its answer is missing",
+    ))
+}
+
+/// Returns whether a problem is the answer to a request, and no reason to repeat it.
+fn is_final(code: Code) -> bool {
+    matches!(code, Code::NotFound | Code::ConditionFailed | Code::Refused | Code::Fenced | Code::WrongKind)
+}
+
+/// Returns the answer that follows from a finding. `None` if the handler must run again.
+fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> {
+    let replayed = |response| ([(REPLAYED, "true")], response).into_response();
+    Some(match finding {
+        Finding::Recorded => Ok(response),
+        Finding::Replayed(_) => Ok(replayed(response)),
+        Finding::Noted(note) => Ok(replayed(response_of(&note))),
+        Finding::Applied => return None,
+        Finding::Reused => {
+            let detail =
+                "not done: another request has used this `Idempotency-Key`; make a new key for each write";
+            Ok(Problem::new(Code::KeyReused, detail).into_response())
+        }
+        Finding::Full => {
+            let (minutes, mebibytes) = (KEPT_FOR.as_secs() / 60, MOST_BYTES >> 20);
+            let detail =
+                format!("the receipts of the last {minutes} minutes have {mebibytes} MiB: try again later");
+            Err(Problem::new(Code::Limit, detail))
+        }
+        Finding::Unsupported => Err(Problem::new(
+            Code::NeedsUpgrade,
+            "a server has an earlier version without idempotency keys: upgrade all servers",
+        )),
+    })
+}
+
+fn key_of(parts: &Parts) -> Result<&str> {
+    let text = single(&parts.headers, &KEY)?.unwrap_or_default();
+    let key = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+    if (1..=LONGEST_KEY).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(key);
+    }
+    Err(Problem::malformed(format!(
+        "`Idempotency-Key` has 1 to {LONGEST_KEY} visible ASCII characters: send a UUID, for example"
+    )))
+}
+
+fn keyed_request(caller: &Caller, key: &str, parts: &Parts, body: &[u8]) -> KeyedRequest {
+    let [if_match, if_none_match, fence] = [IF_MATCH, IF_NONE_MATCH, FENCE]
+        .map(|name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes));
+    // The path lacks the prefix under which a program has nested the router.
+    let [method, path, query] =
+        [parts.method.as_str(), parts.uri.path(), parts.uri.query().unwrap_or_default()].map(str::as_bytes);
+    let request = [method, path, query, if_match, if_none_match, fence, body];
+    KeyedRequest::new(&[caller.identity().as_bytes(), key.as_bytes()], &request)
+}
+
+/// Encodes a response: two bytes of status, and the body. Gateways of other versions read this form.
+async fn note_of(response: Response) -> Result<Bytes> {
+    let status = response.status().as_u16().to_be_bytes();
+    let body = to_bytes(response.into_body(), NOTE_BYTES - status.len()).await;
+    let body =
+        body.map_err(|error| Problem::new(Code::Refused, format!("the answer can't be kept: {error}")))?;
+    Ok([&status[..], &body].concat().into())
+}
+
+fn response_of(note: &Bytes) -> Response {
+    let status = note.first_chunk().and_then(|status| StatusCode::from_u16(u16::from_be_bytes(*status)).ok());
+    match status {
+        None => Problem::new(Code::Unreadable, "the first request has made no write").into_response(),
+        Some(status) if note.len() == 2 => status.into_response(),
+        Some(status) => {
+            let kind = if status.is_success() { "application/json" } else { PROBLEM_JSON };
+            (status, [(CONTENT_TYPE, kind)], note.slice(2..)).into_response()
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The open resources of a transaction.
+//!
+//! A path without a resource is opened too. Otherwise the servers could not check that it is still empty at
+//! the commit. They remove such a resource with the session, unless the transaction has written it.
+
+use std::collections::BTreeMap;
+
+use atomix::collections::queue::Queue;
+use atomix::coordination::election::Election;
+use atomix::coordination::legacy::lock::LockState;
+use atomix::coordination::lock::Lock;
+use atomix::coordination::shards::Shards;
+use atomix::resource::encoding::Any;
+use atomix::resource::{Handle, Resource};
+use atomix::{
+    Atomix, DistributedLong, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,
+    DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index, ResourceError,
+    Sharing,
+};
+
+use super::compared::Compared;
+use super::plan::Place;
+use crate::callers::{Client, Plain};
+
+/// The handle that an operation needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    Map,
+    ComparedMap,
+    Set,
+    MultiMap,
+    Value,
+    ComparedValue,
+    Long,
+    Queue,
+    Tasks,
+    Topic,
+    LockGrants,
+    ElectionGrants,
+    ShardGrants,
+    TaskGrants,
+}
+
+type ByPath<H> = BTreeMap<String, H>;
+
+/// The handles of a transaction, by path.
+#[derive(Default)]
+pub struct Handles {
+    pub(super) maps: ByPath<DistributedMap<Any, Any>>,
+    pub(super) compared_maps: ByPath<DistributedMap<Any, Compared>>,
+    pub(super) sets: ByPath<DistributedSet<Any>>,
+    pub(super) multimaps: ByPath<DistributedMultiMap<Any, Any>>,
+    pub(super) values: ByPath<DistributedValue<Any>>,
+    pub(super) compared_values: ByPath<DistributedValue<Compared>>,
+    pub(super) longs: ByPath<DistributedLong>,
+    pub(super) queues: ByPath<DistributedQueue<Any>>,
+    pub(super) tasks: ByPath<DistributedTaskQueue<Any>>,
+    pub(super) topics: ByPath<DistributedTopic<Any>>,
+    /// Tokens that name the resource at each path, and lack their number.
+    pub(super) grants: ByPath<FencingToken>,
+}
+
+impl std::fmt::Debug for Handles {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handles").finish_non_exhaustive()
+    }
+}
+
+impl Handles {
+    /// Opens the resource of a part. Returns `false` if the part is about a grant of a path without a
+    /// resource.
+    ///
+    /// # Errors
+    /// As [`Atomix::get`].
+    pub async fn open(&mut self, atomix: &Atomix, place: &Place) -> Result<bool, Error> {
+        self.open_from(Source { atomix, client: None }, place).await
+    }
+
+    /// As [`Handles::open`], with the handles that a caller's client keeps.
+    pub(crate) async fn open_kept(&mut self, client: &Client, place: &Place) -> Result<bool, Error> {
+        self.open_from(Source { atomix: &client.atomix, client: Some(client) }, place).await
+    }
+
+    /// Makes a client drop the handle that it keeps for a part.
+    pub(crate) fn forget(client: &Client, Place { kind, path, .. }: &Place) {
+        match kind {
+            Kind::Map => client.forget::<DistributedMap<Any, Any>>(path),
+            Kind::ComparedMap => client.forget::<DistributedMap<Any, Compared>>(path),
+            Kind::Set => client.forget::<DistributedSet<Any>>(path),
+            Kind::MultiMap => client.forget::<DistributedMultiMap<Any, Any>>(path),
+            Kind::Value => client.forget::<DistributedValue<Any>>(path),
+            Kind::ComparedValue => client.forget::<DistributedValue<Compared>>(path),
+            Kind::Long => client.forget::<DistributedLong>(path),
+            Kind::Queue => client.forget::<DistributedQueue<Any>>(path),
+            Kind::Tasks => client.forget::<DistributedTaskQueue<Any>>(path),
+            Kind::Topic => client.forget::<DistributedTopic<Any>>(path),
+            // The token of a deleted lock only fails as not held, so these are not kept.
+            Kind::LockGrants | Kind::ElectionGrants | Kind::ShardGrants | Kind::TaskGrants => {}
+        }
+    }
+
+    async fn open_from(&mut self, source: Source<'_>, place: &Place) -> Result<bool, Error> {
+        let Place { kind, path, .. } = place;
+        let atomix = source.atomix;
+        let grants = &mut self.grants;
+        match kind {
+            Kind::Map => source.open(path, &mut self.maps).await?,
+            Kind::ComparedMap => source.open(path, &mut self.compared_maps).await?,
+            Kind::Set => source.open(path, &mut self.sets).await?,
+            Kind::MultiMap => source.open(path, &mut self.multimaps).await?,
+            Kind::Value => source.open(path, &mut self.values).await?,
+            Kind::ComparedValue => source.open(path, &mut self.compared_values).await?,
+            Kind::Long => source.open(path, &mut self.longs).await?,
+            Kind::Queue => source.open(path, &mut self.queues).await?,
+            Kind::Tasks => source.open(path, &mut self.tasks).await?,
+            Kind::Topic => source.open(path, &mut self.topics).await?,
+            _ if atomix.exists(path).await?.is_none() => return Ok(false),
+            Kind::LockGrants => _ = grants.insert(path.clone(), blank_token_of_lock(atomix, path).await?),
+            Kind::ElectionGrants => {
+                _ = grants.insert(path.clone(), blank_token::<Election>(atomix, path).await?)
+            }
+            Kind::ShardGrants => _ = grants.insert(path.clone(), blank_token::<Shards>(atomix, path).await?),
+            Kind::TaskGrants => _ = grants.insert(path.clone(), blank_token::<Queue>(atomix, path).await?),
+        }
+        Ok(true)
+    }
+}
+
+/// Where handles come from.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    atomix: &'a Atomix,
+    /// Keeps handles between requests, because an opening costs a write.
+    client: Option<&'a Client>,
+}
+
+impl Source<'_> {
+    async fn open<H: Plain>(self, path: &str, handles: &mut ByPath<H>) -> Result<(), Error> {
+        if handles.contains_key(path) {
+            return Ok(());
+        }
+        let handle = match self.client.and_then(|client| client.kept::<H>(path)) {
+            Some(kept) => H::clone(&kept),
+            None => {
+                let handle: H = self.atomix.get(path).await?;
+                if let Some(client) = self.client {
+                    client.keep(path, handle.clone());
+                }
+                handle
+            }
+        };
+        handles.insert(path.into(), handle);
+        Ok(())
+    }
+}
+
+/// Returns a token without its number. It has the id of the resource, of which jobs know only the path.
+async fn blank_token<R: Resource<Configuration: Default>>(
+    atomix: &Atomix,
+    path: &str,
+) -> Result<FencingToken, Error> {
+    let session = atomix.session().await?;
+    let handle = Handle::<R>::open(&session, path, &Default::default(), Sharing::Shared).await?;
+    Ok(FencingToken { lock: handle.resource(), token: Index::ZERO })
+}
+
+async fn blank_token_of_lock(atomix: &Atomix, path: &str) -> Result<FencingToken, Error> {
+    match blank_token::<Lock>(atomix, path).await {
+        Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == LockState::KIND => {
+            blank_token::<LockState>(atomix, path).await
+        }
+        token => token,
+    }
+}
