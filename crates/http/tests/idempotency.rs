@@ -53,7 +53,7 @@ async fn a_repeat_at_another_gateway_gets_the_first_answer() {
         ("POST", ADD, "9223372036854775807", 409),
         ("POST", "/v1/topics/messages/t", "1", 200),
         ("PUT", "/v1/values/value/n", "1", 409),
-        // QUEUES
+        ("DELETE", "/v1/maps/entries/missing?all=true", "", 204),
     ];
     for (key, (method, uri, body, status)) in requests.into_iter().enumerate() {
         assert_eq!(twice(&both, &key.to_string(), method, uri, body).await.0, status, "{method} {uri}");
@@ -72,6 +72,17 @@ async fn a_repeat_at_another_gateway_gets_the_first_answer() {
     world.atomix.delete("/n").await.unwrap();
     assert_eq!(keyed.post(ADD, 1).await.ok(), 7);
     assert_eq!(world.http.get("/v1/numbers/value/n").await.ok(), 0);
+    let keyed = both[1].with(KEY, "removed");
+    assert_eq!(keyed.delete(entry).await.status, 204);
+    world.atomix.delete("/m").await.unwrap();
+    assert_eq!(keyed.delete(entry).await.status, 204);
+
+    // An answer that needs no command stays too.
+    let late = "/v1/maps/entry/late?key=a";
+    assert_eq!(twice(&both, "early", "DELETE", late, "").await.0, 404);
+    world.http.put(late, 1).await.ok();
+    assert_eq!(both[0].with(KEY, "early").delete(late).await.status, 404);
+    assert_eq!(world.http.get(late).await.ok(), 1);
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::problem::{Code, Problem, Result};
+use crate::request::idempotency::is_replay;
 
 /// Time without a request after which a handle closes. Opening one costs a write.
 const IDLE: Duration = Duration::from_secs(10);
@@ -91,7 +92,7 @@ impl Client {
         let open = &open;
         let is_missing = &AtomicBool::new(false);
         let existing = || async move {
-            if self.atomix.exists(path).await?.is_some() {
+            if is_replay() || self.atomix.exists(path).await?.is_some() {
                 return open().await;
             }
             is_missing.store(true, Ordering::Relaxed);

@@ -19,8 +19,10 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::json;
 use utoipa::IntoParams;
+use utoipa::openapi::RefOr;
 
 use super::conditions::{FENCE, single};
+use super::room::Room;
 use super::{At, json};
 use crate::callers::Caller;
 use crate::gateway::{Routes, Shared};
@@ -29,6 +31,16 @@ use crate::problem::{Code, Outcome, PROBLEM_JSON, Problem, Result};
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const LONGEST_KEY: usize = 255;
+
+tokio::task_local! {
+    static IS_REPLAY: bool;
+}
+
+/// Returns whether the present request must open its resource even if that is gone. Only a write at the
+/// resource's path gets the reply from the receipt.
+pub(crate) fn is_replay() -> bool {
+    IS_REPLAY.try_get().unwrap_or(false)
+}
 
 /// What a request writes. A route without `{*path}` adds this to the extensions of its response.
 #[derive(Clone)]
@@ -54,7 +66,8 @@ pub(crate) fn repeatable(mut routes: Routes, shared: &Arc<Shared>) -> Routes {
     for item in routes.get_openapi_mut().paths.paths.values_mut() {
         for write in [&mut item.put, &mut item.post, &mut item.delete, &mut item.patch].into_iter().flatten()
         {
-            write.parameters.get_or_insert_default().extend(KeyHeader::into_params(|| None));
+            let header = KeyHeader::into_params(|| None).into_iter().map(RefOr::T);
+            write.parameters.get_or_insert_default().extend(header);
         }
     }
     routes.route_layer(from_fn_with_state(shared.clone(), with_key))
@@ -88,12 +101,16 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     let caller = Caller::from_request_parts(&mut parts, &()).await?;
     let key = key_of(&parts)?.to_owned();
     let body = Bytes::from(json::read(body, shared).await?);
+    // The body counts once, also if the handler runs twice or reads none.
+    if let Some(room) = parts.extensions.remove::<Arc<Room>>() {
+        room.take(&body)?;
+    }
     let keyed = keyed_request(&caller, &key, &parts, &body);
     parts.extensions.insert(keyed.clone());
-    // The second run gets the reply of a request that has overtaken the first one.
-    for _ in 0..2 {
+    // The second run follows if the key turns out to have the receipt of a write.
+    for is_replay in [false, true] {
         let run = next.clone().run(Request::from_parts(parts.clone(), Body::from(body.clone())));
-        let mut response = keyed.scope(run).await;
+        let mut response = keyed.scope(IS_REPLAY.scope(is_replay, run)).await;
         let finding = match (keyed.finding(), response.extensions_mut().remove::<Writes>()) {
             (Some(finding), _) => finding,
             (None, Some(Writes::Nothing)) => return Ok(response),
@@ -117,10 +134,7 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
             return answer;
         }
     }
-    Err(Problem::new(
-        Code::Deleted,
-        "the resource of the first request was deleted, so its answer is missing",
-    ))
+    Err(Problem::new(Code::Deleted, "a resource of the first request was replaced, so its answer is missing"))
 }
 
 /// Returns whether a problem is the answer to a request, and no reason to repeat it.

@@ -50,8 +50,6 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
             request.extensions_mut().insert(room.clone());
             next.run(request).await
         }
-        Ok(request) => next.run(request).await,
-        Ok(request) => next.run(request).await,
         Err(problem) if is_keyed => idempotency::undecided(problem),
         Err(problem) => problem.into_response(),
     };

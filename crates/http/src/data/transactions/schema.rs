@@ -25,7 +25,7 @@ impl PartialSchema for TransactionBody {
         let mut transaction = closed().description(Some(summary)).min_properties(Some(1));
         for (list, forms) in forms() {
             let parts = forms.iter().fold(OneOfBuilder::new(), |parts, form| parts.item(part(form)));
-            let parts = ArrayBuilder::new().items(Schema::from(parts.build())).max_items(Some(MOST_PARTS));
+            let parts = ArrayBuilder::new().items(parts).max_items(Some(MOST_PARTS));
             transaction = transaction.property(list, parts);
         }
         transaction.into()
