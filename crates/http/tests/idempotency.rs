@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use atomix::{Right, new_token};
+use atomix::resource::receipts::{Finding, KeyedRequest};
+use atomix::{DistributedMap, DistributedValue, Fencing, Right, new_token};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -83,6 +84,63 @@ async fn a_repeat_at_another_gateway_gets_the_first_answer() {
     world.http.put(late, 1).await.ok();
     assert_eq!(both[0].with(KEY, "early").delete(late).await.status, 404);
     assert_eq!(world.http.get(late).await.ok(), 1);
+}
+
+#[tokio::test]
+async fn a_repeat_gets_the_same_item_or_task() {
+    let world = World::new(1).await;
+    let both = [world.http.clone(), world.other_gateway().await];
+    let pop = "/v1/queues/pop/q";
+    assert_eq!(twice(&both, "empty", "POST", pop, "").await.0, 204);
+    for item in ["1", "2"] {
+        assert_eq!(twice(&both, item, "POST", "/v1/queues/push/q", item).await.0, 204);
+    }
+    assert_eq!(both[1].with(KEY, "empty").post(pop, "").await.status, 204);
+    assert_eq!(twice(&both, "pop", "POST", pop, "").await, (200, json!(1)));
+    assert_eq!(world.http.get("/v1/queues/counts/q").await.ok()["ready"], 1);
+
+    // The opening of a task queue sends a command too, which must not take the key.
+    let (status, task) = twice(&both, "submit", "POST", "/v1/tasks/submit/t", "7").await;
+    assert_eq!((status, &world.http.get("/v1/tasks/counts/t").await.ok()["due"]), (201, &json!(1)));
+    let cancel = format!("/v1/tasks/cancel/t?id={}", task["id"]);
+    assert_eq!(twice(&both, "cancel", "POST", &cancel, "").await.0, 204);
+    assert_eq!(twice(&both, "revive", "POST", "/v1/tasks/revive/t?id=1", "").await.0, 404);
+}
+
+#[tokio::test]
+async fn a_fenced_write_is_replayed_after_its_lock_has_moved_on() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let lock = atomix.lock("/lock").await.unwrap();
+    let guard = lock.lock().await.unwrap();
+    let token = guard.fencing_token();
+    let fenced = http.with("atomix-fence", &format!("{}.{}", token.lock.0, token.token.0));
+    let write = async || {
+        let put = fenced.with(KEY, "put").put("/v1/maps/entry/m?key=a", 1).await.ok();
+        (put, fenced.with(KEY, "add").post(ADD, 1).await.ok())
+    };
+    let first = write().await;
+    guard.unlock().await.unwrap();
+    let _later = lock.lock().await.unwrap();
+    assert_eq!(write().await, first);
+    assert_eq!(fenced.with(KEY, "new").post(ADD, 1).await.problem(), (409, "fenced"));
+}
+
+/// Otherwise a few large writes would use up the room for receipts.
+#[tokio::test]
+async fn a_receipt_keeps_no_replaced_value() {
+    let World { atomix, cluster: _cluster, .. } = World::new(1).await;
+    let map: DistributedMap<u8, u8> = atomix.get("/m").await.unwrap();
+    let value: DistributedValue<u8> = atomix.get("/v").await.unwrap();
+    map.put(&0, &1).await.unwrap();
+    value.set(&1).await.unwrap();
+    for expected in [Some(Some(1)), None] {
+        let [put, set] = [b"put", b"set"].map(|key| KeyedRequest::new(&[key], &[]));
+        assert_eq!(put.scope(async { map.put(&0, &2).await }).await.ok(), expected);
+        assert_eq!(set.scope(async { value.get_and_set(&2).await }).await.ok(), expected);
+        for request in [put, set] {
+            assert_eq!(matches!(request.finding(), Some(Finding::Replayed(_))), expected.is_none());
+        }
+    }
 }
 
 #[tokio::test]
