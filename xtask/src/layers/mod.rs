@@ -46,7 +46,7 @@ const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-
 const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
-const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
+const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const XTASK: &str = "atomix cli harness macros protocol server storage storage-file testkit transport";
 
 /// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our

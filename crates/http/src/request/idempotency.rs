@@ -55,8 +55,8 @@ pub(crate) enum Writes {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
 struct KeyHeader {
-    /// A text that only this request and its repeats have, such as a UUID. For 10 minutes, each server gives a
-    /// repeat the first answer, with the header `Idempotent-Replayed: true`. Another request gets 422.
+    /// A text that only this request and its repeats have, such as a UUID. For 10 minutes, each server gives
+    /// a repeat the first answer, with the header `Idempotent-Replayed: true`. Another request gets 422.
     #[param(rename = "Idempotency-Key", nullable = false, pattern = "^[!-~]{1,255}$")]
     key: Option<String>,
 }

@@ -58,7 +58,7 @@ struct Progress {
 }
 
 impl KeyedRequest {
-    /// Makes a request. `key` has the caller's identity and its key. `request` has all that decides the effect.
+    /// Makes a request. `key` has the caller's identity and key. `request` has all that decides the effect.
     #[must_use]
     pub fn new(key: &[&[u8]], request: &[&[u8]]) -> Self {
         let fingerprint = hash(key.iter().chain(request));

@@ -1,7 +1,7 @@
 //! The wire format of commands with a key.
 //!
-//! A [`Keyed`] travels as the configuration of an opening of the pseudo kind [`LEVEL`]. So a leader refuses it
-//! until all servers have that level, and a server without it stops at the entry (M2).
+//! A [`Keyed`] travels as the configuration of an opening of the pseudo kind [`LEVEL`]. So a leader refuses
+//! it until all servers have that level, and a server without it stops at the entry (M2).
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::{Index, codec};

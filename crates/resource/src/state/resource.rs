@@ -163,8 +163,8 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
         false
     }
 
-    /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas keep
-    /// the result, so it never changes after a release.
+    /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas
+    /// keep the result, so it never changes after a release.
     #[doc(hidden)]
     fn reply_for_receipt(_command: u16, _reply: &[u8]) -> Option<Bytes> {
         None

@@ -60,7 +60,7 @@ struct Run<'a> {
     request_body = TransactionBody, responses(
     (status = 200, description = "The transaction is done", body = TransactionResult),
     (status = 409, description = "A part is refused, or the grant of `Atomix-Fence` is not held"),
-    (status = 412, description = "A condition does not hold. The further field `unmet` names it, as in `if[0]`"),
+    (status = 412, description = "A condition does not hold. `unmet` names it, as in `if[0]`"),
 ))]
 async fn run_transaction(
     caller: Caller,
@@ -148,8 +148,8 @@ impl<'a> Run<'a> {
                 TransactionError::Conflict(_) if Instant::now() < give_up => continue,
                 TransactionError::Conflict(_) => Problem::new(
                     Code::Contended,
-                    "not done: other clients have changed its result again and again; try again, or move this \
-                     read into a transaction without effects",
+                    "not done: other clients have changed its result again and again; try again, or move \
+                     this read into a transaction without effects",
                 ),
                 TransactionError::Refused(_, reason) => {
                     Problem::new(Code::Refused, format!("not done: {reason}; nothing was changed"))

@@ -14,6 +14,7 @@ use atomix_protocol::{
     ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term, codec,
 };
 use atomix_resource::Operation;
+use atomix_resource::receipts;
 use atomix_session::table::Limits;
 use atomix_session::{Intervention, Outcome, TRANSACTIONS};
 use bytes::Bytes;
@@ -331,8 +332,7 @@ impl Model {
             self.note(Situation::TransactionApplied, reply.get(1) == Some(&0));
             self.note(Situation::TransactionRefused, reply.get(1) == Some(&1));
         }
-        if matches!(Envelope::decode(body), Ok(Envelope::Open(open)) if open.kind == atomix_resource::receipts::LEVEL)
-        {
+        if matches!(Envelope::decode(body), Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL) {
             // The reply is a tag and a verdict.
             self.note(Situation::WriteReplayed, reply.get(1) == Some(&2));
         }

@@ -163,6 +163,7 @@ impl World {
     pub(crate) fn client_and_context(&mut self, client: usize) -> (&mut Client, ClientContext<'_>) {
         let World { clients, settings, model, coverage, workload, faults, now, .. } = self;
         let client = &mut clients[client];
+        workload.results.lock().now = *now;
         let now = client.clock.read(*now);
         client.shown.set(now);
         let Workload { results, completed, .. } = workload;

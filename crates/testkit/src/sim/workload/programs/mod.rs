@@ -109,6 +109,8 @@ pub(crate) struct Share {
 /// Results that all clients of a run share.
 #[derive(Default)]
 pub(crate) struct SharedResults {
+    /// The simulator's time, which no client's clock shows.
+    pub(crate) now: Time,
     /// Number of restores from a backup.
     restores: u64,
     /// Numbers that clients have got, by path. No other client may get the same.

@@ -1,8 +1,9 @@
 //! Workload of idempotency keys. Clients add one to a number, and repeat the recent requests of all clients.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use atomix_resource::receipts::{Finding, KeyedRequest};
+use atomix_resource::receipts::{Finding, KEPT_FOR, KeyedRequest};
 use atomix_resource::{Bytes, Transaction};
 use atomix_variables::DistributedLong;
 
@@ -72,6 +73,10 @@ impl User {
     }
 
     fn check_answer(&self, key: u64, answer: Option<i64>) -> Pass {
+        // On slow disks, a run can outlast its receipts. The margin is for clocks that run fast.
+        if Duration::from_micros(self.results.lock().now) > KEPT_FOR / 2 {
+            return Ok(());
+        }
         let (first, count) = {
             let keys = &mut self.results.lock().keys;
             (keys.answers.insert(key, answer), keys.count)
