@@ -10,7 +10,8 @@ use atomix::{Atomix, DistributedMap, MapError};
 use atomix_cli::cluster::{Cluster, free_addresses};
 use nix::time::{ClockId, clock_gettime};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, copy, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -67,6 +68,9 @@ struct History {
     /// The values of all acknowledged writes to the map, and the sums of all acknowledged additions.
     totals: Vec<u64>,
     sums: Vec<u64>,
+    relayed_additions: u64,
+    /// Additions that were done, and whose answers the script did not get.
+    lost_answers: u64,
 }
 
 impl History {
@@ -126,9 +130,43 @@ async fn contend(atomix: Atomix, log: Log, is_over: Arc<AtomicBool>) {
     }
 }
 
+/// Passes the script's requests on to a server. Loses the answer to every tenth addition, because a kill
+/// seldom falls between a commit and its answer.
+async fn relay(listener: TcpListener, server: String, log: Log) {
+    while let Ok((mut script, _)) = listener.accept().await {
+        let (server, log) = (server.clone(), log.clone());
+        tokio::spawn(async move {
+            let mut server = TcpStream::connect(server).await?;
+            let mut head = [0; 32];
+            script.peek(&mut head).await?;
+            let mut is_lost = false;
+            if head.starts_with(b"POST /v1/numbers/add/") {
+                log.send_modify(|history| {
+                    history.relayed_additions += 1;
+                    is_lost = history.relayed_additions % 10 == 0;
+                });
+            }
+            if !is_lost {
+                return copy_bidirectional(&mut script, &mut server).await.map(drop);
+            }
+            let (mut answer, mut request) = server.split();
+            tokio::select! {
+                _ = copy(&mut script, &mut request) => {}
+                read = answer.read_exact(&mut head) => {
+                    read?;
+                    log.send_modify(|history| history.lost_answers += u64::from(head.starts_with(b"HTTP/1.1 200")));
+                }
+            }
+            Ok(())
+        });
+    }
+}
+
 struct Trial {
     cluster: Cluster,
     http: Vec<String>,
+    /// The addresses of the servers' relays, as the script has them.
+    urls: Vec<String>,
     script: Child,
     reader: JoinHandle<()>,
     log: Log,
@@ -140,19 +178,24 @@ impl Trial {
         let http = free_addresses(3).expect("addresses");
         (0..3).for_each(|server| start_server(&mut cluster, server, &http));
         cluster.leader(WAIT).await.expect("a leader");
-        let urls = Vec::from_iter(http.iter().map(|address| format!("http://{address}"))).join(",");
+        let log = Log::default();
+        let mut urls = Vec::new();
+        for server in &http {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            urls.push(format!("http://{}", listener.local_addr().expect("an address")));
+            tokio::spawn(relay(listener, server.clone(), log.clone()));
+        }
         let mut command = program(Path::new("python3"), &["-c", SCRIPT, "1000000", "1000"]);
-        command.env("ATOMIX_HTTP", urls).env("no_proxy", "*").env_remove("ATOMIX_TOKEN");
+        command.env("ATOMIX_HTTP", urls.join(",")).env("no_proxy", "*").env_remove("ATOMIX_TOKEN");
         let mut script = command.stderr(std::process::Stdio::inherit()).spawn().expect("the script");
         let mut lines = BufReader::new(script.stdout.take().expect("its output")).lines();
-        let log = Log::default();
         let written = log.clone();
         let reader = tokio::spawn(async move {
             while let Some(line) = lines.next_line().await.expect("a line") {
                 written.send_modify(|history| history.read(&line));
             }
         });
-        Trial { cluster, http, script, reader, log }
+        Trial { cluster, http, urls, script, reader, log }
     }
 
     fn signal_script(&self, signal: Signal) {
@@ -165,7 +208,7 @@ impl Trial {
         let leader = self.cluster.leader(WAIT).await.expect("a leader");
         let last = self.log.borrow().by_token.keys().last().copied().unwrap_or(0);
         let (token, url) = await_history(&self.log, "grant", |history| history.held_by_script(last)).await;
-        let own = self.http.iter().position(|address| url.ends_with(address)).expect("a server");
+        let own = self.urls.iter().position(|known| *known == url).expect("a server");
         let victim = match fault {
             Fault::Freeze => None,
             Fault::Leader(signal) => Some((leader, signal)),
@@ -254,7 +297,8 @@ fn check(history: &History, total: u64, sum: u64) {
     }
     let of_script = history.by_token.values().filter(|tenure| tenure.server.is_some()).count();
     let of_rust = history.by_token.len() - of_script;
-    assert!(of_script > 0 && of_rust > 0);
+    assert!(of_script > 0 && of_rust > 0 && history.lost_answers > 0);
+    println!("the script has repeated {} additions that were done", history.lost_answers);
     println!("{of_script} grants of the script, {of_rust} of Rust, {total} writes, {sum} additions");
 }
 

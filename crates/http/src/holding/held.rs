@@ -40,8 +40,8 @@ impl Kind {
     }
 }
 
-/// Why a grant is lost. `revoked`: an operator has revoked it. `withdrawn`: the resource has taken it back, as
-/// at an eviction or a deletion. `lapsed`: the cluster has not confirmed the session in time.
+/// Why a grant is lost. `revoked`: an operator has revoked it. `withdrawn`: the resource has taken it back,
+/// as at an eviction or a deletion. `lapsed`: the cluster has not confirmed the session in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = LossCause)]
@@ -58,7 +58,8 @@ pub(super) struct Grant {
     pub(super) grant: u64,
     pub(super) kind: Kind,
     pub(super) path: String,
-    /// Milliseconds for which no other client gets it. Count them from the moment before you sent the request.
+    /// Milliseconds for which no other client gets it. Count them from the moment before you sent the
+    /// request.
     pub(super) valid_for_ms: u64,
     /// The fencing token of an exclusive lock, a leadership or a task. A later holder has a greater one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -247,7 +248,7 @@ impl Held {
     /// have ended the caller's process.
     pub(super) fn abandon(self) {
         if let Held::Task(claim, _) = self {
-            drop(claim.into_task().fail(Failure::new("the session of the worker has ended")));
+            drop(claim.into_task().fail(Failure::new("the worker has lost its session, or its contact")));
         }
     }
 }

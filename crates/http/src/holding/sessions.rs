@@ -37,7 +37,8 @@ struct SessionSettings {
 /// A new session.
 #[derive(Serialize, ToSchema)]
 struct OpenedSession {
-    /// The secret for the header `Atomix-Session`. It works only at this server, and with the same credentials.
+    /// The secret for the header `Atomix-Session`. It works only at this server, and with the same
+    /// credentials.
     session: String,
     /// The number under which operators and other clients see the session.
     number: u64,

@@ -101,8 +101,9 @@ impl Source {
         })
     }
 
-    /// Makes one request. The queue does not tell when it has handed an item out, so its patience and its time
-    /// limit count from the request. A request waits for a quarter of them, so that most of both remains.
+    /// Makes one request. The queue does not tell when it has handed an item out, so its patience and its
+    /// time limit count from the request. A request waits for a quarter of them, so that most of both
+    /// remains.
     async fn take(&self, session: &dyn Session, may_wait: bool) -> Result<Option<Held>> {
         let before = self.settings().await?;
         let times = before.get_patience().into_iter().chain(before.get_time_limit());

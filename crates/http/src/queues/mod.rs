@@ -1,4 +1,5 @@
-//! Queues and tasks, as far as they need no session. Each write is one command, so it can be repeated by a key.
+//! Queues and tasks, as far as they need no session. Each write is one command, so it can be repeated by a
+//! key.
 //!
 //! All handles open without settings, so an existing queue keeps its own.
 

@@ -1,7 +1,9 @@
-//! The connections of a session's client. They keep the client from giving back what the gateway has promised.
+//! The connections of a session's client. They keep the client from giving back what the gateway has
+//! promised.
 //!
 //! A client closes its session when its runtime stops, and a guard sends a release when it is dropped. That
-//! suits a program that ends with its guards. A caller outlives the gateway, and goes on counting on its grants.
+//! suits a program that ends with its guards. A caller outlives the gateway, and goes on counting on its
+//! grants.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,8 +36,8 @@ impl Line {
         Line { transport, switches: Arc::new(switches) }
     }
 
-    /// While the line is guarded, a request to close the session cuts it. A runtime that stops drops its tasks
-    /// in any order, so the client may try that before any code of the gateway runs.
+    /// While the line is guarded, a request to close the session cuts it. A runtime that stops drops its
+    /// tasks in any order, so the client may try that before any code of the gateway runs.
     pub(super) fn guard(&self, is_guarded: bool) {
         self.switches.is_guarded.store(is_guarded, Ordering::SeqCst);
     }

@@ -181,8 +181,8 @@ impl Visit {
         self.session.cluster.id().0
     }
 
-    /// Waits until the client is in contact with the leader, and has a validity. The leader breaks the contact
-    /// with a client that has lost its rights.
+    /// Waits until the client is in contact with the leader, and has a validity. The leader breaks the
+    /// contact with a client that has lost its rights.
     pub(super) async fn confirmed(&self, patience: Duration) -> Result<()> {
         let cluster = &self.session.cluster;
         let give_up = cluster.now() + patience.min(self.shared.limits.operation_time);
