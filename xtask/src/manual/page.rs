@@ -104,9 +104,9 @@ impl Block {
             "sh" => Language::Shell,
             "rust" if tags.contains(&"ignore") => Language::IgnoredRust,
             "rust" => Language::Rust,
-            "text" | "toml" | "yaml" | "json" => Language::Data,
+            "text" | "toml" | "yaml" | "json" | "python" => Language::Data,
             // Commands under another name, such as `bash`, would never run.
-            _ => bail!("the language of a block must be sh, rust, text, toml, yaml or json"),
+            _ => bail!("the language of a block must be sh, rust, python, text, toml, yaml or json"),
         };
         match (language, &treatment) {
             (Language::IgnoredRust, Treatment::Default) => {
