@@ -1,4 +1,4 @@
-"""Counts under a lock. Usage: ATOMIX_HTTP=URL[,URL...] python3 job.py JOBS [TTL_MS]"""
+"""Counts under a lock. Usage: ATOMIX_URL=URL[,URL...] python3 job.py JOBS [TTL_MS]"""
 
 import json
 import os
@@ -136,7 +136,7 @@ def step(cluster: Cluster, lock: Lock) -> None:
 
 
 def main(jobs: int, ttl_ms: int = 10_000) -> None:
-    cluster = Cluster(os.environ["ATOMIX_HTTP"].split(","))
+    cluster = Cluster(os.environ["ATOMIX_URL"].split(","))
     for _ in range(jobs):
         lock = Lock(cluster, "tally/lock", ttl_ms)
         try:

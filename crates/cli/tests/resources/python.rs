@@ -186,7 +186,7 @@ impl Trial {
             tokio::spawn(relay(listener, server.clone(), log.clone()));
         }
         let mut command = program(Path::new("python3"), &["-c", SCRIPT, "1000000", "1000"]);
-        command.env("ATOMIX_HTTP", urls.join(",")).env("no_proxy", "*").env_remove("ATOMIX_TOKEN");
+        command.env("ATOMIX_URL", urls.join(",")).env("no_proxy", "*").env_remove("ATOMIX_TOKEN");
         let mut script = command.stderr(std::process::Stdio::inherit()).spawn().expect("the script");
         let mut lines = BufReader::new(script.stdout.take().expect("its output")).lines();
         let written = log.clone();
