@@ -35,9 +35,12 @@ def send(url: str, method: str, body: Any, headers: dict[str, str]) -> Any:
         with urlopen(Request(url, data, headers, method=method), timeout=3) as response:
             return json.loads(response.read() or "null")
     except HTTPError as error:
-        if error.code in (429, 502, 503, 504):
+        is_problem = error.headers.get_content_type() == "application/problem+json"
+        if error.code in (408, 429, 503) or not is_problem:
             raise
         problem = json.load(error)
+        if problem["effect"] != "not-done":
+            raise
         raise Refused(problem["code"], problem["detail"]) from None
 
 
@@ -106,14 +109,17 @@ class Lock:
             url = self.server + "/v1/sessions/current"
             try:
                 grants = send(url, "PUT", None, self.headers)["grants"]
-                if not grants:
+                # A late copy of a PUT changes the grant's number, but not its token.
+                own = [grant for grant in grants if grant["token"] == self.token]
+                if not own:
                     return False
-                self.accept(sent, grants[0])
+                self.accept(sent, own[0])
             except (*TRANSIENT, Refused):
                 pass  # The last validity still counts.
         return now() < self.valid_until
 
     def close(self) -> None:
+        """Releases the lock under any number. A late copy can't hit a later session."""
         try:
             send(self.server + "/v1/sessions/current", "DELETE", None, self.headers)
         except (*TRANSIENT, Refused):

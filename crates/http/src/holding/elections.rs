@@ -12,6 +12,7 @@ use utoipa_axum::routes;
 
 use super::held::{Grant, Held, Kind};
 use super::locks::granted;
+use super::rejection::Rejection;
 use super::session::{Asked, Name, SessionHeader, Visit, Wish};
 use super::{Options, Release, Wait, release};
 use crate::callers::Caller;
@@ -62,8 +63,8 @@ async fn stand(election: Election, data: Option<&Data>) -> Result<Asked> {
     Ok(Asked::or_wait(leadership.map(Held::Leadership), wait))
 }
 
-/// Makes the session a candidate, and waits until it leads. A repetition returns the same grant, or keeps the
-/// candidate's place.
+/// Makes the session a candidate, and waits until it leads. A repetition returns the grant under a new
+/// number, or keeps the candidate's place.
 #[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Wait, SessionHeader),
     request_body = Option<Candidacy>, responses(
     (status = 200, description = "The session leads", body = Grant),
@@ -85,7 +86,11 @@ async fn run_for_leader(
 /// Resigns, or withdraws the candidacy.
 #[utoipa::path(delete, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Release, SessionHeader),
     responses((status = 204, description = "The leadership or the candidacy has ended")))]
-async fn resign(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+async fn resign(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<Release>,
+) -> Result<StatusCode, Rejection> {
     release(&visit, Kind::Leadership, path, params.grant).await
 }
 

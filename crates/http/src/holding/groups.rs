@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::held::{Grant, Held, Kind};
+use super::rejection::Rejection;
 use super::session::{Asked, Name, SessionHeader, Visit, Wish};
 use super::{Options, Release, release};
 use crate::callers::Caller;
@@ -64,7 +65,7 @@ impl GroupMembers {
     }
 }
 
-/// Joins the group. A repetition returns the same grant, and replaces the member's data.
+/// Joins the group. A repetition returns the grant under a new number, and replaces the member's data.
 #[utoipa::path(put, path = "/v1/groups/members/{*path}", tag = "groups", params(At, SessionHeader),
     request_body = Option<Joining>, responses(
     (status = 200, description = "The session is a member", body = Grant),
@@ -74,8 +75,17 @@ async fn join_group(
     At(path): At,
     _: NoParams,
     Options(Joining { id, data }): Options<Joining>,
-) -> Result<Json<Grant>> {
-    let data = data.map_or(Any::Null, |data| data.0);
+) -> Result<Json<Grant>, Rejection> {
+    // Other clients see a join, and it takes a persistent id from its member. Leaving does not undo that.
+    let in_doubt = |problem: Problem| match problem.code {
+        Code::Unavailable | Code::Unreadable => Problem::new(Code::OutcomeUnknown, problem.detail).into(),
+        Code::SessionEnded | Code::Lost => Rejection::in_doubt(problem),
+        _ => Rejection::from(problem),
+    };
+    join(&visit, path, id, data.map_or(Any::Null, |data| data.0)).await.map(Json).map_err(in_doubt)
+}
+
+async fn join(visit: &Visit, path: String, id: Option<String>, data: Any) -> Result<Grant> {
     let wish =
         Wish { name: Name::new(Kind::Membership, path.clone()), terms: format!("{id:?}"), wait_ms: None };
     let (client, at, first_data) = (visit.client(), path.clone(), data.clone());
@@ -92,17 +102,23 @@ async fn join_group(
     let grant = visit.acquire(wish, ask).await?;
     let grant = grant.ok_or_else(|| Problem::new(Code::Lost, "the session has left the group meanwhile"))?;
     if is_repeated {
-        let group: Group =
-            visit.client().atomix.get(&path).await.map_err(|error| Problem::from(error).of_read())?;
-        group.set_data(&data).await.map_err(|error| visit.explain(error.into()))?;
+        let replace = async {
+            let group: Group = visit.client().atomix.get(&path).await?;
+            Ok(group.set_data(&data).await?)
+        };
+        visit.in_time(replace).await?;
     }
-    Ok(Json(grant))
+    Ok(grant)
 }
 
 /// Leaves the group.
 #[utoipa::path(delete, path = "/v1/groups/members/{*path}", tag = "groups", params(At, Release, SessionHeader),
     responses((status = 204, description = "The membership has ended")))]
-async fn leave_group(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+async fn leave_group(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<Release>,
+) -> Result<StatusCode, Rejection> {
     release(&visit, Kind::Membership, path, params.grant).await
 }
 

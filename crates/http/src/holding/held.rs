@@ -6,14 +6,13 @@ use atomix::queue::{Failure, TakenTask};
 use atomix::resource::LocalTime;
 use atomix::resource::encoding::Any;
 use atomix::resource::limits::CLOCK_DRIFT;
-use atomix::{
-    DistributedMembershipGroup, Fencing, Leadership, LockGuard, Loss, Permit, ReadGuard, Session, Taken,
-};
+use atomix::{DistributedMembershipGroup, Fencing, Leadership, LockGuard, Loss, Permit, ReadGuard, Session};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::item::Item;
 use crate::problem::Result;
 use crate::request::Fence;
 use crate::request::json::Data;
@@ -41,7 +40,8 @@ impl Kind {
 }
 
 /// Why a grant is lost. `revoked`: an operator has revoked it. `withdrawn`: the resource has taken it back,
-/// as at an eviction or a deletion. `lapsed`: the cluster has not confirmed the session in time.
+/// as at an eviction, a deletion, or the end of a patience. `lapsed`: the cluster has not confirmed the
+/// session in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = LossCause)]
@@ -54,7 +54,7 @@ pub(super) enum Cause {
 /// Something that a session holds.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Grant {
-    /// Names the grant in its session.
+    /// Names the grant in its session. Each `PUT` gives it a new number, and only the newest one releases it.
     pub(super) grant: u64,
     pub(super) kind: Kind,
     pub(super) path: String,
@@ -93,6 +93,11 @@ pub(super) struct Grant {
 /// Returns a time that surely passes on one clock before `time` has passed on another.
 pub(super) fn despite_drift(time: Duration) -> Duration {
     time.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT))
+}
+
+/// Returns a time that surely passes on one clock only after `time` has passed on another.
+pub(super) fn beyond_drift(time: Duration) -> Duration {
+    time.mul_f64((1.0 + CLOCK_DRIFT) / (1.0 - CLOCK_DRIFT))
 }
 
 /// The times at which a queue may hand an item to another client, although the session goes on.
@@ -138,7 +143,7 @@ pub(super) enum Held {
     Permits(Permit),
     Leadership(Leadership),
     Membership(DistributedMembershipGroup<Any>, String),
-    Item(Box<Taken<Any>>, Deadlines),
+    Item(Box<Item>, Deadlines),
     Task(Claim, Deadlines),
 }
 
@@ -173,7 +178,7 @@ impl Held {
             Held::Permits(guard) => return guard.loss().map(of_guard),
             Held::Leadership(guard) => return guard.loss().map(of_guard),
             Held::Membership(group, _) => group.left().now_or_never().is_some(),
-            Held::Item(item, _) => item.valid_for().is_zero(),
+            Held::Item(item, _) => item.is_lost(session.now()),
             Held::Task(claim, _) => claim.task().valid_for().is_zero(),
         };
         let has_lapsed = session.valid_until() <= session.now();
@@ -184,6 +189,13 @@ impl Held {
         match self {
             Held::Item(_, deadlines) | Held::Task(_, deadlines) => deadlines.first(),
             _ => None,
+        }
+    }
+
+    /// Notes that the caller may have seen the grant.
+    pub(super) fn note_promise(&mut self) {
+        if let Held::Item(item, _) = self {
+            item.is_promised = true;
         }
     }
 
@@ -206,7 +218,7 @@ impl Held {
             task: task.map(|attempt| attempt.id().0),
             key: task.and_then(|attempt| attempt.key()).map(Into::into),
             attempt: match self {
-                Held::Item(item, _) => Some(item.attempts()),
+                Held::Item(item, _) => Some(item.attempts),
                 _ => task.map(|attempt| attempt.number()),
             },
             is_last_attempt: task.map(|attempt| attempt.is_last()),
@@ -217,7 +229,7 @@ impl Held {
 
     pub(super) fn data(&self) -> Option<Data> {
         match self {
-            Held::Item(item, _) => Some(Data(Any::clone(item))),
+            Held::Item(item, _) => Some(Data(item.value.clone())),
             Held::Task(claim, _) => Some(Data(Any::clone(claim.task()))),
             _ => None,
         }
@@ -231,8 +243,7 @@ impl Held {
             (Held::Permits(guard), _) => guard.release().map(|result| Ok(result.map(|()| true)?)).boxed(),
             (Held::Leadership(guard), _) => guard.resign().map(|result| Ok(result.map(|()| true)?)).boxed(),
             (Held::Membership(group, _), _) => group.leave().map(|result| Ok(result?)).boxed(),
-            (Held::Item(item, _), Ending::Done) => item.done().map(|result| Ok(result?)).boxed(),
-            (Held::Item(item, _), _) => item.fail().map(|result| Ok(result.map(|()| true)?)).boxed(),
+            (Held::Item(item, _), ending) => item.end(&ending),
             (Held::Task(claim, _), ending) => {
                 let report = match ending {
                     Ending::Release => claim.into_task().give_back().boxed(),

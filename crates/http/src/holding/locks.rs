@@ -8,6 +8,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
 use super::held::{Grant, Held, Kind};
+use super::rejection::Rejection;
 use super::session::{Asked, Name, SessionHeader, Visit, Wish};
 use super::{Release, milliseconds, release};
 use crate::callers::Caller;
@@ -84,7 +85,7 @@ async fn ask_shared(lock: DistributedReadWriteLock) -> Result<Asked> {
     Ok(Asked::or_wait(guard.map(Held::Share), async move { Ok(Held::Share(lock.read().await?)) }))
 }
 
-/// Takes the lock. A repetition returns the same grant, or keeps the session's place in the queue.
+/// Takes the lock. A repetition returns the grant under a new number, or keeps the place in the queue.
 #[utoipa::path(put, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Acquire, SessionHeader), responses(
     (status = 200, description = "The session holds the lock", body = Grant),
     (status = 409, description = "Another client has the lock. After a wait, the place stays for up to 2 s"),
@@ -103,7 +104,11 @@ async fn acquire_lock(visit: Visit, At(path): At, Params(params): Params<Acquire
 /// Gives the lock back, or the place in its queue.
 #[utoipa::path(delete, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Release, SessionHeader),
     responses((status = 204, description = "The session does not have it any more")))]
-async fn release_lock(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+async fn release_lock(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<Release>,
+) -> Result<StatusCode, Rejection> {
     release(&visit, Kind::Lock, path, params.grant).await
 }
 

@@ -6,13 +6,16 @@
 //! | module | job |
 //! |---|---|
 //! | `session` | the promises, and the end of grants and sessions |
-//! | `held` | the guards of all kinds of resources |
+//! | `held`, `item` | the guards of all kinds of resources |
+//! | `rejection` | problems with further fields |
 //! | the others | routes |
 
 mod elections;
 mod groups;
 mod held;
+mod item;
 mod locks;
+mod rejection;
 mod semaphores;
 mod session;
 mod sessions;
@@ -29,6 +32,7 @@ use serde::de::DeserializeOwned;
 use utoipa::IntoParams;
 
 use self::held::Kind;
+use self::rejection::Rejection;
 pub(crate) use self::session::Sessions;
 use self::session::{Name, Visit};
 use crate::gateway::{Routes, Shared};
@@ -52,12 +56,18 @@ struct Wait {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Release {
-    /// The number `grant` of the grant. Without it, the session only gives up its place in the queue.
+    /// The newest number `grant` of the grant. An older one gets 409, with the newest in the field `grant`.
+    /// Without a number, the session only gives up its place in the queue.
     grant: Option<u64>,
 }
 
 /// Answers a request to give a grant back, or to wait for it no more.
-async fn release(visit: &Visit, kind: Kind, path: String, grant: Option<u64>) -> Result<StatusCode> {
+async fn release(
+    visit: &Visit,
+    kind: Kind,
+    path: String,
+    grant: Option<u64>,
+) -> Result<StatusCode, Rejection> {
     match grant {
         Some(grant) => visit.release(kind, &path, grant).await?,
         None => visit.withdraw(&Name::new(kind, path))?,

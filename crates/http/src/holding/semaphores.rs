@@ -10,6 +10,7 @@ use utoipa_axum::routes;
 
 use super::held::{Grant, Held, Kind};
 use super::locks::{Contention, granted};
+use super::rejection::Rejection;
 use super::session::{Asked, Name, SessionHeader, Visit, Wish};
 use super::{Release, release};
 use crate::callers::Caller;
@@ -36,7 +37,7 @@ struct Acquire {
     wait_ms: Option<u64>,
 }
 
-/// Takes permits. A repetition returns the same grant, or keeps the session's place in the queue.
+/// Takes permits. A repetition returns the grant under a new number, or keeps the place in the queue.
 #[utoipa::path(put, path = "/v1/semaphores/holder/{*path}", tag = "semaphores", params(At, Acquire, SessionHeader),
     responses(
     (status = 200, description = "The session holds the permits", body = Grant),
@@ -62,7 +63,11 @@ async fn acquire_permits(visit: Visit, At(path): At, Params(params): Params<Acqu
 #[utoipa::path(delete, path = "/v1/semaphores/holder/{*path}", tag = "semaphores",
     params(At, Release, SessionHeader),
     responses((status = 204, description = "The session does not have them any more")))]
-async fn release_permits(visit: Visit, At(path): At, Params(params): Params<Release>) -> Result<StatusCode> {
+async fn release_permits(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<Release>,
+) -> Result<StatusCode, Rejection> {
     release(&visit, Kind::Permits, path, params.grant).await
 }
 

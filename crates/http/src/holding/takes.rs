@@ -14,12 +14,14 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::held::{Claim, Deadlines, Ending, Grant, Held, Kind, despite_drift};
+use super::held::{Claim, Deadlines, Ending, Grant, Held, Kind, beyond_drift, despite_drift};
+use super::item::Items;
+use super::rejection::Rejection;
 use super::session::{Asked, Name, SessionHeader, Visit, Wish};
 use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
-use crate::queues::{Queue, TaskQueue};
+use crate::queues::TaskQueue;
 use crate::request::json::Json;
 use crate::request::{At, Params, single};
 
@@ -41,7 +43,8 @@ pub(super) fn routes() -> Routes {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 struct TakeKey {
-    /// A new text for each take of the session. A repetition with the same text gets the same grant.
+    /// A new text for each take of the session. A repetition with the same text gets the same grant. After
+    /// the status 204, the text takes nothing any more.
     #[param(rename = "Idempotency-Key", min_length = 1, max_length = 255)]
     key: String,
 }
@@ -89,14 +92,14 @@ struct TaskFailure {
 
 /// A queue, as one of its two handles.
 enum Source {
-    Items(Queue),
+    Items(Items),
     Tasks(TaskQueue),
 }
 
 impl Source {
     async fn settings(&self) -> Result<QueueSettings> {
         Ok(match self {
-            Source::Items(queue) => queue.inspect().await?.settings,
+            Source::Items(items) => items.queue.inspect().await?.settings,
             Source::Tasks(tasks) => tasks.inspect().await?.settings,
         })
     }
@@ -111,23 +114,33 @@ impl Source {
         let wait = if may_wait { round } else { Duration::ZERO };
         let asked = session.now();
         let none = Deadlines::default();
-        let mut held = match self {
-            Source::Items(queue) => queue.take_for(wait).await?.map(|item| Held::Item(Box::new(item), none)),
+        let held = match self {
+            Source::Items(items) => items.take_for(wait).await?.map(|item| Held::Item(Box::new(item), none)),
             Source::Tasks(tasks) => {
                 tasks.take_for(wait).await?.map(|task| Held::Task(Claim::new(task), none))
             }
         };
-        if let Some(Held::Item(_, deadlines) | Held::Task(_, deadlines)) = &mut held {
-            // An operator may have changed the settings during the wait.
-            let after = self.settings().await?;
-            let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
-                let shortest = time(&before).into_iter().chain(time(&after)).min()?;
-                Some(asked + despite_drift(shortest))
-            };
-            deadlines.patience = end(QueueSettings::get_patience);
-            deadlines.limit = end(QueueSettings::get_time_limit).filter(|_| matches!(self, Source::Tasks(_)));
+        let Some(mut held) = held else { return Ok(None) };
+        let received = session.now();
+        // An operator may have changed the settings during the wait.
+        let after = self.settings().await?;
+        let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
+            let shortest = time(&before).into_iter().chain(time(&after)).min()?;
+            Some(asked + despite_drift(shortest))
+        };
+        let patience = end(QueueSettings::get_patience);
+        match &mut held {
+            Held::Item(item, deadlines) => {
+                deadlines.patience = patience;
+                let longest = before.get_patience().max(after.get_patience());
+                item.overdue = longest.map(|time| received + beyond_drift(time));
+            }
+            Held::Task(_, deadlines) => {
+                *deadlines = Deadlines { patience, limit: end(QueueSettings::get_time_limit) };
+            }
+            _ => {}
         }
-        Ok(held)
+        Ok(Some(held))
     }
 
     async fn ask(self, session: Arc<dyn Session>) -> Result<Asked> {
@@ -149,13 +162,29 @@ async fn take(visit: &Visit, name: Name, wait_ms: Option<u64>) -> Result<Respons
         if kind == Kind::Task {
             client.create(&path, |tasks| Source::Tasks(tasks).ask(session.clone())).await
         } else {
-            client.create(&path, |queue| Source::Items(queue).ask(session.clone())).await
+            client.create(&path, |items| Source::Items(items).ask(session.clone())).await
         }
     };
     Ok(match visit.acquire(Wish { name, terms: String::new(), wait_ms }, ask).await? {
         Some(grant) => Json(grant).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
     })
+}
+
+/// Answers a request that ends an item or a task.
+async fn report(
+    visit: Result<Visit>,
+    kind: Kind,
+    path: &str,
+    InHand { grant }: InHand,
+    ending: Ending,
+) -> Result<StatusCode, Rejection> {
+    let reported = match (visit, ending) {
+        (Err(problem), _) => Err(problem.into()),
+        (Ok(visit), Ending::Release) => visit.release(kind, path, grant).await,
+        (Ok(visit), ending) => visit.finish(kind, path, grant, ending).await,
+    };
+    reported.map(|()| StatusCode::NO_CONTENT).map_err(Rejection::of_report)
 }
 
 /// Takes the first item. The queue keeps it until it is done.
@@ -173,15 +202,23 @@ async fn take_item(visit: Visit, At(path): At, Params(wait): Params<Wait>, key: 
     (status = 204, description = "The item is removed"),
     (status = 409, description = "The session has lost the item"),
 ))]
-async fn finish_item(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
-    visit.finish(Kind::Item, &path, params.grant, Ending::Done).await.map(|()| StatusCode::NO_CONTENT)
+async fn finish_item(
+    visit: Result<Visit>,
+    At(path): At,
+    Params(params): Params<InHand>,
+) -> Result<StatusCode, Rejection> {
+    report(visit, Kind::Item, &path, params, Ending::Done).await
 }
 
 /// Returns an item to its place, as a failed attempt.
 #[utoipa::path(post, path = "/v1/queues/fail/{*path}", tag = "queues", params(At, InHand, SessionHeader),
     responses((status = 204, description = "The session does not have the item any more")))]
-async fn fail_item(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
-    visit.release(Kind::Item, &path, params.grant).await.map(|()| StatusCode::NO_CONTENT)
+async fn fail_item(
+    visit: Result<Visit>,
+    At(path): At,
+    Params(params): Params<InHand>,
+) -> Result<StatusCode, Rejection> {
+    report(visit, Kind::Item, &path, params, Ending::Release).await
 }
 
 /// Takes the next task that is due.
@@ -199,8 +236,12 @@ async fn take_task(visit: Visit, At(path): At, Params(wait): Params<Wait>, key: 
     (status = 204, description = "The task is done"),
     (status = 409, description = "The session has lost the task"),
 ))]
-async fn finish_task(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
-    visit.finish(Kind::Task, &path, params.grant, Ending::Done).await.map(|()| StatusCode::NO_CONTENT)
+async fn finish_task(
+    visit: Result<Visit>,
+    At(path): At,
+    Params(params): Params<InHand>,
+) -> Result<StatusCode, Rejection> {
+    report(visit, Kind::Task, &path, params, Ending::Done).await
 }
 
 /// Ends the attempt with an error.
@@ -210,29 +251,30 @@ async fn finish_task(visit: Visit, At(path): At, Params(params): Params<InHand>)
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn fail_task(
-    visit: Visit,
+    visit: Result<Visit>,
     At(path): At,
     Params(params): Params<InHand>,
-    Options(report): Options<TaskFailure>,
-) -> Result<StatusCode> {
-    let error = Failure::new(report.error.as_deref().unwrap_or("the worker has reported a failure"));
-    let failure = match (report.retry, report.retry_after_ms) {
-        (Some(false), Some(_)) => return Err(Problem::malformed("`retry_after_ms` needs a retry")),
+    Options(body): Options<TaskFailure>,
+) -> Result<StatusCode, Rejection> {
+    let error = Failure::new(body.error.as_deref().unwrap_or("the worker has reported a failure"));
+    let failure = match (body.retry, body.retry_after_ms) {
+        (Some(false), Some(_)) => return Err(Problem::malformed("`retry_after_ms` needs a retry").into()),
         (Some(false), None) => Failure::permanent(error),
         (_, Some(delay)) => Failure::retry_after(Duration::from_millis(delay), error),
         (_, None) => error,
     };
-    visit
-        .finish(Kind::Task, &path, params.grant, Ending::Fail(failure))
-        .await
-        .map(|()| StatusCode::NO_CONTENT)
+    report(visit, Kind::Task, &path, params, Ending::Fail(failure)).await
 }
 
 /// Returns a task to its place. The attempt does not count.
 #[utoipa::path(post, path = "/v1/tasks/release/{*path}", tag = "tasks", params(At, InHand, SessionHeader),
     responses((status = 204, description = "The session does not have the task any more")))]
-async fn release_task(visit: Visit, At(path): At, Params(params): Params<InHand>) -> Result<StatusCode> {
-    visit.release(Kind::Task, &path, params.grant).await.map(|()| StatusCode::NO_CONTENT)
+async fn release_task(
+    visit: Result<Visit>,
+    At(path): At,
+    Params(params): Params<InHand>,
+) -> Result<StatusCode, Rejection> {
+    report(visit, Kind::Task, &path, params, Ending::Release).await
 }
 
 /// Keeps a task beyond the patience of its queue, within the queue's time limit.

@@ -17,11 +17,12 @@ async fn repeated_and_late_requests_touch_only_their_own_grant() {
     let (first, twin) = tokio::join!(holder.put(&brief, ""), holder.put(LOCK, ""));
     let first = first.ok();
     assert_eq!(twin.ok()["token"], first["token"]);
-    assert_eq!(holder.put(LOCK, "").await.ok()["grant"], first["grant"]);
+    let repeated = holder.put(LOCK, "").await.ok();
+    assert_eq!(repeated["token"], first["token"]);
     assert_eq!(holder.put(&format!("{LOCK}?shared=true"), "").await.problem(), (409, "refused"));
     assert_eq!(holder.delete(LOCK).await.problem(), (409, "refused"));
 
-    let release = format!("{LOCK}?grant={}", first["grant"]);
+    let release = format!("{LOCK}?grant={}", repeated["grant"]);
     assert_eq!(session(&http, LONG).await.delete(&release).await.problem(), (404, "not-found"));
     holder.delete(&release).await.ok();
     let second = holder.put(LOCK, "").await.ok();
@@ -34,6 +35,30 @@ async fn repeated_and_late_requests_touch_only_their_own_grant() {
     };
     write(&second).await.ok();
     assert_eq!(write(&first).await.problem(), (409, "fenced"));
+}
+
+#[tokio::test]
+async fn l25_a_late_release_does_not_end_a_grant_that_was_promised_again() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let (holder, rival) = (session(&http, LONG).await, session(&http, LONG).await);
+    for (route, query) in
+        [(LOCK, ""), ("/v1/semaphores/holder/s", "?permits=1"), ("/v1/elections/leader/e", "")]
+    {
+        let acquire = format!("{route}{query}");
+        let release = |grant: &serde_json::Value| format!("{route}?grant={}", grant["grant"]);
+        let first = holder.put(&acquire, "").await.ok();
+        let second = holder.put(&acquire, "").await.ok();
+        let late = holder.delete(&release(&first)).await;
+        assert_eq!(rival.put(&acquire, "").await.problem(), (409, "held"));
+
+        // If the second `PUT` was the late request, the caller learns the number in two ways.
+        assert_eq!(late.problem(), (409, "refused"));
+        assert_eq!(late.json["grant"], second["grant"]);
+        assert_eq!(holder.put(CURRENT, "").await.ok()["grants"][0]["grant"], second["grant"]);
+        holder.delete(&release(&late.json)).await.ok();
+        holder.delete(&release(&first)).await.ok();
+        rival.put(&acquire, "").await.ok();
+    }
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use atomix::DistributedMembershipGroup;
 use serde_json::json;
 
-use super::{CURRENT, LONG, eventually, numbered_session, session, until, until_waiters};
+use super::{CURRENT, LONG, eventually, impatient_world, numbered_session, session, until, until_waiters};
 use crate::support::World;
 
 #[tokio::test]
@@ -53,7 +53,9 @@ async fn a_member_joins_changes_is_removed_and_joins_again() {
         events.expect("members").await,
         json!({"members": [{"id": "a", "is_alive": true, "data": 1}]})
     );
-    assert_eq!(member.put(members, json!({"id": "a", "data": 2})).await.ok()["grant"], first["grant"]);
+    let changed = member.put(members, json!({"id": "a", "data": 2})).await.ok();
+    let late = member.delete(&format!("{members}?grant={}", first["grant"])).await;
+    assert_eq!((late.status, &late.json["grant"]), (409, &changed["grant"]));
     let group: DistributedMembershipGroup<u32> = atomix.group("/g").await.unwrap();
     assert_eq!(group.members().await.unwrap()[0].data().unwrap(), 2);
 
@@ -61,7 +63,7 @@ async fn a_member_joins_changes_is_removed_and_joins_again() {
     let lost = until(async || member.put(CURRENT, "").await.ok()["lost"].get(0).cloned()).await;
     assert_eq!(lost["cause"], "withdrawn");
     let second = member.put(members, json!({"data": 3})).await.ok();
-    member.delete(&format!("{members}?grant={}", first["grant"])).await.ok();
+    member.delete(&format!("{members}?grant={}", changed["grant"])).await.ok();
     assert_eq!(member.put(CURRENT, "").await.ok()["grants"][0]["member"], second["member"]);
     assert_eq!(http.get(members).await.ok()["members"][0]["id"], second["member"]);
     member.delete(&format!("{members}?grant={}", second["grant"])).await.ok();
@@ -73,4 +75,16 @@ async fn a_member_joins_changes_is_removed_and_joins_again() {
         http.get(members).await.ok(),
         json!({"members": [{"id": "b", "is_alive": false, "data": null}]})
     );
+}
+
+#[tokio::test]
+async fn a_join_without_an_answer_is_unknown() {
+    let World { http, mut cluster, .. } = impatient_world().await;
+    let member = session(&http, LONG).await;
+    let join = async || member.put("/v1/groups/members/g", json!({"id": "a"})).await;
+    cluster.freeze(0).unwrap();
+    assert_eq!(join().await.problem(), (504, "outcome-unknown"));
+    cluster.heal(0).unwrap();
+    let joined = until(async || Some(join().await).filter(|reply| reply.status != 504)).await;
+    assert_eq!(joined.ok()["member"], "a");
 }

@@ -8,10 +8,11 @@ mod takes;
 
 use std::time::{Duration, Instant};
 
+use atomix_http::Limits;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::support::Http;
+use crate::support::{Http, World};
 
 /// A time to live that no test outlasts.
 const LONG: u64 = 600_000;
@@ -27,6 +28,13 @@ async fn numbered_session(http: &Http, ttl_ms: u64) -> (Http, u64) {
 
 async fn session(http: &Http, ttl_ms: u64) -> Http {
     numbered_session(http, ttl_ms).await.0
+}
+
+/// Starts one server, with a gateway that soon gives up on it while it is frozen.
+async fn impatient_world() -> World {
+    let mut limits = Limits::default();
+    limits.operation_time = Duration::from_secs(2);
+    World::with(1, |gateway| gateway.limits(limits)).await
 }
 
 /// Returns the end of a validity, as a caller counts it.

@@ -131,3 +131,39 @@ async fn a_session_has_the_rights_of_its_caller_and_ends_with_them() {
     let lock = eventually(manager.lock("/jobs/l")).await.unwrap();
     assert!(lock.try_lock().await.unwrap().is_none(), "the validity has not passed");
 }
+
+#[tokio::test]
+async fn a_session_that_the_cluster_has_ended_frees_its_place_but_not_its_grants() {
+    let mut limits = Limits::default();
+    limits.sessions = 1;
+    let World { atomix, http, cluster: _cluster, .. } =
+        World::with(1, |gateway| gateway.limits(limits)).await;
+    let (holder, number) = numbered_session(&http, LONG).await;
+    holder.put("/v1/locks/holder/l", "").await.ok();
+    drop(atomix.end_session(SessionId(number)).await.unwrap());
+    until(async || (http.post("/v1/sessions", "").await.status == 201).then_some(())).await;
+    assert_eq!(holder.put(CURRENT, "").await.problem(), (410, "session-ended"));
+    assert!(atomix.lock("/l").await.unwrap().try_lock().await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn one_token_gets_half_of_the_sessions() {
+    let mut limits = Limits::default();
+    limits.sessions = 4;
+    let World { atomix, http, cluster: _cluster, .. } =
+        World::with(1, |gateway| gateway.limits(limits)).await;
+    let tokens = [(); 2].map(|()| new_token().unwrap());
+    let rules = atomix.permissions().await.unwrap();
+    for (name, token) in ["greedy", "other"].into_iter().zip(&tokens) {
+        rules.add_token(name, token).await.unwrap();
+    }
+    let [greedy, other] = tokens.each_ref().map(|token| http.with_token(token));
+    let first = session(&greedy, LONG).await;
+    session(&greedy, LONG).await;
+    let refused = greedy.post("/v1/sessions", "").await;
+    assert_eq!(refused.problem(), (429, "limit"));
+    assert!(refused.json["detail"].as_str().unwrap().contains("2 of this server's 4"), "{refused:?}");
+    session(&other, LONG).await;
+    first.delete(CURRENT).await.ok();
+    until(async || (greedy.post("/v1/sessions", "").await.status == 201).then_some(())).await;
+}

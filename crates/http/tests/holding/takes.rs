@@ -4,9 +4,13 @@ use std::time::{Duration, Instant};
 
 use atomix::queue::Returned;
 use atomix::{DistributedQueue, DistributedTaskQueue, QueueSettings};
+use axum::body::Body;
+use axum::http::Request;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 
-use super::{CURRENT, LONG, SHORT, eventually, session, until, until_waiters, valid_until};
+use super::{CURRENT, LONG, SHORT, eventually, impatient_world, session, until, until_waiters, valid_until};
 use crate::support::{Http, Reply, World};
 
 type Tasks = DistributedTaskQueue<u32>;
@@ -60,7 +64,7 @@ async fn a_poll_that_has_ended_takes_nothing() {
     assert_eq!(worker.with("idempotency-key", "a").post("/v1/tasks/take/t?wait_ms=20", "").await.status, 204);
     until_waiters(&atomix, "/t", 0).await;
     tokio::select! {
-        reply = take(&worker, "a") => panic!("{reply:?}"),
+        reply = take(&worker, "b") => panic!("{reply:?}"),
         () = until_waiters(&atomix, "/t", 1) => {}
     }
     until_waiters(&atomix, "/t", 0).await;
@@ -139,4 +143,90 @@ async fn an_item_stays_in_its_queue_until_it_is_done() {
     assert_eq!(json!([third["data"], third["attempt"]]), json!([7, 3]));
     worker.post(&format!("/v1/queues/done/q?grant={}", third["grant"]), "").await.ok();
     assert_eq!(http.get("/v1/queues/counts/q").await.ok(), json!({"ready": 0, "in_hand": 0, "dead": 0}));
+}
+
+#[tokio::test]
+async fn a_late_copy_of_an_empty_take_takes_nothing() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let worker = session(&http, LONG).await;
+    for (key, wait_ms) in [("a", 0), ("b", 20)] {
+        let uri = format!("/v1/tasks/take/t?wait_ms={wait_ms}");
+        assert_eq!(worker.with("idempotency-key", key).post(&uri, "").await.status, 204);
+    }
+    http.post("/v1/tasks/submit/t", 7).await.ok();
+    for key in ["a", "b"] {
+        assert_eq!(take(&worker, key).await.problem(), (409, "refused"));
+    }
+    assert_eq!(take(&worker, "c").await.ok()["attempt"], 1);
+}
+
+#[tokio::test]
+async fn an_item_that_the_caller_has_not_seen_uses_up_no_attempt() {
+    let World { atomix, http, gateway, cluster: _cluster } = World::new(1).await;
+    let _settings: Tasks = atomix.task_queue("/q", QueueSettings::default().attempts(1)).await.unwrap();
+    let queue: DistributedQueue<u32> = atomix.queue("/q").await.unwrap();
+    let opened = http.post("/v1/sessions", json!({"ttl_ms": LONG})).await.ok();
+    let id = opened["session"].as_str().unwrap();
+    let worker = http.with("atomix-session", id);
+    let request = Request::post("/v1/queues/take/q?wait_ms=30000").header("atomix-session", id);
+    let request = request.header("idempotency-key", "a").body(Body::empty()).unwrap();
+    let mut poll = Box::pin(TowerToHyperService::new(gateway.router()).call(request));
+    tokio::select! {
+        reply = &mut poll => panic!("{reply:?}"),
+        () = until_waiters(&atomix, "/q", 1) => {}
+    }
+    // The request stands still from here on. The session gets the item before the answer to a later write.
+    queue.push(&7).await.unwrap();
+    worker.put("/v1/locks/holder/l", "").await.ok();
+    assert_eq!(queue.inspect().await.unwrap().in_hand, 1);
+    drop(poll);
+    let counts = until(async || Some(queue.inspect().await.unwrap()).filter(|it| it.in_hand == 0)).await;
+    assert_eq!((counts.ready, counts.dead), (1, 0));
+
+    let seen = worker.with("idempotency-key", "a").post("/v1/queues/take/q", "").await.ok();
+    assert_eq!(seen["attempt"], 1);
+    worker.delete(CURRENT).await.ok();
+    assert_eq!(queue.inspect().await.unwrap().dead, 1);
+}
+
+#[tokio::test]
+async fn an_item_is_lost_after_the_patience_of_its_queue() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let settings = QueueSettings::default().patience(Duration::from_millis(400));
+    let _settings: Tasks = atomix.task_queue("/q", settings).await.unwrap();
+    http.post("/v1/queues/push/q", 7).await.ok();
+    let worker = session(&http, LONG).await;
+    let take = worker.with("idempotency-key", "a");
+    let grant = until(async || Some(take.post("/v1/queues/take/q", "").await).filter(|it| it.status != 409))
+        .await
+        .ok();
+    let lost = until(async || worker.put(CURRENT, "").await.ok()["lost"].get(0).cloned()).await;
+    assert_eq!(lost, json!({"grant": grant["grant"], "kind": "item", "path": "/q", "cause": "withdrawn"}));
+}
+
+#[tokio::test]
+async fn a_repeated_result_gets_a_late_answer_and_is_unknown_without_its_session() {
+    let world = impatient_world().await;
+    let elsewhere = world.other_gateway().await;
+    let World { http, mut cluster, .. } = world;
+    http.post("/v1/tasks/submit/t", 7).await.ok();
+    let opened = http.post("/v1/sessions", json!({"ttl_ms": LONG})).await.ok();
+    let [worker, stray] =
+        [&http, &elsewhere].map(|http| http.with("atomix-session", opened["session"].as_str().unwrap()));
+    let grant = take(&worker, "a").await.ok();
+    let done = async |worker| report(worker, "done", &grant, json!({})).await;
+    cluster.freeze(0).unwrap();
+    // The second wait ends well after any time limit of the first.
+    for _ in 0..2 {
+        assert_eq!(done(&worker).await.problem(), (504, "outcome-unknown"));
+    }
+    cluster.heal(0).unwrap();
+    until(async || Some(done(&worker).await).filter(|reply| reply.status != 504)).await.ok();
+
+    worker.delete(CURRENT).await.ok();
+    for (reply, problem) in
+        [(done(&worker).await, (410, "session-ended")), (done(&stray).await, (421, "session-elsewhere"))]
+    {
+        assert_eq!((reply.problem(), &reply.json["effect"]), (problem, &json!("unknown")));
+    }
 }

@@ -15,6 +15,7 @@ use tokio::task::AbortHandle;
 
 use super::{Name, Session, State, Visit};
 use crate::holding::held::{Grant, Held};
+use crate::holding::rejection::Rejection;
 use crate::problem::{Code, Problem, Result};
 
 /// Longest time for which a request keeps its place without a poll. Other clients may wait that long for a
@@ -145,7 +146,7 @@ impl Drop for Poll<'_> {
 impl Poll<'_> {
     /// Returns `false` if the request still waits at the time `until`.
     async fn decided(&mut self, until: LocalTime) -> Result<bool> {
-        let Visit { session, shared, .. } = self.visit;
+        let Visit { session, shared, arrived } = self.visit;
         let mut is_stopping = shared.is_stopping.subscribe();
         loop {
             self.ticket.changes.mark_unchanged();
@@ -156,7 +157,7 @@ impl Poll<'_> {
                     Some(Progress::Decided(_)) | None => return Ok(true),
                 };
             // A short wait must not hide that the grant is free.
-            let give_up = if is_waiting { until } else { until + shared.limits.operation_time };
+            let give_up = if is_waiting { until } else { *arrived + shared.limits.operation_time };
             tokio::select! {
                 biased;
                 _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return Err(Problem::stopping()),
@@ -184,7 +185,7 @@ impl Visit {
         if let Some(poll) = &mut poll
             && !poll.decided(self.arrived + wait).await?
         {
-            return Ok(None);
+            return self.give_up(&wish);
         }
         self.confirmed(self.session.ttl / 4).await?;
         let outcome = self.collect(&wish, poll.as_ref().map(|poll| &poll.ticket));
@@ -228,6 +229,12 @@ impl Visit {
             Entry::Vacant(place) => {
                 let (changed, changes) = watch::channel(());
                 let ticket = Ticket { name: name.clone(), changes };
+                let asker = session.askers.subscribe();
+                let run = ticket.run(Arc::downgrade(session), ask);
+                let task = tokio::spawn(async move {
+                    let _asker = asker;
+                    run.await;
+                });
                 place.insert(Request {
                     terms: terms.clone(),
                     progress: Progress::Asking,
@@ -235,7 +242,7 @@ impl Visit {
                     polls: 0,
                     lingers_until: LocalTime::ZERO,
                     changed,
-                    task: tokio::spawn(ticket.run(Arc::downgrade(session), ask)).abort_handle(),
+                    task: task.abort_handle(),
                 })
             }
         };
@@ -249,20 +256,37 @@ impl Visit {
     }
 
     /// Promises the grant of a decided request, or the grant that another poll has collected.
-    fn collect(&self, Wish { name, terms, .. }: &Wish, ticket: Option<&Ticket>) -> Result<Option<Grant>> {
+    fn collect(&self, wish: &Wish, ticket: Option<&Ticket>) -> Result<Option<Grant>> {
         let mut state = self.session.open_state()?;
         if let Some(request) = ticket.and_then(|ticket| ticket.request(&mut state)) {
             if let Progress::Decided(Err(problem)) = &request.progress {
                 return Err(problem.clone());
             }
             let progress = std::mem::replace(&mut request.progress, Progress::Asking);
-            state.requests.remove(name);
+            state.requests.remove(&wish.name);
             if let Progress::Decided(Ok(Some(held))) = progress {
-                state.grants.add(name.clone(), terms.clone(), held);
+                return self.promise_new(&mut state.grants, wish, held).map(Some);
             }
         }
-        let found = state.grants.find(name).filter(|(_, found)| found == terms).map(|(number, _)| number);
-        found.map(|number| self.promise(&mut state.grants, number)).transpose()
+        self.conclude(&mut state, wish)
+    }
+
+    /// Answers a poll whose wait has passed.
+    fn give_up(&self, wish: &Wish) -> Result<Option<Grant>> {
+        self.conclude(&mut *self.session.open_state()?, wish)
+    }
+
+    /// Promises the grant that another poll has collected. Without one, a take ends for all its copies: the
+    /// caller goes on with a new key, and would never ask for a task that a late copy has taken.
+    fn conclude(&self, state: &mut State, Wish { name, terms, .. }: &Wish) -> Result<Option<Grant>> {
+        if let Some((number, _)) = state.grants.find(name).filter(|(_, found)| found == terms) {
+            return self.promise_again(&mut state.grants, number).map(Some);
+        }
+        if name.kind.is_taken() {
+            state.requests.remove(name);
+            state.grants.note_empty(name);
+        }
+        Ok(None)
     }
 
     /// Returns whether the session has a grant with this name, or waits for one.
@@ -272,11 +296,11 @@ impl Visit {
     }
 
     /// Ends a request that waits. It never ends a grant: a late repetition could hit a later one.
-    pub(in crate::holding) fn withdraw(&self, name: &Name) -> Result<()> {
+    pub(in crate::holding) fn withdraw(&self, name: &Name) -> Result<(), Rejection> {
         let mut state = self.session.open_state()?;
         if let Some((number, _)) = state.grants.find(name) {
             let detail = format!("this session holds {}: to give it back, add `?grant={number}`", name.path);
-            return Err(Problem::new(Code::Refused, detail));
+            return Err(Rejection::still_held(number, detail));
         }
         state.requests.remove(name);
         Ok(())

@@ -9,12 +9,13 @@ use serde::Serialize;
 use tokio::sync::watch;
 use utoipa::ToSchema;
 
-use super::{Name, Visit};
+use super::{Name, Visit, Wish};
 use crate::holding::held::{Cause, Ending, Grant, Held, Kind, Report, despite_drift};
 use crate::holding::milliseconds;
+use crate::holding::rejection::Rejection;
 use crate::problem::{Code, Problem, Result};
 
-/// Number of ended takes for which a session recognises a repeated request.
+/// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
 const REMEMBERED: usize = 1_024;
 
 /// The answer to a renewal.
@@ -42,12 +43,17 @@ pub(super) struct Grants {
     last_number: u64,
     by_number: BTreeMap<u64, Entry>,
     ended: VecDeque<EndedTake>,
+    /// Hashes of the names of takes that have got nothing. They are apart from `ended`, so that idle polls
+    /// don't displace reports.
+    empty: VecDeque<u64>,
     hasher: RandomState,
 }
 
 struct Entry {
     name: Name,
     terms: String,
+    /// The number in the first answer. Later answers to a `PUT` have greater ones.
+    first_number: u64,
     /// `None` after a lost grant was given back.
     held: Option<Held>,
     /// On the gateway's clock, the caller's validity ends at the latest then.
@@ -70,7 +76,7 @@ struct EndedTake {
 struct Reported(watch::Receiver<Option<Result<bool>>>);
 
 impl Reported {
-    /// The report goes on if the caller disconnects.
+    /// The report goes on if the caller disconnects, or its request runs out of time.
     fn follow(report: Report) -> Self {
         let (sender, receiver) = watch::channel(None);
         tokio::spawn(async move { sender.send_replace(Some(report.await)) });
@@ -106,7 +112,8 @@ impl Grants {
     pub(super) fn check_unused(&self, name: &Name) -> Result<()> {
         let hash = self.hasher.hash_one(name);
         let is_used = || {
-            self.ended.iter().any(|ended| ended.name == hash)
+            self.empty.contains(&hash)
+                || self.ended.iter().any(|ended| ended.name == hash)
                 || self.by_number.values().any(|entry| entry.name == *name)
         };
         if name.key.is_some() && is_used() {
@@ -116,11 +123,47 @@ impl Grants {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, name: Name, terms: String, held: Held) -> u64 {
+    /// Notes that the caller is told that a take has got nothing.
+    pub(super) fn note_empty(&mut self, name: &Name) {
+        if self.check_unused(name).is_ok() {
+            if self.empty.len() == REMEMBERED {
+                self.empty.pop_front();
+            }
+            self.empty.push_back(self.hasher.hash_one(name));
+        }
+    }
+
+    /// Gives a grant the next number, so that no release that was sent before can end it.
+    fn renumber(&mut self, number: u64) -> u64 {
         self.last_number += 1;
-        let entry = Entry { name, terms, held: Some(held), promised_until: LocalTime::ZERO, loss: None };
-        self.by_number.insert(self.last_number, entry);
+        let entry = self.by_number.remove(&number);
+        self.by_number.extend(entry.map(|entry| (self.last_number, entry)));
         self.last_number
+    }
+
+    /// Refuses a number that a later `PUT` has replaced, while the session has the grant.
+    fn check_newest(&self, kind: Kind, path: &str, number: u64) -> Result<(), Rejection> {
+        if self.by_number.contains_key(&number) {
+            return Ok(());
+        }
+        let has_had_number = |entry: &Entry| {
+            entry.name.kind == kind && entry.name.path == path && entry.first_number <= number
+        };
+        let mut later = self.by_number.range(number..);
+        let Some((&newest, _)) = later.find(|(_, entry)| entry.held.is_some() && has_had_number(entry))
+        else {
+            return Ok(());
+        };
+        let detail = format!(
+            "a later `PUT` has got {path} again, so the session still holds it: \
+            if no work relies on that answer, send `?grant={newest}`"
+        );
+        Err(Rejection::still_held(newest, detail))
+    }
+
+    /// Returns whether the session does not know how this grant has ended.
+    fn is_forgotten(&self, number: u64) -> bool {
+        self.ended.len() == REMEMBERED && self.ended.iter().all(|ended| ended.number != number)
     }
 
     /// Notes losses, and gives lost grants back whose promises have passed. Returns when the next one is due.
@@ -224,7 +267,8 @@ impl Visit {
         self.session.line.guard(true);
         let horizon = self.horizon();
         entry.note_loss(&*self.session.cluster);
-        let held = entry.held.as_ref().filter(|_| entry.loss.is_none())?;
+        let held = entry.held.as_mut().filter(|_| entry.loss.is_none())?;
+        held.note_promise();
         let until = held.deadline().map_or(horizon, |deadline| deadline.min(horizon));
         entry.promised_until = entry.promised_until.max(until);
         let mut grant = held.describe(number, entry.name.kind, &entry.name.path);
@@ -234,10 +278,36 @@ impl Visit {
     }
 
     /// Promises one grant. The answer has its data.
-    pub(super) fn promise(&self, grants: &mut Grants, number: u64) -> Result<Grant> {
+    fn promise(&self, grants: &mut Grants, number: u64) -> Result<Grant> {
         let entry = grants.by_number.get_mut(&number).ok_or_else(|| lost(number))?;
         let mut grant = self.promise_entry(number, entry).ok_or_else(|| lost(number))?;
         grant.data = entry.held.as_ref().and_then(Held::data);
+        Ok(grant)
+    }
+
+    /// Promises a new grant. If it is lost already, it is dropped, which uses up no attempt.
+    pub(super) fn promise_new(&self, grants: &mut Grants, wish: &Wish, held: Held) -> Result<Grant> {
+        grants.last_number += 1;
+        let number = grants.last_number;
+        let entry = Entry {
+            name: wish.name.clone(),
+            terms: wish.terms.clone(),
+            first_number: number,
+            held: Some(held),
+            promised_until: LocalTime::ZERO,
+            loss: None,
+        };
+        grants.by_number.insert(number, entry);
+        self.promise(grants, number).inspect_err(|_| drop(grants.by_number.remove(&number)))
+    }
+
+    /// Promises a grant to a further request. A take keeps its number, because its key never names a later
+    /// use. A `PUT` may begin the caller's next job while the release of the last one is on its way.
+    pub(super) fn promise_again(&self, grants: &mut Grants, number: u64) -> Result<Grant> {
+        let mut grant = self.promise(grants, number)?;
+        if !grant.kind.is_taken() {
+            grant.grant = grants.renumber(number);
+        }
         Ok(grant)
     }
 
@@ -246,6 +316,7 @@ impl Visit {
         // An early refusal leaves the caller the time to try again.
         self.confirmed(self.session.ttl / 4).await?;
         let mut state = self.session.open_state()?;
+        state.is_promised = true;
         let mut renewal =
             Renewal { valid_for_ms: self.validity(self.horizon()), grants: Vec::new(), lost: Vec::new() };
         for (&grant, entry) in &mut state.grants.by_number {
@@ -262,15 +333,24 @@ impl Visit {
     }
 
     /// Gives a grant back. A grant that is gone already is no error.
-    pub(in crate::holding) async fn release(&self, kind: Kind, path: &str, number: u64) -> Result<()> {
-        let report = self.session.open_state()?.grants.end(kind, path, number, Ending::Release)?;
+    pub(in crate::holding) async fn release(
+        &self,
+        kind: Kind,
+        path: &str,
+        number: u64,
+    ) -> Result<(), Rejection> {
+        let report = {
+            let grants = &mut self.session.open_state()?.grants;
+            grants.check_newest(kind, path, number)?;
+            grants.end(kind, path, number, Ending::Release)?
+        };
         let Some(report) = report else { return Ok(()) };
-        match report.answer().await {
+        match self.in_time(report.answer()).await {
             Err(problem) if problem.code != Code::Deleted => {
                 // The client sends a release again, so it is never certain that it has no effect.
                 let detail =
                     format!("the grant is given back at the latest with the session: {}", problem.detail);
-                Err(Problem::new(Code::OutcomeUnknown, detail))
+                Err(Problem::new(Code::OutcomeUnknown, detail).into())
             }
             _ => Ok(()),
         }
@@ -283,11 +363,19 @@ impl Visit {
         path: &str,
         number: u64,
         ending: Ending,
-    ) -> Result<()> {
-        let report = self.session.open_state()?.grants.end(kind, path, number, ending)?;
-        let has_counted =
-            report.ok_or_else(|| lost(number))?.answer().await.map_err(|problem| self.explain(problem))?;
-        if has_counted { Ok(()) } else { Err(lost(number)) }
+    ) -> Result<(), Rejection> {
+        let report = {
+            let grants = &mut self.session.open_state()?.grants;
+            match grants.end(kind, path, number, ending)? {
+                Some(report) => report,
+                None if grants.is_forgotten(number) => {
+                    let detail = format!("grant {number} has ended too long ago to tell how");
+                    return Err(Rejection::in_doubt(Problem::new(Code::Lost, detail)));
+                }
+                None => return Err(lost(number).into()),
+            }
+        };
+        if self.in_time(report.answer()).await? { Ok(()) } else { Err(lost(number).into()) }
     }
 
     /// Lets the session keep a task beyond the patience of its queue.
@@ -297,7 +385,7 @@ impl Visit {
             Some(Entry { held: Some(Held::Task(claim, _)), .. }) => claim.task().attempt().extend(by),
             _ => return Err(lost(number)),
         };
-        if !extending.await.map_err(|error| self.explain(error.into()))? {
+        if !self.in_time(async { Ok(extending.await?) }).await? {
             return Err(lost(number));
         }
         let mut state = self.session.open_state()?;

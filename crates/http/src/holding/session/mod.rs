@@ -3,6 +3,7 @@
 mod acquiring;
 mod grants;
 mod line;
+mod places;
 mod table;
 
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use atomix::SessionState;
 use atomix::resource::LocalTime;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use self::acquiring::Request;
@@ -35,6 +36,10 @@ const TIMEOUT_FACTOR: u32 = 2;
 const UPKEEP: Duration = Duration::from_secs(1);
 /// Time between two checks of a validity that is missing. No event announces its return.
 const VALIDITY_POLL: Duration = Duration::from_millis(10);
+/// Time limit of the client's operations, which no session reaches. A report must get the cluster's answer
+/// however late, because a repetition asks for it. Each HTTP request has a time limit of its own.
+const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
+const GONE: &str = "the session was closed, was not renewed in time, or the cluster has ended it";
 
 /// What makes two requests of a session the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -61,6 +66,8 @@ struct Session {
     state: Mutex<State>,
     /// Wakes [`Session::keep`] when a deadline has changed.
     changed: Notify,
+    /// The task of each [`Request`] has a receiver, until it has given back what it has got.
+    askers: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -69,6 +76,8 @@ struct State {
     alive_until: LocalTime,
     /// Requests in progress. The session does not expire under them.
     visits: usize,
+    /// Whether an answer has promised the session. Before that, the caller does not have its id.
+    is_promised: bool,
     has_ended: bool,
     /// Requests whose grants the caller has not been given.
     requests: HashMap<Name, Request>,
@@ -85,7 +94,8 @@ impl Session {
         let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
         let separator = if label.is_empty() { "" } else { ": " };
         let builder = caller.builder()?.transport(Arc::new(line.clone()));
-        let builder = builder.session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR));
+        let builder =
+            builder.session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR)).operation_timeout(NO_DEADLINE);
         let builder = builder.label(format!("HTTP{from}{separator}{label}"));
         let atomix = builder.connect(caller.shared.reception.servers()).await?;
         Ok(Session {
@@ -96,6 +106,7 @@ impl Session {
             client: Arc::new(Client::new(atomix)),
             state: Mutex::default(),
             changed: Notify::new(),
+            askers: watch::Sender::new(()),
         })
     }
 
@@ -103,20 +114,29 @@ impl Session {
     fn open_state(&self) -> Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
         if state.has_ended {
-            return Err(ended("the session was closed, or not renewed in time"));
+            return Err(ended(GONE));
         }
         self.cluster.end().map_or(Ok(state), |end| Err(ended(end)))
     }
 
     /// Gives back what is no longer promised or wanted, until the session has ended. Then closes it.
     async fn keep(&self) {
+        let mut states = self.cluster.states();
         while let Some(next) = self.sweep() {
             self.client.close_idle();
             tokio::select! {
                 () = self.cluster.sleep_until(next) => {}
                 () = self.changed.notified() => {}
+                Ok(()) = states.changed() => {}
             }
         }
+        self.close().await;
+    }
+
+    /// Closes the session in the cluster, after [`Session::end`].
+    async fn close(&self) {
+        // An item that is still in hand at the closing would use up an attempt.
+        self.askers.closed().await;
         // After an error, the cluster has ended the session, or will do so at its timeout.
         let _ = self.client.atomix.close().await;
     }
@@ -125,7 +145,11 @@ impl Session {
     fn sweep(&self) -> Option<LocalTime> {
         let mut state = self.state.lock();
         let now = self.cluster.now();
-        if state.visits == 0 && state.alive_until <= now {
+        if self.cluster.end().is_some() {
+            // The cluster keeps the grants for the session's timeout, unless the client gives them back.
+            self.line.cut_if_guarded();
+            self.end(&mut state);
+        } else if state.visits == 0 && state.alive_until <= now {
             state.grants.abandon_all();
             self.end(&mut state);
         }
@@ -140,7 +164,7 @@ impl Session {
         unwanted.chain(next_loss).chain(expiry).chain([now + UPKEEP]).min()
     }
 
-    /// Gives everything back. Either the caller has asked for that, or all promises have passed.
+    /// Gives everything back. The caller has asked for that, all promises have passed, or the line is cut.
     fn end(&self, state: &mut State) {
         state.has_ended = true;
         state.requests.clear();
@@ -201,8 +225,18 @@ impl Visit {
         }
     }
 
+    /// Waits for the answer to a write, as long as one request may. The write goes on afterwards.
+    pub(super) async fn in_time<T>(&self, write: impl Future<Output = Result<T>>) -> Result<T> {
+        match timeout(self.shared.limits.operation_time, write).await {
+            Ok(answer) => answer.map_err(|problem| self.explain(problem)),
+            Err(_) => {
+                Err(Problem::new(Code::OutcomeUnknown, "the cluster has not answered in time: ask again"))
+            }
+        }
+    }
+
     /// Returns the end of the session in place of a problem that it has caused.
-    pub(super) fn explain(&self, problem: Problem) -> Problem {
+    fn explain(&self, problem: Problem) -> Problem {
         let is_vague = matches!(problem.code, Code::Unavailable | Code::Refused);
         self.session.open_state().err().filter(|_| is_vague).unwrap_or(problem)
     }
@@ -210,9 +244,9 @@ impl Visit {
     /// Ends the session, and gives everything back.
     pub(super) async fn close(&self) -> Result<()> {
         self.session.end(&mut self.session.state.lock());
-        let closed = timeout(self.shared.limits.operation_time, self.session.client.atomix.close()).await;
+        let closed = timeout(self.shared.limits.operation_time, self.session.close()).await;
         let detail = "the cluster has not answered: it ends the session at the latest at its timeout";
-        closed.map(drop).map_err(|_| Problem::new(Code::OutcomeUnknown, detail))
+        closed.map_err(|_| Problem::new(Code::OutcomeUnknown, detail))
     }
 }
 
@@ -220,8 +254,10 @@ impl Drop for Visit {
     fn drop(&mut self) {
         let mut state = self.session.state.lock();
         state.visits -= 1;
-        // Each promise was made before now, and for at most the time to live.
-        state.alive_until = self.session.cluster.now() + self.session.ttl;
+        if state.is_promised {
+            // Each promise was made before now, and for at most the time to live.
+            state.alive_until = self.session.cluster.now() + self.session.ttl;
+        }
         self.session.changed.notify_one();
     }
 }

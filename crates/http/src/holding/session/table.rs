@@ -11,10 +11,10 @@ use axum::extract::FromRequestParts;
 use axum::http::HeaderName;
 use axum::http::request::Parts;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use utoipa::IntoParams;
 
-use super::{Session, Visit};
+use super::places::{Place, Places};
+use super::{GONE, Session, Visit};
 use crate::Limits;
 use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
@@ -29,14 +29,14 @@ pub(crate) struct Sessions {
     /// The beginning of each id. It tells a session that has ended here from one of another process.
     prefix: String,
     open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
-    places: Arc<Semaphore>,
+    places: Places,
 }
 
 /// Removes a session from the table, also if its task panics or its runtime stops.
 struct Registration {
     open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
     id: String,
-    _place: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl Drop for Registration {
@@ -51,24 +51,21 @@ impl Sessions {
         Sessions {
             prefix: format!("{:016x}", RandomState::new().hash_one(())),
             open: Arc::default(),
-            places: Arc::new(Semaphore::new(limits.sessions.min(Semaphore::MAX_PERMITS))),
+            places: Places::new(limits.sessions),
         }
     }
 
-    /// Opens a session. Returns its id, and its first request.
+    /// Opens a session. Returns its id, and its first request. The session ends with that request, unless the
+    /// request renews it.
     pub(in crate::holding) async fn open(
         caller: Caller,
         ttl: Duration,
         label: &str,
     ) -> Result<(String, Visit)> {
         let sessions = &caller.shared.sessions;
-        let place = sessions.places.clone().try_acquire_owned().map_err(|_| {
-            let most = caller.shared.limits.sessions;
-            Problem::new(Code::Limit, format!("this server has {most} sessions: close one, or use another"))
-        })?;
+        let place = sessions.places.take(caller.identity())?;
         let random = || System.random().map_err(|error| Problem::new(Code::Unavailable, error));
         let id = format!("{}{:016x}{:016x}", sessions.prefix, random()?, random()?);
-        // A session whose id the caller does not get holds nothing, and ends by itself.
         let session = Arc::new(Session::connect(&caller, ttl, label).await.map_err(Problem::of_read)?);
         let visit = Visit::begin(session.clone(), caller.shared.clone())?;
         sessions.open.lock().insert(id.clone(), session.clone());
@@ -95,7 +92,7 @@ impl Sessions {
                 Code::Forbidden,
                 "this session was opened with another token or certificate: send the same one",
             )),
-            None => Err(super::ended("the session was closed, or not renewed in time")),
+            None => Err(super::ended(GONE)),
         }
     }
 }

@@ -1,0 +1,111 @@
+//! Items of a queue. The library's `Taken` can't return without a failed attempt, because its program has
+//! always seen it. A caller has not seen an item until the gateway has promised it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::queue::op::{Done, Given, Leave, Take};
+use atomix::queue::{Queue as State, QueueError, Returned};
+use atomix::resource::encoding::{Any, decode_value};
+use atomix::resource::grant::{Denied, Hold, Refusal, Requests, Wait};
+use atomix::resource::{Handle, LocalTime, ResourceHandle};
+use futures_util::FutureExt;
+
+use super::held::{Ending, Report};
+use super::milliseconds;
+use crate::problem::{Code, Problem, Result};
+use crate::queues::Queue;
+
+/// An open queue.
+#[derive(Clone)]
+pub(super) struct Items {
+    pub(super) queue: Queue,
+    requests: Arc<Requests<State>>,
+}
+
+impl ResourceHandle for Items {
+    type State = State;
+
+    fn from_handle(handle: Handle<State>) -> Self {
+        Items { queue: Queue::from_handle(handle.clone()), requests: Requests::new(handle) }
+    }
+}
+
+impl Items {
+    /// Takes the first item. `None` if the queue had none within `wait`.
+    pub(super) async fn take_for(&self, wait: Duration) -> Result<Option<Item>> {
+        let queue = self.requests.handle().pinned();
+        let taking = self.requests.request(&Take { wait: Wait::Milliseconds(milliseconds(wait)) }, None);
+        let (hold, item) = match taking.await {
+            Ok((hold, Given::Item(item))) => (hold, item),
+            Ok(_) => return Err(Problem::new(Code::Unreadable, "the queue has not answered with an item")),
+            Err(Denied::Refused(Refusal::Held | Refusal::TimedOut)) => return Ok(None),
+            Err(denied) => return Err(QueueError::from(denied).into()),
+        };
+        match decode_value(&item.value) {
+            Ok(value) => Ok(Some(Item {
+                queue,
+                hold: Some(hold),
+                value,
+                attempts: item.attempts,
+                is_promised: false,
+                overdue: None,
+            })),
+            Err(error) => {
+                give_back(&queue, hold, Returned::Unreadable);
+                Err(Problem::new(Code::Unreadable, format!("an item can't be read: {error}")))
+            }
+        }
+    }
+}
+
+fn give_back(queue: &Handle<State>, hold: Hold, because: Returned) {
+    queue.command_detached(&Leave { request: hold.request(), because });
+    hold.ended();
+}
+
+/// An item in hand. Dropping it returns it to its queue.
+pub(super) struct Item {
+    queue: Handle<State>,
+    /// `None` after [`Item::end`].
+    hold: Option<Hold>,
+    pub(super) value: Any,
+    pub(super) attempts: u32,
+    /// Whether the caller may have seen the item. Only then does its return use up an attempt.
+    pub(super) is_promised: bool,
+    /// Time at which the queue's patience has surely passed. The queue takes the item back without an event.
+    pub(super) overdue: Option<LocalTime>,
+}
+
+impl Item {
+    pub(super) fn is_lost(&self, now: LocalTime) -> bool {
+        let is_overdue = self.overdue.is_some_and(|overdue| overdue <= now);
+        is_overdue || self.hold.as_ref().is_none_or(|hold| hold.valid_for().is_zero())
+    }
+
+    /// Immediately removes the item, or returns it as a failed attempt.
+    pub(super) fn end(mut self, ending: &Ending) -> Report {
+        let hold = self.hold.take().expect("only `end` and `drop` take the hold");
+        let (queue, request) = (self.queue.reserved(), hold.request());
+        let call = match ending {
+            Ending::Done => queue.command(&Done { request }),
+            Ending::Release | Ending::Fail(_) => queue.command(&Leave { request, because: Returned::Failed }),
+        };
+        async move {
+            // After an error, dropping the hold returns the item, unless it was done.
+            let (_, has_counted) = call.await?;
+            hold.ended();
+            Ok(has_counted)
+        }
+        .boxed()
+    }
+}
+
+impl Drop for Item {
+    fn drop(&mut self) {
+        let because = if self.is_promised { Returned::GivenBack } else { Returned::Cancelled };
+        if let Some(hold) = self.hold.take() {
+            give_back(&self.queue, hold, because);
+        }
+    }
+}
