@@ -10,7 +10,7 @@ use atomix::{Atomix, DistributedMap, MapError};
 use atomix_cli::cluster::{Cluster, free_addresses};
 use nix::time::{ClockId, clock_gettime};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, copy, copy_bidirectional};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 use tokio::sync::watch;
@@ -311,6 +311,39 @@ async fn a_python_script_and_rust_share_a_lock_and_a_map_under_faults() {
 #[ignore = "takes minutes"]
 async fn a_python_script_and_rust_share_a_lock_and_a_map_under_a_hundred_faults() {
     trial(20).await;
+}
+
+/// Answers one request for a session with a problem.
+async fn refuse(listener: &TcpListener, (status, code, effect): (u16, &str, &str)) {
+    let (mut script, _) = listener.accept().await.expect("a request");
+    // The request's body ends with its only closing brace.
+    BufReader::new(&mut script).read_until(b'}', &mut Vec::new()).await.expect("its body");
+    let head = format!("HTTP/1.0 {status} Problem\r\nContent-Type: application/problem+json\r\n\r\n");
+    let body = format!(r#"{{"code": "{code}", "effect": "{effect}", "detail": "a test"}}"#);
+    script.write_all((head + &body).as_bytes()).await.expect("an answer");
+}
+
+#[tokio::test]
+async fn the_python_script_gives_up_only_after_a_lasting_refusal_that_is_not_done() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let mut command = program(Path::new("python3"), &["-c", SCRIPT, "1"]);
+    command.env("ATOMIX_URL", url).env("no_proxy", "*").env_remove("ATOMIX_TOKEN");
+    tokio::spawn(async move {
+        for problem in [
+            (408, "slow-body", "not-done"),
+            (401, "unauthenticated", "unknown"),
+            (403, "forbidden", "not-done"),
+        ] {
+            refuse(&listener, problem).await;
+        }
+    });
+    let Ok(output) = timeout(WAIT, command.output()).await.expect("its end") else {
+        println!("skipped: python3 is missing");
+        return;
+    };
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.trim_end().ends_with("Refused: forbidden: a test"), "{errors}");
 }
 
 #[test]
