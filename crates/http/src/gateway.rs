@@ -28,6 +28,8 @@ pub(crate) struct Shared {
     pub(crate) events: Arc<Budget>,
     /// Room for bodies that arrive, in bytes.
     pub(crate) arriving: Semaphore,
+    /// Turns for the doctor, which opens several connections to each member.
+    pub(crate) examinations: Semaphore,
     /// Whether [`Gateway::stop`] was called.
     pub(crate) is_stopping: watch::Sender<bool>,
     #[cfg(unix)]
@@ -132,6 +134,7 @@ impl GatewayBuilder {
             sessions: holding::Sessions::new(&limits),
             events: Arc::new(Budget::new(&limits)),
             arriving: Semaphore::new(limits.arriving_bytes.min(Semaphore::MAX_PERMITS)),
+            examinations: Semaphore::new(operators::EXAMINATIONS),
             is_stopping: watch::Sender::new(false),
             #[cfg(unix)]
             controls: self.controls,

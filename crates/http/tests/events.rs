@@ -168,3 +168,18 @@ async fn a_quiet_stream_resumes_with_all_its_events_beside_a_busy_one() {
         assert_eq!(resumed.expect("updated").await["value"], number * 100);
     }
 }
+
+#[tokio::test]
+async fn each_stream_names_the_deletion_of_its_resource() {
+    let world = World::new(1).await;
+    for kind in ["maps", "values", "numbers", "topics", "elections", "groups"] {
+        let mut events = world.http.events(&format!("/v1/{kind}/events/{kind}")).await;
+        world.atomix.delete(&format!("/{kind}")).await.unwrap();
+        let mut last = None;
+        while let Some(event) = events.try_next().await {
+            last = Some(event);
+        }
+        let (name, problem) = last.unwrap();
+        assert_eq!((&*name, &problem["code"]), ("end", &json!("deleted")), "{kind}");
+    }
+}

@@ -75,6 +75,8 @@ impl Admin {
         let health = health.clone();
         let answer = async move |method: Method, uri: Uri| health.answer(&method, uri.path());
         let builder = Server::builder(listener).name("admin").limits(limits);
+        // Here, a request for metrics gives way to a new connection too. So slow readers keep no scrape out.
+        let builder = builder.probe("/metrics");
         let builder = PROBES.into_iter().fold(builder, |builder, path| builder.probe(path));
         let _entered = threads("atomix-admin", 1)?.enter();
         let server = builder.start(Router::new().fallback(answer))?;

@@ -96,7 +96,7 @@ async fn watch_number(caller: Caller, At(path): At, _: NoParams, resume: Resume)
     let subscribe = async {
         let number: DistributedLong = caller.client().await?.atomix.get(&path).await?;
         Ok(unfold(number.watch().await?, |mut numbers: ValueWatch<i64>| async move {
-            let number = numbers.next().await.map_err(Problem::from);
+            let number = numbers.next().await.map_err(events::end_of);
             Some((number.and_then(|number| Event::new("value", &number)), numbers))
         }))
     };

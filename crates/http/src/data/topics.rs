@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
 use crate::gateway::Routes;
-use crate::problem::{Problem, Result};
+use crate::problem::Result;
 use crate::request::json::{Data, Json};
 use crate::request::{At, NoParams};
 
@@ -52,7 +52,7 @@ async fn follow_topic(caller: Caller, At(path): At, _: NoParams, resume: Resume)
     let subscribe = async {
         let topic: Topic = caller.client().await?.atomix.get(&path).await?;
         Ok(unfold(topic.on_message().await?, |mut messages: Messages<Any>| async move {
-            let message = messages.next().await.map_err(Problem::from);
+            let message = messages.next().await.map_err(events::end_of);
             Some((message.and_then(|message| Event::new("message", &Data(message))), messages))
         }))
     };

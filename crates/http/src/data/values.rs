@@ -167,7 +167,7 @@ async fn watch_value(caller: Caller, At(path): At, _: NoParams, resume: Resume) 
             let event = match values.next().await {
                 Ok(Some(value)) => Event::new("value", &Data(value)),
                 Ok(None) => Event::new("none", &()),
-                Err(error) => Err(error.into()),
+                Err(error) => Err(events::end_of(error)),
             };
             Some((event, values))
         }))

@@ -12,14 +12,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix::{ClientState, Error, ResourceError};
+use atomix::{Atomix, ClientState, Error, ResourceError, StreamEnd};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 use serde::Serialize;
-use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
@@ -45,6 +44,14 @@ impl Event {
     pub(crate) fn new(name: &'static str, data: &impl Serialize) -> Result<Self> {
         let data = serde_json::to_string(data).map_err(|error| Problem::new(Code::Unreadable, error))?;
         Ok(Event { name, data })
+    }
+}
+
+/// Returns the problem of a source that has ended. In an open session, only a deletion ends one without a cause.
+pub(crate) fn end_of(error: impl Into<Error>) -> Problem {
+    match error.into() {
+        Error::StreamEnded(StreamEnd::Ended) => ResourceError::Deleted.into(),
+        error => error.into(),
     }
 }
 
@@ -101,7 +108,7 @@ where
                 client.forget::<Feed>(name);
             }
             let ring = Ring::new(caller.shared.events.clone(), RandomState::new().hash_one(name), content);
-            client.keep(name, Feed::start(ring, source, client.atomix.states()))
+            client.keep(name, Feed::start(ring, source, client.atomix.clone()))
         }
     };
     Ok(reader::respond(feed, resume.last.as_deref(), place, caller))
@@ -114,12 +121,12 @@ struct Feed {
 }
 
 impl Feed {
-    fn start<S>(ring: Ring, source: S, states: watch::Receiver<ClientState>) -> Self
+    fn start<S>(ring: Ring, source: S, atomix: Atomix) -> Self
     where
         S: Stream<Item = Result<Event>> + Send + 'static,
     {
         let ring = Arc::new(Mutex::new(ring));
-        let task = tokio::spawn(fill(ring.clone(), source, states)).abort_handle();
+        let task = tokio::spawn(fill(ring.clone(), source, atomix)).abort_handle();
         Feed { ring, task }
     }
 }
@@ -131,11 +138,8 @@ impl Drop for Feed {
 }
 
 /// Appends the events of `source` until it ends.
-async fn fill(
-    ring: Arc<Mutex<Ring>>,
-    source: impl Stream<Item = Result<Event>>,
-    mut states: watch::Receiver<ClientState>,
-) {
+async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>, atomix: Atomix) {
+    let mut states = atomix.states();
     let mut source = pin!(source);
     let mut upkeep = interval(HEARTBEAT);
     let mut report_at = None;
@@ -164,6 +168,10 @@ async fn fill(
         }
         // A source with many events at hand would otherwise overrun the readers on this thread.
         tokio::task::consume_budget().await;
+    };
+    let end = match atomix.session_end() {
+        Some(cause) => Problem::new(Code::Unavailable, cause),
+        None => end,
     };
     ring.lock().end(&end);
 }

@@ -114,7 +114,7 @@ async fn watch_leader(caller: Caller, At(path): At, _: NoParams, resume: Resume)
     let subscribe = async {
         let election: Election = caller.client().await?.atomix.get(&path).await?;
         Ok(unfold(election.watch_with_data().await?, |mut leaders: LeaderWatch| async move {
-            let leader = leaders.next().await.map_err(Problem::from);
+            let leader = leaders.next().await.map_err(events::end_of);
             let leader = leader.and_then(|leader| leader.as_ref().map(ElectedLeader::of).transpose());
             Some((leader.and_then(|leader| Event::new("leader", &leader)), leaders))
         }))

@@ -2,12 +2,13 @@
 
 use atomix::doctor::{Doctor, Finding};
 use serde::Serialize;
+use tokio::time::timeout;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::problem::Result;
+use crate::problem::{Code, Problem, Result};
 use crate::request::NoParams;
 use crate::request::json::Json;
 
@@ -43,6 +44,8 @@ struct DoctorFinding {
     (status = 200, description = "At least one server has answered", body = DoctorReport),
 ))]
 async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorReport>> {
+    let turn = timeout(caller.shared.limits.operation_time, caller.shared.examinations.acquire()).await;
+    let _turn = turn.map_err(|_| Problem::new(Code::Limit, "other examinations are under way: try again"))?;
     let doctor = Doctor::new(caller.transport(), caller.shared.reception.servers()).label("HTTP doctor");
     let report = doctor.examine().await?;
     let finding = |Finding { severity, subject, problem, remedy, .. }| DoctorFinding {

@@ -22,6 +22,9 @@ const PAGE_ROWS: usize = 1_000;
 const MOST_PAGE_ROWS: usize = 10_000;
 
 #[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
+/// Most examinations by the doctor at one time.
+pub(crate) const EXAMINATIONS: usize = 2;
+
 pub(crate) fn routes(shared: &Shared) -> Routes {
     let routes = status::routes().merge(doctor::routes()).merge(resources::routes());
     let routes = routes.merge(sessions::routes()).merge(participants::routes());

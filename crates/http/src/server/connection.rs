@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::OptionFuture;
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -24,6 +25,8 @@ use crate::problem::{Code, Problem};
 const LEAST_BUFFER: usize = 8 << 10;
 /// Longest time for which a jump of the wall clock can hide the end of a certificate.
 const CLOCK_CHECK: Duration = Duration::from_secs(10);
+/// Time before the end of a caller's certificate in which its connection only finishes a request.
+const LAST_ANSWER: Duration = Duration::from_secs(60);
 
 type Connection = http1::Connection<TokioIo<Wire>, Service>;
 
@@ -50,7 +53,7 @@ pub(super) async fn serve(socket: TcpStream, address: SocketAddr, activity: Acti
 async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activity>) {
     let context = &*activity.context;
     let mut peer = Peer { address: Some(address), ..Peer::default() };
-    let Some(https) = &context.https else { return converse(Box::new(socket), peer, activity).await };
+    let Some(https) = &context.https else { return converse(Box::new(socket), peer, None, activity).await };
     // The future of a handshake is large, and a connection needs it only at first.
     let accepting = Box::pin(handshake::accept(socket, address, https, context));
     let mut is_stopping = context.is_stopping.clone();
@@ -65,13 +68,14 @@ async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activi
     activity.wait(&mut activity.state(), Phase::Silent);
     peer.is_https = true;
     let Some((name, end)) = https.caller(stream.get_ref().1) else {
-        return converse(stream, peer, activity).await;
+        return converse(stream, peer, None, activity).await;
     };
     peer.certificate = Some(name.into());
+    let last_request = end.checked_sub(LAST_ANSWER).filter(|time| *time > SystemTime::now());
     tokio::select! {
         biased;
         () = reach(end) => {}
-        () = converse(stream, peer, activity) => {}
+        () = converse(stream, peer, last_request, activity) => {}
     }
 }
 
@@ -82,7 +86,13 @@ async fn reach(end: SystemTime) {
     }
 }
 
-async fn converse(stream: Box<dyn Stream>, peer: Peer, activity: &Arc<Activity>) {
+/// After `last_request`, the connection takes no further request.
+async fn converse(
+    stream: Box<dyn Stream>,
+    peer: Peer,
+    last_request: Option<SystemTime>,
+    activity: &Arc<Activity>,
+) {
     let limits = &activity.context.limits;
     let has_one_request = limits.idle_time.is_zero();
     let wire = Wire { stream, activity: activity.clone(), owes_refusal: false };
@@ -94,7 +104,7 @@ async fn converse(stream: Box<dyn Stream>, peer: Peer, activity: &Arc<Activity>)
         .max_header_size(limits.head_bytes)
         .max_buf_size(limits.head_bytes.max(LEAST_BUFFER))
         .serve_connection(TokioIo::new(wire), Service { activity: activity.clone(), peer });
-    let end = drive(&mut connection, activity).await;
+    let end = drive(&mut connection, last_request, activity).await;
     let phase = activity.state().phase;
     let Wire { mut stream, owes_refusal, .. } = connection.into_parts().io.into_inner();
     activity.wait(&mut activity.state(), Phase::Idle);
@@ -122,9 +132,14 @@ async fn converse(stream: Box<dyn Stream>, peer: Peer, activity: &Arc<Activity>)
 }
 
 /// Lets hyper work until the connection ends.
-async fn drive(connection: &mut Connection, activity: &Activity) -> End {
+async fn drive(connection: &mut Connection, last_request: Option<SystemTime>, activity: &Activity) -> End {
     let mut signal = activity.context.is_stopping.clone();
-    let mut stop = pin!(async { _ = signal.wait_for(|is_stopping| *is_stopping).await });
+    let mut stop = pin!(async {
+        tokio::select! {
+            _ = signal.wait_for(|is_stopping| *is_stopping) => {}
+            Some(()) = OptionFuture::from(last_request.map(reach)) => {}
+        }
+    });
     let mut is_stopping = false;
     let mut timer = pin!(sleep(activity.context.limits.head_time));
     poll_fn(|context| {

@@ -36,14 +36,15 @@ pub(super) async fn accept(
         return None;
     }
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await.ok()?;
-    let turn = context.signing.acquire().await.ok()?;
+    let turn = context.signing.clone().acquire_owned().await.ok()?;
     let certificates = https.clone();
     let signed = spawn_blocking(move || {
+        // The thread goes on if the connection is closed, so it keeps the turn.
+        let _turn = turn;
         let config = certificates.server_config().ok()?;
         Some(hello.into_stream_with(config, |tls| tls.set_buffer_limit(Some(BUFFERED_BYTES))))
     });
     let finishing = signed.await.ok()??;
-    drop(turn);
     match finishing.into_fallible().await {
         Ok(stream) => Some(stream),
         Err((error, mut socket)) => {

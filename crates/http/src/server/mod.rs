@@ -55,7 +55,7 @@ struct Context {
     probes: Vec<String>,
     places: Places,
     /// Turns for the work of a TLS handshake.
-    signing: Semaphore,
+    signing: Arc<Semaphore>,
     meters: Meters,
     is_stopping: watch::Receiver<bool>,
 }
@@ -189,7 +189,7 @@ impl ServerBuilder {
             places: Places::new(&limits),
             limits,
             probes,
-            signing: Semaphore::new(handshake::AT_ONCE),
+            signing: Arc::new(Semaphore::new(handshake::AT_ONCE)),
             meters: Meters::new(&name),
             is_stopping: is_stopping.subscribe(),
         };

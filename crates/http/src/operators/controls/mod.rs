@@ -4,7 +4,7 @@ mod routes;
 
 use std::sync::Arc;
 
-use atomix::{Address, Cluster, Error, Replica, ServerId, Status};
+use atomix::{Address, Cluster, Error, Index, Replica, ServerId, Status};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -102,13 +102,14 @@ impl Controls {
         let servers = self.servers();
         let place = servers.iter().position(|server| server.id == Some(id));
         let place = place.ok_or_else(|| Problem::new(Code::NotFound, format!("there is no server {id}")))?;
-        let is_last = !servers.iter().any(|server| server.is_running() && server.id != Some(id));
-        if is_last && condition != Condition::Running {
-            let reason = "only a running server can check a caller's right to bring the others back";
-            return Err(Problem::new(
-                Code::Refused,
-                format!("server {id} is the last one that runs: {reason}"),
-            ));
+        let applied = servers[place].applied();
+        let can_take_over = |other: &Server| other.is_ready() || other.applied() >= applied;
+        let is_last =
+            !servers.iter().any(|other| other.is_running() && other.id != Some(id) && can_take_over(other));
+        if is_last && servers[place].is_running() && condition != Condition::Running {
+            let reason = "only such a server can check a caller's right to bring the others back";
+            let detail = format!("server {id} is the last one that runs and knows the rules: {reason}");
+            return Err(Problem::new(Code::Refused, detail));
         }
         let changed = match (servers[place].condition, condition) {
             (_, Condition::Killed) => cluster.kill(place).await,
@@ -131,5 +132,13 @@ impl Controls {
 impl Server {
     fn is_running(&self) -> bool {
         self.condition == Condition::Running
+    }
+
+    fn is_ready(&self) -> bool {
+        self.statuses.as_ref().is_some_and(|status| status.borrow().is_ready())
+    }
+
+    fn applied(&self) -> Option<Index> {
+        self.statuses.as_ref().map(|status| status.borrow().applied_index)
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use atomix::{Error, ServerId, StatusLink};
 use axum::Extension;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use utoipa::{IntoParams, ToSchema};
@@ -90,35 +89,27 @@ fn listed(controls: &Controls) -> Json<DevServers> {
     Json(DevServers { servers: controls.servers().into_iter().map(server).collect() })
 }
 
-/// Asks each running server for its setup, which only a manager may read. All must agree, because a server
-/// that has just restarted may not know the rules yet.
+/// Asks a server for its setup, which only a manager may read. The server that has applied most knows the newest
+/// rules. One that has just restarted may know none.
 async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
+    let unavailable =
+        || Problem::new(Code::Unavailable, "no server has confirmed the caller's right: try again");
+    let running = controls.servers().into_iter().filter(Server::is_running);
+    let server = running.max_by_key(Server::applied).ok_or_else(unavailable)?;
     let transport = &*caller.transport();
-    let ask = |server: Server| async move {
-        let asking =
-            async { Ok::<_, Error>(StatusLink::open(transport, &server.address).await?.setup().await?) };
-        (server.id, timeout(VERDICT_WAIT, asking).await)
-    };
-    let mut verdicts = join_all(controls.servers().into_iter().filter(Server::is_running).map(ask)).await;
-    // Another request may have ended a server meanwhile.
-    let servers = controls.servers();
-    verdicts.retain(|(id, _)| servers.iter().any(|server| server.id == *id && server.is_running()));
-    let mut verdict =
-        Err(Problem::new(Code::Unavailable, "no server has confirmed the caller's right: try again"));
-    for (_, answer) in verdicts {
-        match answer {
-            Ok(Ok(_)) => verdict = Ok(()),
-            // A server without a leader closes the connection, and names no denial.
-            Ok(Err(error)) => {
-                let detail = format!(
-                    "the controls need the right `manage` at /, and a server has not confirmed it: {error}"
-                );
-                return Err(Problem::new(Code::Forbidden, detail));
-            }
-            Err(_) => {
-                return Err(Problem::new(Code::Unavailable, "a running server is slow to answer: try again"));
-            }
+    let asking = async { Ok::<_, Error>(StatusLink::open(transport, &server.address).await?.setup().await?) };
+    match timeout(VERDICT_WAIT, asking).await.map_err(|_| unavailable())? {
+        Ok(_) => Ok(()),
+        // Another request may have ended the server meanwhile.
+        Err(_) if !controls.servers().iter().any(|now| now.id == server.id && now.is_running()) => {
+            Err(unavailable())
+        }
+        // A server without a leader closes the connection, and names no denial.
+        Err(error) => {
+            let detail = format!(
+                "the controls need the right `manage` at /, and the server has not confirmed it: {error}"
+            );
+            Err(Problem::new(Code::Forbidden, detail))
         }
     }
-    verdict
 }
