@@ -109,6 +109,36 @@ async fn only_a_manager_controls_the_servers_also_without_a_majority() {
 }
 
 #[tokio::test]
+async fn a_restarted_server_without_rules_neither_locks_the_manager_out_nor_lets_a_reader_in() {
+    let (atomix, controls, http) = controlled(5).await;
+    let [manager, reader] = add_rules(&atomix).await.map(|token| http.with_token(&token));
+    let applied = |member: &Value| member["status"]["applied_index"].as_u64();
+    let ruled = members(&status_when(&manager, |status| answering(status) == 5).await)
+        .iter()
+        .filter_map(applied)
+        .max();
+    status_when(&reader, |status| {
+        answering(status) == 5 && members(status).iter().all(|it| applied(it) >= ruled)
+    })
+    .await;
+    // The server that has applied most must stay, so the kills of some are refused.
+    let mut killed = Vec::new();
+    for server in 1..=5 {
+        if manager.put(&change(server, "killed"), "").await.status == 200 {
+            killed.push(server);
+        }
+    }
+    let survivor = (1..=5).find(|server| !killed.contains(server)).unwrap();
+    manager.put(&change(killed[0], "running"), "").await.ok();
+    assert_ne!(reader.put(&change(killed[1], "running"), "").await.status, 200);
+    if killed.len() == 4 {
+        assert_eq!(manager.put(&change(survivor, "killed"), "").await.problem(), (409, "refused"));
+    }
+    manager.put(&change(killed[1], "running"), "").await.ok();
+    controls.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn polling_opens_no_connections_and_causes_no_denials() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     assert_eq!(http.get("/v1/dev/servers").await.problem(), (404, "no-route"));
