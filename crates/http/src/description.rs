@@ -82,6 +82,11 @@ fn completed(mut document: Value) -> Value {
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     document["security"] = json!([{ "token": [] }, {}]);
     allow_null_data(&mut document);
+    let fields = &mut document["components"]["schemas"]["Problem"]["properties"];
+    fields["grant"] =
+        json!({ "type": "integer", "description": "After a refused release, the number that holds." });
+    fields["unmet"] =
+        json!({ "type": "string", "description": "The condition of a transaction that has failed." });
     let mut paths = Map::new();
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {

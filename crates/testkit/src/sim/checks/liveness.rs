@@ -25,6 +25,10 @@ use crate::sim::workload::operation::{Call, SharedResource, key_bytes};
 
 /// Number of sessions that try a query of the check.
 const SCAN_ATTEMPTS: usize = 5;
+/// Entries that a cluster must commit within a time limit, so that a waiting command gets the time again.
+const BACKLOG_ENTRIES: u64 = 1_000;
+/// Most times that it gets that time.
+const BACKLOG_PERIODS: usize = 3;
 
 impl World {
     /// Runs until a condition holds. The invariant is violated if that takes too long. `problem` describes
@@ -78,7 +82,22 @@ impl World {
         self.expect_ready(client, deadline)?;
         let fresh = Put { key: key_bytes(0), value: "fresh".into() };
         self.with_client(client, |user, context| _ = user.call_map(&fresh, context))?;
-        self.expect(Invariant::CommandLiveness, deadline, "a fresh command does not commit", is_idle(client))
+        self.expect_commit(client, deadline)
+    }
+
+    /// Waits for a client's command. After a long fault, it may queue behind the full windows of other clients.
+    fn expect_commit(&mut self, client: usize, mut deadline: Time) -> Check {
+        for _ in 0..BACKLOG_PERIODS {
+            let before = self.history.ledger.last();
+            if self.run(deadline, is_idle(client))? {
+                return Ok(());
+            }
+            if self.history.ledger.last().0 < before.0 + BACKLOG_ENTRIES {
+                break;
+            }
+            deadline = self.progress_deadline();
+        }
+        fail!(Invariant::CommandLiveness, "a fresh command does not commit")
     }
 
     /// Waits until a client has opened all its resources.
