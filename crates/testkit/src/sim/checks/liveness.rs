@@ -82,11 +82,11 @@ impl World {
         self.expect_ready(client, deadline)?;
         let fresh = Put { key: key_bytes(0), value: "fresh".into() };
         self.with_client(client, |user, context| _ = user.call_map(&fresh, context))?;
-        self.expect_commit(client, deadline)
+        self.expect_answer(client, deadline)
     }
 
     /// Waits for a client's command. After a long fault, it may queue behind the full windows of other clients.
-    fn expect_commit(&mut self, client: usize, mut deadline: Time) -> Check {
+    fn expect_answer(&mut self, client: usize, mut deadline: Time) -> Check {
         for _ in 0..BACKLOG_PERIODS {
             let before = self.history.ledger.last();
             if self.run(deadline, is_idle(client))? {
