@@ -272,3 +272,33 @@ async fn concurrent_repeats_take_effect_once_while_the_leader_dies() {
     assert_eq!(sums.len(), KEYS as usize);
     assert_eq!(gateways[1].get("/v1/numbers/value/sold").await.ok(), 3 * KEYS);
 }
+
+#[tokio::test]
+async fn a_transaction_is_replayed_after_its_lock_is_gone() {
+    let world = World::new(1).await;
+    let holder = world.cluster.client().await.unwrap();
+    let guard = holder.lock("/lock").await.unwrap().lock().await.unwrap();
+    let body = json!({
+        "if": [{"op": "lock held", "path": "/lock", "token": guard.fencing_token().token.0}],
+        "then": [{"op": "long add", "path": "/sold", "value": 3}],
+    });
+    let first = world.http.with(KEY, "k").post(TRANSACTIONS, &body).await.ok();
+    drop(guard);
+    holder.close().await.unwrap();
+    world.atomix.delete("/lock").await.unwrap();
+    assert_eq!(world.other_gateway().await.with(KEY, "k").post(TRANSACTIONS, &body).await.ok(), first);
+}
+
+#[tokio::test]
+async fn a_transaction_is_replayed_although_its_reads_have_grown() {
+    let world = World::new(1).await;
+    let body = json!({
+        "read": [{"op": "value get", "path": "/a"}],
+        "then": [
+            {"op": "value set", "path": "/a", "value": "a".repeat(200 << 10)},
+            {"op": "value set", "path": "/b", "value": "b".repeat(700 << 10)},
+        ],
+    });
+    let gateways = [world.http.clone(), world.other_gateway().await];
+    assert_eq!(twice(&gateways, "k", "POST", TRANSACTIONS, body).await.0, 200);
+}

@@ -171,6 +171,8 @@ async fn connections_without_a_request_give_way_and_streams_keep_no_probe_out() 
         streams.push(stream);
     }
     check_problem(&rest(send(server.address(), &request("/")).await).await, 429, "limit");
+    let repeat = "PUT / HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: k\r\n\r\n";
+    assert!(rest(send(server.address(), repeat).await).await.contains(r#""effect":"unknown""#));
     assert!(ask(&mut send(server.address(), "").await, "/live").await.ends_with("live."));
     for stream in waiting {
         assert_eq!(rest(stream).await, "");

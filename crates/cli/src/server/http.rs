@@ -151,6 +151,6 @@ async fn answer(State(site): State<&'static Site>, request: Request) -> Response
     }
     match site.api.get() {
         Some((_, router)) => router.clone().call(request).await.into_response(),
-        None => unavailable("this server recovers its data: try again, or use another one"),
+        None => unavailable(&request, "this server recovers its data: try again, or use another one"),
     }
 }

@@ -74,13 +74,18 @@ pub(crate) fn repeatable(mut routes: Routes, shared: &Arc<Shared>) -> Routes {
 }
 
 /// Returns whether a request is a write with a key.
-pub(super) fn is_keyed(request: &Request) -> bool {
+pub(crate) fn is_keyed<B>(request: &axum::http::Request<B>) -> bool {
     !request.method().is_safe() && request.headers().contains_key(KEY)
+}
+
+/// Refuses a request before the cluster has seen it.
+pub(crate) fn refusal(is_keyed: bool, problem: Problem) -> Response {
+    if is_keyed { undecided(problem) } else { problem.into_response() }
 }
 
 /// Answers a request about whose key the cluster has not decided. It may be a repeat, so *not done* could be
 /// wrong. Only a request that is wrong in itself is *not done* at each server.
-pub(super) fn undecided(problem: Problem) -> Response {
+fn undecided(problem: Problem) -> Response {
     if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
         return problem.into_response();
     }
@@ -117,6 +122,8 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
             (None, writes) => {
                 if let Some(problem) = response.extensions().get::<Problem>()
                     && !is_final(problem.code)
+                    // The size of a transaction depends on its reads, so an earlier attempt may have fitted.
+                    && (problem.code != Code::TooLarge || writes.is_none())
                 {
                     return Err(problem.clone());
                 }

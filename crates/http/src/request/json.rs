@@ -65,7 +65,10 @@ impl<T: Serialize> IntoResponse for Json<T> {
 
 /// Parses JSON. Refuses what would be stored as something else than was written.
 pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
-    if let Some(integer) = too_long_integer(text) {
+    // The exact check is slow, and no integer of fewer than 19 digits is too long.
+    let has_long_number =
+        text.as_bytes().split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() >= 19);
+    if has_long_number && let Some(integer) = too_long_integer(text) {
         return Err(Problem::malformed(format!(
             "the integer {} has more than 64 bits: send text",
             brief(integer)

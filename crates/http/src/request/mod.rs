@@ -50,8 +50,7 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
             request.extensions_mut().insert(room.clone());
             next.run(request).await
         }
-        Err(problem) if is_keyed => idempotency::undecided(problem),
-        Err(problem) => problem.into_response(),
+        Err(problem) => idempotency::refusal(is_keyed, problem),
     };
     if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {
         response = problem.of_read().into_response();

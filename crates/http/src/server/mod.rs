@@ -36,8 +36,9 @@ use std::{fmt, io};
 
 pub use atomix::tls::Https;
 use axum::Router;
+use axum::extract::Request;
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
@@ -45,6 +46,7 @@ pub use self::limits::ConnectionLimits;
 use self::meters::Meters;
 use self::places::Places;
 use crate::problem::{Code, Problem};
+use crate::request::idempotency;
 use crate::{Gateway, request};
 
 /// What all connections of a server share.
@@ -207,6 +209,6 @@ impl Gateway {
 }
 
 /// Returns the problem `unavailable`, for a request that arrives before its gateway exists.
-pub fn unavailable(detail: impl fmt::Display) -> Response {
-    Problem::new(Code::Unavailable, detail).into_response()
+pub fn unavailable(request: &Request, detail: impl fmt::Display) -> Response {
+    idempotency::refusal(idempotency::is_keyed(request), Problem::new(Code::Unavailable, detail))
 }

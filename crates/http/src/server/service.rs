@@ -20,6 +20,7 @@ use super::activity::{Activity, Phase};
 use super::meters::Limit;
 use crate::Peer;
 use crate::problem::{Code, Problem};
+use crate::request::idempotency::{is_keyed, refusal};
 
 /// Bytes in the buffers at which a body pauses. So a reader that stands still holds about one chunk.
 const BUFFERED_BYTES: usize = 4 << 10;
@@ -38,6 +39,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         let begin = Instant::now();
         let activity = self.activity.clone();
         let is_probe = activity.context.probes.iter().any(|path| path == request.uri().path());
+        let is_keyed = is_keyed(&request);
         let routed = activity.begin_request(is_probe).map(|()| {
             request.extensions_mut().insert(self.peer.clone());
             if let Some(address) = self.peer.address {
@@ -49,7 +51,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         Box::pin(async move {
             let response = match routed {
                 Ok(routed) => routed.await?,
-                Err(_) => no_room(&activity),
+                Err(_) => no_room(&activity, is_keyed),
             };
             activity.context.meters.answered(response.status(), begin.elapsed());
             Ok(response.map(|body| Answer { body, activity }))
@@ -57,11 +59,12 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     }
 }
 
-fn no_room(activity: &Activity) -> Response<Body> {
+fn no_room(activity: &Activity, is_keyed: bool) -> Response<Body> {
     activity.context.meters.refused(Limit::Requests);
     let most = activity.context.places.most_requests;
     let detail = format!("this server has room for {most} requests and streams: try again, or use another");
-    ([(CONNECTION, HeaderValue::from_static("close"))], Problem::new(Code::Limit, detail)).into_response()
+    ([(CONNECTION, HeaderValue::from_static("close"))], refusal(is_keyed, Problem::new(Code::Limit, detail)))
+        .into_response()
 }
 
 /// The body of a response. It produces bytes only as fast as the socket takes them.

@@ -11,7 +11,7 @@ use atomix::coordination::legacy::lock::LockState;
 use atomix::coordination::lock::Lock;
 use atomix::coordination::shards::Shards;
 use atomix::resource::encoding::Any;
-use atomix::resource::{Handle, Resource};
+use atomix::resource::{Handle, Resource, ResourceId};
 use atomix::{
     Atomix, DistributedLong, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,
     DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index, ResourceError,
@@ -21,6 +21,7 @@ use atomix::{
 use super::compared::Compared;
 use super::plan::Place;
 use crate::callers::{Client, Plain};
+use crate::request::idempotency::is_replay;
 
 /// The handle that an operation needs.
 #[derive(Clone, Copy, Debug)]
@@ -114,7 +115,13 @@ impl Handles {
             Kind::Queue => source.open(path, &mut self.queues).await?,
             Kind::Tasks => source.open(path, &mut self.tasks).await?,
             Kind::Topic => source.open(path, &mut self.topics).await?,
-            _ if atomix.exists(path).await?.is_none() => return Ok(false),
+            _ if atomix.exists(path).await?.is_none() => {
+                // An idle lock is removed. The receipt of the first request answers all the same.
+                if !is_replay() {
+                    return Ok(false);
+                }
+                grants.insert(path.clone(), FencingToken { lock: ResourceId(0), token: Index::ZERO });
+            }
             Kind::LockGrants => _ = grants.insert(path.clone(), blank_token_of_lock(atomix, path).await?),
             Kind::ElectionGrants => {
                 _ = grants.insert(path.clone(), blank_token::<Election>(atomix, path).await?)

@@ -1,6 +1,6 @@
 // One resource: its size, its live content, and its holders and waiters.
 
-import { at, call } from "../data/api.js";
+import { at, call, Problem } from "../data/api.js";
 import { useRoute } from "../data/poll.js";
 import { Stream } from "../data/stream.js";
 import { h } from "../dom.js";
@@ -92,6 +92,12 @@ function askToDelete({ path, kind, entries }) {
       "Its content is lost for good, and clients that have it open get errors. Resources below it stay.",
     verb: "Delete",
     run: async () => {
+      // The list may be a minute old. A resource that is in use still changes a little meanwhile.
+      const [now] = (await call("cluster/resources", { query: { under: path, limit: 1 } })).resources;
+      if (now?.path === path && (now.kind !== kind || now.entries > 2 * entries)) {
+        const content = `${now.kind} with ${counted(now.entries, "entry", "entries")}`;
+        throw new Problem({ status: 409, detail: `it is now a ${content}: refresh the list, and ask again` });
+      }
       await call(at("cluster/resource", path), { method: "DELETE" });
       location.hash = href("resources");
       return "The resource is deleted.";

@@ -7,6 +7,7 @@ use atomix::resource::receipts::{Finding, KeyedRequest};
 use atomix::{Transaction, TransactionError};
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -18,7 +19,7 @@ use self::schema::TransactionBody;
 use crate::callers::{Caller, Client};
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
-use crate::request::idempotency::Writes;
+use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
 use crate::request::{Fence, FenceHeader, NoParams};
 use crate::transactions::{Answer, Handles, Place, Plan, Report, attempt, list};
@@ -167,7 +168,8 @@ impl<'a> Run<'a> {
             txn.require_held(token);
         }
         if let Some(keyed) = self.keyed {
-            keyed.set_note(list(reads).to_string().into());
+            // A replay gets the first note, and needs no room for the present reads.
+            keyed.set_note(if is_replay() { Bytes::new() } else { list(reads).to_string().into() });
         }
     }
 }
