@@ -79,7 +79,7 @@ enum Task {
     /// Measure the release build, mostly with real server processes
     Bench {
         benchmark: bench::Benchmark,
-        /// Options of peers, scaling, consensus, http or http-readers; `-- --help` lists them
+        /// Options of peers, scaling, instructions, consensus, http or http-readers; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },

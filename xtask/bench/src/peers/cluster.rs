@@ -95,7 +95,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    fn folder_of(&self, member: usize) -> PathBuf {
+    pub(crate) fn folder_of(&self, member: usize) -> PathBuf {
         self.folder.path().join(member.to_string())
     }
 

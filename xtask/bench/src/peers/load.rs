@@ -27,16 +27,16 @@ const WATCHED: &str = "watched-key-0000000000";
 const CLOSING: Duration = Duration::from_secs(5);
 
 /// Returns a key of 20 bytes.
-fn key(number: usize) -> String {
+pub(crate) fn key(number: usize) -> String {
     format!("k{number:019}")
 }
 
-fn value(bytes: usize) -> Bytes {
+pub(crate) fn value(bytes: usize) -> Bytes {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(0);
     (0..bytes).map(|_| random.random::<u8>()).collect()
 }
 
-async fn read<C: Client>(client: &C, number: usize) -> Result<()> {
+pub(crate) async fn read<C: Client>(client: &C, number: usize) -> Result<()> {
     match client.get(&key(number)).await {
         Ok(VALUE_BYTES) => Ok(()),
         Ok(bytes) => Err(format!("{} has {bytes} bytes", key(number)).into()),

@@ -1,11 +1,13 @@
-//! Measures Atomix beside etcd, ZooKeeper and the floor, and how its cost per write scales.
+//! Measures Atomix beside etcd, ZooKeeper and the floor, how its cost per write scales, and its instructions.
 
+mod callgrind;
 mod chart;
 mod client;
 mod cluster;
 pub(crate) mod comparison;
 pub(crate) mod floor;
 pub(crate) mod http;
+pub(crate) mod instructions;
 mod load;
 mod machine;
 mod outage;

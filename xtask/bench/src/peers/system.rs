@@ -1,11 +1,13 @@
-//! The measured systems, and the command lines of their members. All keep their default timeouts and sync to
-//! disk.
+//! The measured systems, and the command lines of their members. All sync to disk, and keep their default
+//! timeouts unless callgrind runs them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::task::Result;
+
+use crate::peers::callgrind;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
@@ -35,13 +37,19 @@ pub(crate) struct System {
     pub(crate) program: PathBuf,
     /// Whether the members serve HTTP. Those of etcd always do.
     pub(crate) has_http: bool,
+    /// Whether callgrind counts the instructions of the members. Only for Atomix.
+    pub(crate) is_counted: bool,
 }
 
 impl System {
+    pub(crate) fn new(kind: Kind, name: &str, program: &Path) -> Self {
+        System { kind, name: name.into(), program: program.into(), has_http: false, is_counted: false }
+    }
+
     /// Returns Atomix with this server binary. The default is the binary beside this program.
     pub(crate) fn atomix(binary: Option<&PathBuf>) -> Result<Self> {
         let program = binary.cloned().unwrap_or(crate::server_binary()?);
-        Ok(System { kind: Kind::Atomix, name: "Atomix".into(), program, has_http: false })
+        Ok(System::new(Kind::Atomix, "Atomix", &program))
     }
 
     /// Returns the server's version. If the system can't be measured, the error says what to install.
@@ -72,7 +80,11 @@ impl System {
 
     /// Returns the command that starts a member with its files in `folder`.
     pub(crate) fn command(&self, member: usize, all: &[Ports], folder: &Path) -> Result<Command> {
-        let mut command = Command::new(&self.program);
+        let mut command = if self.is_counted {
+            callgrind::command(&self.program, folder)
+        } else {
+            Command::new(&self.program)
+        };
         let own = &all[member];
         let data = folder.join("data");
         match self.kind {
@@ -81,6 +93,10 @@ impl System {
                 command.args(["serve", "--listen", &members[member], "--bootstrap", &members.join(",")]);
                 // The default leaves no room for 10,000 sessions beside the other members.
                 command.args(["--max-connections", "12000"]);
+                if self.is_counted {
+                    // Callgrind slows a server down, and stops it while it writes a profile.
+                    command.args(["--heartbeat", "500ms", "--election-timeout", "4s..8s"]);
+                }
                 if self.has_http {
                     command.args(["--http", &address(own.http)]);
                 }

@@ -4,7 +4,7 @@ mod report;
 mod round;
 mod row;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use harness::task::Result;
@@ -57,21 +57,16 @@ impl Options {
     }
 
     fn systems(&self) -> Result<Vec<System>> {
-        let system = |kind, name: &str, path: &Path| System {
-            kind,
-            name: name.into(),
-            program: path.into(),
-            has_http: false,
-        };
         let mut systems = match &self.atomix[..] {
             [] | [_] => vec![System::atomix(self.atomix.first())?],
-            all => {
-                (1..).zip(all).map(|(n, path)| system(Kind::Atomix, &format!("Atomix {n}"), path)).collect()
-            }
+            all => (1..)
+                .zip(all)
+                .map(|(n, path)| System::new(Kind::Atomix, &format!("Atomix {n}"), path))
+                .collect(),
         };
-        systems.push(system(Kind::Etcd, "etcd", &self.etcd));
-        systems.push(system(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
-        systems.push(system(Kind::Floor, "floor", &std::env::current_exe()?));
+        systems.push(System::new(Kind::Etcd, "etcd", &self.etcd));
+        systems.push(System::new(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
+        systems.push(System::new(Kind::Floor, "floor", &std::env::current_exe()?));
         systems.retain(|system| self.systems.contains(&system.kind));
         Ok(systems)
     }

@@ -83,8 +83,7 @@ impl Exchange {
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let atomix = System { has_http: true, ..System::atomix(options.atomix.as_ref())? };
-    let etcd =
-        System { kind: Kind::Etcd, name: "etcd".into(), program: options.etcd.clone(), has_http: true };
+    let etcd = System { has_http: true, ..System::new(Kind::Etcd, "etcd", &options.etcd) };
     let mut notes = format!("- Machine: {}\n", machine::describe()?);
     for system in [&atomix, &etcd] {
         notes += &format!("- {}: {}\n", system.name, system.installed_version()?);
