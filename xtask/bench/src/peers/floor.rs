@@ -2,16 +2,18 @@
 //!
 //! Each member has one thread. The leader makes a batch of all requests that have arrived, and sends it to
 //! the followers. It syncs its own log meanwhile, and replies when a majority of the copies is durable. The
-//! leader answers a read alone, with only the length of the value.
+//! leader answers a read alone, with only the length of the value. It also sends each committed write to
+//! the watchers of its key, and keeps no record of that.
 //!
 //! A request is its length, an id, the operation, the key's length, the key and the value. A reply is the id
-//! and a length. A batch is its length, its index and the writes. A follower acknowledges the index.
+//! and a length. A batch is its length, its index and the writes. A follower acknowledges the index. An
+//! event is a reply with the id [`EVENT`], followed by the value.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
@@ -27,6 +29,8 @@ use crate::measure::machine::RawFile;
 
 pub(crate) const PUT: u8 = 1;
 pub(crate) const GET: u8 = 2;
+pub(crate) const WATCH: u8 = 3;
+pub(crate) const EVENT: u64 = u64::MAX;
 const LOG_BYTES: u64 = 256 << 20;
 
 #[derive(clap::Args)]
@@ -80,6 +84,14 @@ impl Outbox {
         self.push(|bytes| {
             bytes.put_u64(id);
             bytes.put_u32(length as u32);
+        });
+    }
+
+    fn event(&self, value: &[u8]) {
+        self.push(|bytes| {
+            bytes.put_u64(EVENT);
+            bytes.put_u32(value.len() as u32);
+            bytes.put_slice(value);
         });
     }
 }
@@ -167,11 +179,17 @@ impl Leader {
                 let mut request = bytes.split_to(length);
                 let mut state = self.state.lock();
                 let id = request.try_get_u64()?;
-                if request.try_get_u8()? == PUT {
-                    state.inbox.push((client.clone(), id, request));
-                    self.arrived.notify_one();
-                } else {
-                    client.reply(id, state.map.get(key_and_value(&request)?.0).map_or(0, Vec::len));
+                match request.try_get_u8()? {
+                    PUT => {
+                        state.inbox.push((client.clone(), id, request));
+                        self.arrived.notify_one();
+                    }
+                    WATCH => {
+                        let key = key_and_value(&request)?.0.to_vec();
+                        state.watchers.entry(key).or_default().push(Arc::downgrade(&client));
+                        client.reply(id, 0);
+                    }
+                    _ => client.reply(id, state.map.get(key_and_value(&request)?.0).map_or(0, Vec::len)),
                 }
             }
             bytes.reserve(1 << 14);
@@ -208,6 +226,10 @@ struct State {
     /// Highest durable index of each member. The leader's is first.
     durable: Vec<u64>,
     map: HashMap<Vec<u8>, Vec<u8>>,
+    /// Connections that watch a key.
+    watchers: HashMap<Vec<u8>, Vec<Weak<Outbox>>>,
+    /// Writes of watched keys that wait for a majority: index of the batch, key, value.
+    events: VecDeque<(u64, Vec<u8>, Vec<u8>)>,
 }
 
 impl State {
@@ -221,6 +243,9 @@ impl State {
             let (key, value) = key_and_value(&write)?;
             self.map.insert(key.to_vec(), value.to_vec());
             self.pending.push_back((index, client, id));
+            if self.watchers.contains_key(key) {
+                self.events.push_back((index, key.to_vec(), value.to_vec()));
+            }
             batch.put_slice(&write);
         }
         Ok(batch)
@@ -234,5 +259,30 @@ impl State {
         while let Some((_, client, id)) = self.pending.pop_front_if(|(index, ..)| *index <= commit) {
             client.reply(id, 0);
         }
+        while let Some((_, key, value)) = self.events.pop_front_if(|(index, ..)| *index <= commit) {
+            for watcher in self.watchers[&key].iter().filter_map(Weak::upgrade) {
+                watcher.event(&value);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watcher_gets_the_value_only_after_a_majority_has_it() {
+        let watcher = Arc::new(Outbox::default());
+        let mut state = State { durable: vec![0; 3], ..State::default() };
+        state.watchers.insert(b"k".to_vec(), vec![Arc::downgrade(&watcher)]);
+        for write in [b"\0\x01kyes", b"\0\x01jnot"] {
+            state.inbox.push((Arc::default(), 7, BytesMut::from(&write[..])));
+        }
+        state.batch(1).expect("whole requests");
+        state.acknowledge(0, 1);
+        assert!(watcher.bytes.lock().is_empty());
+        state.acknowledge(2, 1);
+        assert_eq!(watcher.bytes.lock()[..], [&EVENT.to_be_bytes()[..], b"\0\0\0\x03yes"].concat());
     }
 }

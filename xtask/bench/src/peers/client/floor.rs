@@ -9,11 +9,11 @@ use harness::task::Result;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::Client;
-use crate::peers::floor::{GET, Outbox, PUT};
+use crate::peers::floor::{EVENT, GET, Outbox, PUT, WATCH};
 
 /// Outstanding requests by their ids. `None` after the connection has ended.
 type Waiting = Mutex<Option<HashMap<u64, oneshot::Sender<usize>>>>;
@@ -24,6 +24,8 @@ pub(crate) struct Floor {
     outbox: Arc<Outbox>,
     waiting: Arc<Waiting>,
     next_id: AtomicU64,
+    /// Values of events, until the connection's one watch takes the receiver.
+    events: Mutex<Option<mpsc::UnboundedReceiver<Vec<u8>>>>,
     _tasks: JoinSet<Result<()>>,
 }
 
@@ -44,7 +46,7 @@ impl Floor {
 }
 
 impl Client for Floor {
-    type Watch = ();
+    type Watch = mpsc::UnboundedReceiver<Vec<u8>>;
 
     async fn connect(address: &str) -> Result<Self> {
         let mut tasks = JoinSet::new();
@@ -52,16 +54,31 @@ impl Client for Floor {
         let waiting = Arc::new(Waiting::new(Some(HashMap::new())));
         let mut reader = BufReader::new(reader);
         let requests = waiting.clone();
+        let (watch, events) = mpsc::unbounded_channel();
         tasks.spawn(async move {
             while let (Ok(id), Ok(length)) = (reader.read_u64().await, reader.read_u32().await) {
-                if let Some(sender) = requests.lock().as_mut().and_then(|requests| requests.remove(&id)) {
+                if id == EVENT {
+                    let mut value = vec![0; length as usize];
+                    if reader.read_exact(&mut value).await.is_err() {
+                        break;
+                    }
+                    let _ = watch.send(value);
+                } else if let Some(sender) =
+                    requests.lock().as_mut().and_then(|requests| requests.remove(&id))
+                {
                     let _ = sender.send(length as usize);
                 }
             }
             *requests.lock() = None;
             Ok(())
         });
-        Ok(Floor { outbox, waiting, next_id: AtomicU64::new(0), _tasks: tasks })
+        Ok(Floor {
+            outbox,
+            waiting,
+            next_id: AtomicU64::new(0),
+            events: Mutex::new(Some(events)),
+            _tasks: tasks,
+        })
     }
 
     /// Only the leader listens for clients.
@@ -77,12 +94,15 @@ impl Client for Floor {
         self.call(GET, key, &[]).await
     }
 
-    async fn watch(&self, _: &str) -> Result<()> {
-        Err("the floor has no watches".into())
+    async fn watch(&self, key: &str) -> Result<Self::Watch> {
+        let events = self.events.lock().take().ok_or("a connection to the floor has only one watch")?;
+        self.call(WATCH, key, &[]).await?;
+        Ok(events)
     }
 
-    async fn changed((): &mut ()) -> Result<()> {
-        Err("the floor has no watches".into())
+    async fn changed(watch: &mut Self::Watch) -> Result<()> {
+        watch.recv().await.ok_or(LOST)?;
+        Ok(())
     }
 
     async fn cycle_lock(&self) -> Result<()> {

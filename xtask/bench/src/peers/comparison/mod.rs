@@ -52,7 +52,6 @@ pub(crate) struct Options {
 
 impl Options {
     fn wants(&self, row: Row) -> bool {
-        let row = if row == Row::ColdStart { Row::Million } else { row };
         self.rows.is_empty() || self.rows.contains(&row)
     }
 

@@ -49,7 +49,8 @@ pub(super) fn table(columns: &[Column], options: &Options) -> String {
     let mut head = vec!["row".to_owned()];
     head.extend(columns.iter().map(|column| column.system.name.clone()));
     let mut lines = Vec::new();
-    for &row in Row::value_variants().iter().chain(&[Row::ColdStart]).filter(|row| options.wants(**row)) {
+    let wanted = Row::value_variants().iter().filter(|row| options.wants(**row));
+    for &row in wanted.flat_map(|row| std::iter::once(row).chain(row.further())) {
         let mut line = vec![row.title(options.million_keys)];
         line.extend(columns.iter().map(|column| column.cell(row, atomix)));
         lines.push(line);

@@ -50,8 +50,8 @@ impl<'a> Round<'a> {
             };
             if let Err(problem) = measured {
                 self.record(row, None, &problem.to_string());
-                if row == Row::Million {
-                    self.record(Row::ColdStart, None, &problem.to_string());
+                for &further in row.further() {
+                    self.record(further, None, &problem.to_string());
                 }
             }
         }
@@ -71,7 +71,7 @@ impl<'a> Round<'a> {
     fn record(&mut self, row: Row, value: Option<f64>, details: &str) {
         let name = format!("{row:?}").to_lowercase();
         let shown = value.map_or("FAILED".into(), figure);
-        eprintln!("round {} {:<9} {name:<9} {shown:>8}  {details}", self.number, self.system.name);
+        eprintln!("round {} {:<9} {name:<11} {shown:>8}  {details}", self.number, self.system.name);
         self.samples.push((row, value));
     }
 
@@ -81,10 +81,14 @@ impl<'a> Round<'a> {
         Ok(cluster)
     }
 
+    /// Returns how many of three members accept clients.
+    fn serving(&self) -> usize {
+        if self.system.kind == Kind::Floor { 1 } else { 3 }
+    }
+
     async fn filled<C: Client>(&self) -> Result<Cluster<'a>> {
         let cluster = self.fresh::<C>(3).await?;
-        let serving = if self.system.kind == Kind::Floor { 1 } else { 3 };
-        fill::<C>(&cluster.addresses()[..serving], 0..KEYS, VALUE_BYTES, 128).await?;
+        fill::<C>(&cluster.addresses()[..self.serving()], 0..KEYS, VALUE_BYTES, 128).await?;
         Ok(cluster)
     }
 
@@ -118,7 +122,7 @@ impl<'a> Round<'a> {
         let measure = async {
             match row {
                 Row::Lock => load.locks::<C>(&all).await,
-                Row::Watch => load.fan_out::<C>(&all, WATCHERS).await,
+                Row::Watch => load.fan_out::<C>(&all[..self.serving()], WATCHERS).await,
                 Row::Topic => load.fan_out::<C>(&all, SUBSCRIBERS).await,
                 Row::Txn => load.transactions(&at_leader().await?).await,
                 Row::Read => load.reads(&at_leader().await?).await,
@@ -129,6 +133,10 @@ impl<'a> Round<'a> {
         let measured = cluster.check().and(measured)?;
         let value = if row.is_rate() { measured.figures.rate() } else { measured.figures.milliseconds(0.5) };
         self.record(row, Some(value), &measured.to_string());
+        if row == Row::Write256 {
+            self.record(Row::ServersTime, Some(measured.cost.servers_micros), "µs");
+            self.record(Row::MachineTime, Some(measured.cost.busy_micros), "µs");
+        }
         *shared = Some(cluster);
         Ok(())
     }

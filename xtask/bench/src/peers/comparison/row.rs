@@ -19,7 +19,11 @@ pub(super) enum Row {
     Freeze,
     Start,
     Million,
-    /// The second figure of `Million`.
+    // The rest are further figures of the rows above.
+    #[value(skip)]
+    ServersTime,
+    #[value(skip)]
+    MachineTime,
     #[value(skip)]
     ColdStart,
 }
@@ -30,6 +34,8 @@ impl Row {
             Row::Write1 => "write, 1 outstanding, p50 ms",
             Row::Write64 => "writes, 64 outstanding, /s",
             Row::Write256 => "writes, 256 outstanding, /s",
+            Row::ServersTime => "processor time per write, 256 outstanding, all servers, µs",
+            Row::MachineTime => "processor time per write, 256 outstanding, whole machine, µs",
             Row::Txn => "transactions of two conditions and two writes, 64 outstanding, /s",
             Row::Read => "linearizable reads, 256 outstanding, /s",
             Row::Lock => "lock cycles, 8 on one lock, /s",
@@ -49,8 +55,17 @@ impl Row {
         matches!(self, Row::Write64 | Row::Write256 | Row::Txn | Row::Read | Row::Lock)
     }
 
-    /// Whether the floor can run this load. It only writes and reads.
+    /// Whether the floor can run this load. It only writes, reads and watches.
     pub(super) fn has_floor(self) -> bool {
-        matches!(self, Row::Write1 | Row::Write64 | Row::Write256 | Row::Read)
+        matches!(self, Row::Write1 | Row::Write64 | Row::Write256 | Row::Read | Row::Watch)
+    }
+
+    /// Returns the rows that this row's measurement fills too.
+    pub(super) fn further(self) -> &'static [Row] {
+        match self {
+            Row::Write256 => &[Row::ServersTime, Row::MachineTime],
+            Row::Million => &[Row::ColdStart],
+            _ => &[],
+        }
     }
 }
