@@ -43,8 +43,19 @@ pub(crate) struct Counter {
 pub(crate) struct Profile {
     /// Instructions of all threads. Those of the kernel do not count.
     pub(crate) instructions: u64,
-    /// The input for `callgrind_annotate`. It is removed with the server's folder.
-    pub(crate) file: PathBuf,
+    /// The input for `callgrind_annotate`.
+    pub(crate) text: String,
+}
+
+impl Profile {
+    fn parse(text: &str) -> Result<Self> {
+        // This is the last line, so a profile that was cut short lacks it.
+        let total = text.lines().rev().find_map(|line| line.strip_prefix("totals:"));
+        let instructions = total.ok_or("callgrind's profile has no total")?.trim().parse()?;
+        // A call that began before this profile has the count 0. `callgrind_annotate` would show all its cost
+        // as the caller's own.
+        Ok(Profile { instructions, text: text.replace("\ncalls=0 ", "\ncalls=1 ") })
+    }
 }
 
 impl Counter {
@@ -62,14 +73,8 @@ impl Counter {
         self.profiles += 1;
         let file = self.folder.join(format!("profile.{}", self.profiles));
         let text = fs::read(&file).context(file.display())?;
-        Ok(Profile { instructions: total(&String::from_utf8_lossy(&text))?, file })
+        Profile::parse(&String::from_utf8_lossy(&text))
     }
-}
-
-/// Returns the count in the last line of a profile. A profile that was cut short lacks that line.
-fn total(profile: &str) -> Result<u64> {
-    let total = profile.lines().rev().find_map(|line| line.strip_prefix("totals:"));
-    Ok(total.ok_or("callgrind's profile has no total")?.trim().parse()?)
 }
 
 #[cfg(test)]
@@ -79,7 +84,8 @@ mod tests {
     #[test]
     fn only_a_whole_profile_has_a_total() {
         let cut = "events: Ir\nsummary: 90\n\nfn=(1) main\n0 42\n";
-        assert!(total(cut).is_err());
-        assert_eq!(total(&format!("{cut}\ntotals: 42\n")).expect("a whole profile"), 42);
+        assert!(Profile::parse(cut).is_err());
+        let whole = Profile::parse(&format!("{cut}\ntotals: 42\n")).expect("a whole profile");
+        assert_eq!(whole.instructions, 42);
     }
 }

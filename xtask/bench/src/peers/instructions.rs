@@ -33,7 +33,7 @@ const ROWS: [&str; 4] = ["write, leader", "write, follower", "read, leader", "re
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Rounds, all on the same members. With more than ten, one of them includes a snapshot
+    /// Rounds, all on the same members
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Server binary [default: beside this program]. Repeat it for more columns; ratios refer to the first
@@ -103,8 +103,8 @@ async fn measure(cluster: &mut Cluster<'_>, number: usize, options: &Options) ->
             eprintln!("round {round} Atomix {number} {row:<15} {each:>8.0}");
             rounds.push(each);
             if let Some(folder) = &options.profiles {
-                let copy = folder.join(format!("{number}-{}.callgrind", row.replace(", ", "-")));
-                fs::copy(profile.file, &copy).context(copy.display())?;
+                let file = folder.join(format!("{number}-{}.callgrind", row.replace(", ", "-")));
+                fs::write(&file, profile.text).context(file.display())?;
             }
         }
     }
