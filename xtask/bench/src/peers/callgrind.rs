@@ -88,4 +88,11 @@ mod tests {
         let whole = Profile::parse(&format!("{cut}\ntotals: 42\n")).expect("a whole profile");
         assert_eq!(whole.instructions, 42);
     }
+
+    #[test]
+    fn a_call_from_before_the_profile_counts_as_one() {
+        let profile = Profile::parse("fn=(1) main\ncalls=0 0\n0 40\ncalls=10 0\n0 2\ntotals: 42\n");
+        let text = profile.expect("a whole profile").text;
+        assert_eq!(text, "fn=(1) main\ncalls=1 0\n0 40\ncalls=10 0\n0 2\ntotals: 42\n");
+    }
 }

@@ -33,8 +33,8 @@ const ROWS: [&str; 4] = ["write, leader", "write, follower", "read, leader", "re
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Rounds, all on the same members
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Rounds, all on the same members. At most 10, so that none includes a snapshot
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=10))]
     rounds: u32,
     /// Server binary [default: beside this program]. Repeat it for more columns; ratios refer to the first
     #[arg(long, value_name = "PATH")]
