@@ -4,6 +4,7 @@
 mod entries;
 pub(super) mod page;
 mod publishing;
+mod tree;
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -145,7 +146,7 @@ impl<K: TableKind> Resource for Table<K> {
         self.turns.timer_fired(cx, timer);
         while let Some(key) = self.expiry.next_due(cx, timer) {
             let before = self.entries.remove(&key);
-            publishing::changed(&mut self.watchers, cx, key, before, None);
+            publishing::changed(&mut self.watchers, cx, key, before.as_ref(), None);
         }
     }
 
@@ -219,7 +220,7 @@ impl<K: TableKind> Table<K> {
             Some(entry) => self.entries.insert(&key, entry),
             None => self.entries.remove(&key),
         };
-        publishing::changed(&mut self.watchers, cx, key, before.clone(), now);
+        publishing::changed(&mut self.watchers, cx, key, before.as_ref(), now);
         Ok(Written { done: true, before })
     }
 }
@@ -284,11 +285,11 @@ impl<K: TableKind> Apply<Clear> for Table<K> {
 
 impl<K: TableKind> Apply<RemoveRange> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveRange { span }: RemoveRange) -> Page {
-        let removed = page(self.entries.range(&span), MOST_REMOVED);
+        let removed = page(self.entries.range(&span, false), MOST_REMOVED);
         for (key, old) in &removed.entries {
             self.expiry.clear(cx, key);
             self.entries.remove(key);
-            publishing::changed(&mut self.watchers, cx, key.clone(), Some(old.clone()), None);
+            publishing::changed(&mut self.watchers, cx, key.clone(), Some(old), None);
         }
         removed
     }
@@ -351,8 +352,7 @@ impl<K: TableKind> Answer<Len> for Table<K> {
 impl<K: TableKind> Answer<Range> for Table<K> {
     fn answer(&self, _: &QueryContext, Range { span, is_backwards, limit }: Range) -> Page {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let entries = self.entries.range(&span);
-        if is_backwards { page(entries.rev(), limit) } else { page(entries, limit) }
+        page(self.entries.range(&span, is_backwards), limit)
     }
 }
 

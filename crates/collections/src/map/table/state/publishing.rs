@@ -104,13 +104,13 @@ impl Watches {
             let has_entry = |scope: &&Scope| match scope {
                 Scope::All => true,
                 Scope::Key(key) => entries.contains_key(key),
-                Scope::Span(span) => entries.range(span).next().is_some(),
+                Scope::Span(span) => entries.range(span, false).next().is_some(),
             };
             return self.watchers.scopes().filter(has_entry).cloned().collect();
         }
         let mut scopes = vec![Scope::All];
         let mut remaining = self.spans.clone();
-        for (key, _) in entries.range(&Span::default()) {
+        for (key, _) in entries.range(&Span::default(), false) {
             let mut found = Vec::new();
             remaining.containing(&key, &mut |span| found.push(span.clone()));
             for span in &found {
@@ -128,13 +128,13 @@ pub(super) fn changed(
     watchers: &mut Watches,
     cx: &mut Context<'_>,
     key: Bytes,
-    before: Option<Entry>,
+    before: Option<&Entry>,
     now: Option<Entry>,
 ) {
     if watchers.is_empty() {
         return;
     }
-    let event = match (before, now) {
+    let event = match (before.cloned(), now) {
         (None, None) => return,
         (None, Some(entry)) => MapEvent::Added { key: key.clone(), entry },
         (Some(old), Some(new)) => MapEvent::Updated { key: key.clone(), old, new },

@@ -1,0 +1,244 @@
+//! The entries of a table, in a form that needs little memory: they are packed into the leaves of a tree.
+
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::fmt;
+
+use atomix_resource::Index;
+use bytes::Bytes;
+use imbl::OrdMap;
+use serde::de::{Error, MapAccess, Visitor};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::tree::{Tree, TreeBuilder};
+use crate::map::table::op::Entry;
+use crate::map::table::span::Span;
+
+/// Longest value in the tree. A write copies the values of its neighbours there, and a read copies its own.
+const PACKED_BYTES: usize = 1 << 10;
+/// Bytes of an entry in a snapshot beside its key and its value: two lengths and the version.
+const ENTRY_BYTES: usize = 7;
+
+/// Entries by key. A clone is cheap.
+///
+/// They are encoded like a map from [`Bytes`] to [`Entry`].
+#[derive(Clone, Default)]
+pub(super) struct Entries {
+    /// Version and value of each key. The record of a large entry is empty.
+    tree: Tree,
+    /// The entries whose values are longer than [`PACKED_BYTES`].
+    large: OrdMap<Bytes, Entry>,
+    totals: Totals,
+}
+
+/// Invariant: derived from the entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Totals {
+    entries: usize,
+    key_bytes: usize,
+    value_bytes: usize,
+}
+
+impl Totals {
+    fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.entries += 1;
+        self.key_bytes += key.len();
+        self.value_bytes += value.len();
+    }
+
+    fn subtract(&mut self, key: &[u8], value: &[u8]) {
+        self.entries -= 1;
+        self.key_bytes -= key.len();
+        self.value_bytes -= value.len();
+    }
+}
+
+impl Entries {
+    /// Returns about the bytes that the entries have in a snapshot, if `expiring` of them have a deadline.
+    pub(super) fn stored_bytes(&self, expiring: usize) -> usize {
+        let Totals { key_bytes, value_bytes, .. } = self.totals;
+        let entries = key_bytes + value_bytes + self.len() * ENTRY_BYTES;
+        if expiring == 0 {
+            return entries;
+        }
+        // Each deadline repeats its key.
+        entries + expiring * (key_bytes.div_ceil(self.len().max(1)) + ENTRY_BYTES)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.totals.entries
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub(super) fn contains_key(&self, key: &[u8]) -> bool {
+        self.tree.get(key).is_some()
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<Entry> {
+        self.tree.get(key).map(|record| self.entry(key, record))
+    }
+
+    /// Sets a key. A large entry shares its buffers with the caller. They must not be parts of a command,
+    /// which would then stay in memory; decoding has copied them.
+    pub(super) fn insert(&mut self, key: &Bytes, entry: &Entry) -> Option<Entry> {
+        let version = entry.version.0.to_le_bytes();
+        let is_large = entry.value.len() > PACKED_BYTES;
+        let record: [&[u8]; 2] = if is_large { [&[], &[]] } else { [&version, &entry.value] };
+        let mut before = None;
+        self.tree.insert(key, record, &mut |replaced| {
+            before = unpack(replaced).map(Entry::from).or_else(|| self.large.remove(key));
+        });
+        if is_large {
+            self.large.insert(key.clone(), entry.clone());
+        }
+        self.totals.add(key, &entry.value);
+        before.inspect(|before| self.totals.subtract(key, &before.value))
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
+        let removed = self.get(key)?;
+        self.tree.remove(key);
+        if removed.value.len() > PACKED_BYTES {
+            self.large.remove(key);
+        }
+        self.totals.subtract(key, &removed.value);
+        Some(removed)
+    }
+
+    /// Returns the entries of a range. A range that ends before it begins has none.
+    pub(super) fn range<'a>(
+        &'a self,
+        Span { from, to }: &'a Span,
+        is_backwards: bool,
+    ) -> impl Iterator<Item = (Bytes, Entry)> {
+        let records = self.tree.range(from, to.as_deref(), is_backwards);
+        records.map(|(key, record)| (Bytes::copy_from_slice(key), self.entry(key, record)))
+    }
+
+    fn entry(&self, key: &[u8], record: &[u8]) -> Entry {
+        unpack(record).map_or_else(|| self.large[key].clone(), Entry::from)
+    }
+
+    /// Returns all entries without a copy.
+    fn borrowed(&self) -> impl Iterator<Item = (Slice<'_>, BorrowedEntry<'_>)> {
+        let mut large = self.large.values();
+        self.tree.range(&[], None, false).map(move |(key, record)| {
+            let entry = unpack(record).unwrap_or_else(|| {
+                let Entry { value, version } = large.next().expect("each empty record has a large entry");
+                BorrowedEntry { value: Slice(value), version: *version }
+            });
+            (Slice(key), entry)
+        })
+    }
+}
+
+/// Reads a record of the tree. `None` if the entry is large.
+fn unpack(record: &[u8]) -> Option<BorrowedEntry<'_>> {
+    let (version, value) = record.split_first_chunk()?;
+    Some(BorrowedEntry { value: Slice(value), version: Index(u64::from_le_bytes(*version)) })
+}
+
+/// Equal entries can have trees of different shapes.
+impl PartialEq for Entries {
+    fn eq(&self, other: &Self) -> bool {
+        self.totals == other.totals && self.borrowed().eq(other.borrowed())
+    }
+}
+
+impl Eq for Entries {}
+
+impl fmt::Debug for Entries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.borrowed()).finish()
+    }
+}
+
+impl Serialize for Entries {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(self.len()))?;
+        for (key, entry) in self.borrowed() {
+            map.serialize_entry(&key, &entry)?;
+        }
+        map.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for Entries {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Ascending)
+    }
+}
+
+struct Ascending;
+
+impl<'de> Visitor<'de> for Ascending {
+    type Value = Entries;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map with ascending keys")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Entries, A::Error> {
+        let mut builder = TreeBuilder::default();
+        let mut large = OrdMap::new();
+        let mut totals = Totals::default();
+        while let Some((key, entry)) = map.next_entry::<Input<'de>, InputEntry<'de>>()? {
+            let version = entry.version.0.to_le_bytes();
+            let value = &*entry.value.0;
+            let is_large = value.len() > PACKED_BYTES;
+            if !builder.push(&key.0, if is_large { [&[], &[]] } else { [&version, value] }) {
+                return Err(A::Error::custom("keys do not ascend"));
+            }
+            if is_large {
+                let entry = Entry { value: Bytes::copy_from_slice(value), version: entry.version };
+                large.insert(Bytes::copy_from_slice(&key.0), entry);
+            }
+            totals.add(&key.0, value);
+        }
+        Ok(Entries { tree: builder.finish(), large, totals })
+    }
+}
+
+/// An [`Entry`] that is written without a copy.
+#[derive(Debug, PartialEq, Serialize)]
+#[serde(rename = "Entry")]
+struct BorrowedEntry<'a> {
+    value: Slice<'a>,
+    version: Index,
+}
+
+impl From<BorrowedEntry<'_>> for Entry {
+    fn from(BorrowedEntry { value, version }: BorrowedEntry<'_>) -> Self {
+        Entry { value: Bytes::copy_from_slice(value.0), version }
+    }
+}
+
+/// Is written as bytes, and not as a list of numbers.
+#[derive(Debug, PartialEq)]
+struct Slice<'a>(&'a [u8]);
+
+impl Serialize for Slice<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+/// An [`Entry`] that is read without a copy.
+#[derive(Deserialize)]
+#[serde(rename = "Entry")]
+struct InputEntry<'a> {
+    #[serde(borrow)]
+    value: Input<'a>,
+    version: Index,
+}
+
+/// Bytes of the input. They are copied only if the deserializer can't lend them.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Input<'a>(#[serde(borrow)] Cow<'a, [u8]>);

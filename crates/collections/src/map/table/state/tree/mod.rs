@@ -1,0 +1,278 @@
+//! A persistent B+ tree from bytes to short bytes. A record has no allocation of its own.
+//!
+//! A clone shares all nodes, and a write copies the shared nodes on its path. Nodes split but never merge,
+//! because a small node takes little memory. An empty node is removed.
+//!
+//! A value is passed in two parts, so that the caller need not join them first.
+
+mod leaf;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::{iter, mem};
+
+use self::leaf::Leaf;
+
+/// Most children of a branch. Each transaction copies the branches on its paths.
+const MOST_CHILDREN: usize = 24;
+/// Longest separator that needs no more room than a pointer to it would.
+const SHORT: usize = 22;
+
+#[derive(Clone, Default)]
+pub(super) struct Tree {
+    /// Invariant: no other node is empty.
+    root: Arc<Node>,
+}
+
+#[derive(Clone)]
+enum Node {
+    Leaf(Leaf),
+    Branch(Vec<Child>),
+}
+
+#[derive(Clone)]
+struct Child {
+    /// Above all keys of earlier children, and not above any key of this one. Searches ignore that of the
+    /// first child.
+    separator: Separator,
+    node: Arc<Node>,
+}
+
+/// A short separator lies in its branch, so that a comparison follows no pointer.
+#[derive(Clone)]
+enum Separator {
+    /// The length, and the bytes with zeros behind them.
+    Short(u8, [u8; SHORT]),
+    Long(Arc<[u8]>),
+}
+
+impl Tree {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Branch(children) => node = &children[child_for(children, key)].node,
+                Node::Leaf(leaf) => return leaf.find(key).ok().map(|place| leaf.value(place)),
+            }
+        }
+    }
+
+    /// Sets a key. Passes its previous value to `replaced`, if it had one.
+    pub(super) fn insert(&mut self, key: &[u8], value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
+        let root = Arc::make_mut(&mut self.root);
+        root.insert(key, value, replaced);
+        if root.is_overfull() {
+            let mut children = vec![Child::new(Separator::NONE, mem::take(root))];
+            split(&mut children, 0);
+            *root = Node::Branch(children);
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        Arc::make_mut(&mut self.root).remove(key);
+        while let Node::Branch(children) = &*self.root
+            && let [only] = &children[..]
+        {
+            self.root = only.node.clone();
+        }
+    }
+
+    /// Returns the records from one key on, and before another one.
+    pub(super) fn range<'a>(
+        &'a self,
+        from: &'a [u8],
+        to: Option<&'a [u8]>,
+        is_backwards: bool,
+    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        let mut path = vec![(&*self.root, self.root.places(from, to))];
+        iter::from_fn(move || {
+            loop {
+                let (node, places) = path.last_mut()?;
+                let place = if is_backwards { places.next_back() } else { places.next() };
+                match (*node, place) {
+                    (Node::Leaf(leaf), Some(place)) => return Some((leaf.key(place), leaf.value(place))),
+                    (Node::Branch(children), Some(place)) => {
+                        let child = &*children[place].node;
+                        path.push((child, child.places(from, to)));
+                    }
+                    (_, None) => path.truncate(path.len() - 1),
+                }
+            }
+        })
+    }
+}
+
+impl Default for Node {
+    fn default() -> Self {
+        Node::Leaf(Leaf::default())
+    }
+}
+
+impl Node {
+    fn len(&self) -> usize {
+        match self {
+            Node::Leaf(leaf) => leaf.len(),
+            Node::Branch(children) => children.len(),
+        }
+    }
+
+    fn is_overfull(&self) -> bool {
+        match self {
+            Node::Leaf(leaf) => leaf.is_overfull(),
+            Node::Branch(children) => children.len() > MOST_CHILDREN,
+        }
+    }
+
+    /// Sets a key. The caller splits this node if it is overfull afterwards.
+    fn insert(&mut self, key: &[u8], value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
+        match self {
+            Node::Leaf(leaf) => match leaf.find(key) {
+                Ok(place) => {
+                    replaced(leaf.value(place));
+                    leaf.replace(place, value);
+                }
+                Err(place) => leaf.insert(place, key, value),
+            },
+            Node::Branch(children) => {
+                let place = child_for(children, key);
+                Arc::make_mut(&mut children[place].node).insert(key, value, replaced);
+                split(children, place);
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        match self {
+            Node::Leaf(leaf) => {
+                if let Ok(place) = leaf.find(key) {
+                    leaf.remove(place);
+                }
+            }
+            Node::Branch(children) => {
+                let place = child_for(children, key);
+                let child = Arc::make_mut(&mut children[place].node);
+                child.remove(key);
+                if child.len() == 0 {
+                    children.remove(place);
+                }
+            }
+        }
+    }
+
+    /// Returns the places of the records in a range, or of the children that may have some.
+    fn places(&self, from: &[u8], to: Option<&[u8]>) -> Range<usize> {
+        match self {
+            Node::Leaf(leaf) => {
+                let place = |key| leaf.find(key).unwrap_or_else(|place| place);
+                let first = if from.is_empty() { 0 } else { place(from) };
+                first..to.map_or(leaf.len(), place)
+            }
+            Node::Branch(children) => {
+                child_for(children, from)..to.map_or(children.len(), |to| child_for(children, to) + 1)
+            }
+        }
+    }
+}
+
+/// Returns the place of the child to which a key belongs.
+fn child_for(children: &[Child], key: &[u8]) -> usize {
+    children[1..].partition_point(|child| child.separator.bytes() <= key)
+}
+
+/// Halves a child until no part of it is overfull.
+fn split(children: &mut Vec<Child>, place: usize) {
+    if !children[place].node.is_overfull() {
+        return;
+    }
+    let later = match Arc::make_mut(&mut children[place].node) {
+        Node::Leaf(leaf) => {
+            let later = leaf.split();
+            Child::new(Separator::between(leaf.key(leaf.len() - 1), later.key(0)), Node::Leaf(later))
+        }
+        Node::Branch(earlier) => {
+            let later = earlier.split_off(earlier.len() / 2);
+            earlier.shrink_to_fit();
+            Child::branch(later)
+        }
+    };
+    children.insert(place + 1, later);
+    split(children, place + 1);
+    split(children, place);
+}
+
+impl Child {
+    fn new(separator: Separator, node: Node) -> Self {
+        Child { separator, node: Arc::new(node) }
+    }
+
+    fn branch(children: Vec<Child>) -> Self {
+        Child::new(children[0].separator.clone(), Node::Branch(children))
+    }
+}
+
+impl Separator {
+    const NONE: Separator = Separator::Short(0, [0; SHORT]);
+
+    /// Returns the shortest beginning of `later` that is above `earlier`.
+    fn between(earlier: &[u8], later: &[u8]) -> Self {
+        let common = iter::zip(earlier, later).take_while(|(a, b)| a == b).count();
+        let separator = &later[..=common];
+        let mut bytes = [0; SHORT];
+        let Some(used) = bytes.get_mut(..separator.len()) else { return Separator::Long(separator.into()) };
+        used.copy_from_slice(separator);
+        Separator::Short(separator.len() as u8, bytes)
+    }
+
+    #[inline]
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Separator::Short(length, bytes) => &bytes[..usize::from(*length)],
+            Separator::Long(bytes) => bytes,
+        }
+    }
+}
+
+/// Builds a tree of full nodes from ascending records, without a search.
+#[derive(Default)]
+pub(super) struct TreeBuilder {
+    /// The complete leaves.
+    leaves: Vec<Child>,
+    /// The leaf that is being filled. It has the last record.
+    open: Leaf,
+    /// Separator of the open leaf, unless that is the first one.
+    separator: Option<Separator>,
+}
+
+impl TreeBuilder {
+    /// Adds a record. Returns false, and adds nothing, if its key is not above all others.
+    #[must_use]
+    pub(super) fn push(&mut self, key: &[u8], value: [&[u8]; 2]) -> bool {
+        if let Some(last) = self.open.len().checked_sub(1).map(|place| self.open.key(place)) {
+            if last >= key {
+                return false;
+            }
+            if !self.open.has_room(key.len() + value[0].len() + value[1].len()) {
+                let next = Separator::between(last, key);
+                self.close_leaf();
+                self.separator = Some(next);
+            }
+        }
+        self.open.push(key, value);
+        true
+    }
+
+    pub(super) fn finish(mut self) -> Tree {
+        self.close_leaf();
+        let mut level = self.leaves;
+        while level.len() > 1 {
+            level = level.chunks(MOST_CHILDREN).map(|children| Child::branch(children.to_vec())).collect();
+        }
+        Tree { root: level.remove(0).node }
+    }
+
+    fn close_leaf(&mut self) {
+        let separator = self.separator.take().unwrap_or(Separator::NONE);
+        self.leaves.push(Child::new(separator, Node::Leaf(self.open.clone())));
+        self.open.clear();
+    }
+}
