@@ -101,12 +101,14 @@ impl Registry {
     }
 
     /// Panics if this binary lacks an operation that the kind's level allows, which stops the replica (M2).
-    /// Commands and queries share one range of numbers and one level.
-    pub(super) fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) {
-        let known = self.kinds.get(kind).map_or(0, |kind| kind.level);
+    /// Commands and queries share one range of numbers and one level. Returns the kind.
+    pub(super) fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) -> Option<&Kind> {
+        let found = self.kinds.get(kind);
+        let known = found.map_or(0, |kind| kind.level);
         assert!(
             number <= known,
             "index {index}: operation {number} of a {kind} of level {level}, but this binary knows level {known}"
         );
+        found
     }
 }

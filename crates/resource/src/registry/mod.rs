@@ -185,8 +185,8 @@ impl Registry {
             if number > level {
                 return Reply::refused(OperationStatus::UnknownOperation);
             }
-            self.expect_known(cx.index(), slot.kind, level, number);
-            if self.closes(slot.kind, number) {
+            let kind = self.expect_known(cx.index(), slot.kind, level, number);
+            if kind.is_some_and(|kind| kind.close == Some(number)) {
                 self.state.close(instance);
                 return Reply::ok(&());
             }
@@ -363,6 +363,8 @@ impl StateMachine for Registry {
             Ok(Envelope::Operation(operation, body)) => {
                 let resource = self.state.instance_of(session, operation.instance);
                 let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                // Atomix's own kinds admit all commands.
+                let slot = slot.filter(|slot| is_guarded(slot.kind));
                 let (number, body) = wire::innermost(operation.number, body);
                 (slot.and_then(|slot| self.kinds.get(slot.kind)), Some(number), body)
             }

@@ -118,8 +118,10 @@ impl State {
 
 /// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this
 /// protection, because it costs a second copy of the state, and a journal of calls.
+#[inline]
 pub(crate) fn is_guarded(kind: &str) -> bool {
-    !kind.starts_with("std/") && kind != "map" && kind != "lock"
+    // Each command asks several times. Patterns need no call of `memcmp`.
+    !matches!(kind.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock")
 }
 
 /// Calls the code of a program's own resource. Returns a panic as an error.
