@@ -8,7 +8,7 @@ use atomix_protocol::session::Acknowledged;
 use atomix_protocol::{Index, Sequence, SessionId, limits};
 use bytes::Bytes;
 
-use crate::server::table::{Backlog, Event, SessionInfo, Table};
+use crate::server::table::{Backlog, SessionInfo, StoredEvent, Table};
 
 /// Most indexes with unacknowledged events on one link. Then the link waits. One is always allowed.
 const EVENTS_IN_FLIGHT: u64 = 256;
@@ -20,6 +20,9 @@ const LARGE_EVENTS_IN_FLIGHT: u64 = 16;
 const LARGE_BYTES_IN_FLIGHT: u64 = 16 << 20;
 /// Acknowledgements are logged when they exceed this part of a session's bound.
 const FOLD_PART: u64 = 4;
+/// They are also logged when those of all sessions together exceed this many events. Otherwise a thousand
+/// watchers would keep millions of acknowledged events on each server.
+const FOLD_EVENTS: u64 = 32_768;
 /// Most sessions in one Acknowledge entry.
 const FOLDED: usize = 4_096;
 
@@ -38,6 +41,10 @@ pub struct Deliveries {
     untrimmed: BTreeSet<SessionId>,
     /// Those among them that may have acknowledged enough for a log entry.
     worth_logging: BTreeSet<SessionId>,
+    /// Events of all sessions that were acknowledged outside the log, since the last entry for them.
+    unfolded: u64,
+    /// The last session of the last entry. The next entry goes on there, so that each session gets its turn.
+    last_folded: SessionId,
 }
 
 /// Record of one session.
@@ -81,6 +88,8 @@ impl Deliveries {
             sessions: BTreeMap::new(),
             untrimmed: BTreeSet::new(),
             worth_logging: BTreeSet::new(),
+            unfolded: 0,
+            last_folded: SessionId(0),
         }
     }
 
@@ -136,6 +145,8 @@ impl Deliveries {
         delivery.lowest_unanswered = delivery.lowest_unanswered.max(lowest);
         let acknowledges_more = event > delivery.acknowledged && event <= info.event_index;
         if acknowledges_more {
+            let before = table.backlog(session, delivery.acknowledged);
+            self.unfolded += before.events - table.backlog(session, event).events;
             delivery.acknowledged = event;
         }
         let untrimmed = untrimmed(table, session, delivery.acknowledged);
@@ -165,28 +176,29 @@ impl Deliveries {
         let Some(link) = &mut delivery.link else {
             return Vec::new();
         };
-        let mut events = table.events(session, link.sent).peekable();
-        if events.peek().is_none() {
+        let Some(outbox) = table.outbox(session).filter(|outbox| outbox.last() > link.sent) else {
             return Vec::new();
-        }
-        let left = table.backlog(session, delivery.acknowledged);
-        let unsent = table.backlog(session, link.sent);
+        };
+        let left = outbox.backlog(delivery.acknowledged);
+        let unsent = outbox.backlog(link.sent);
         // Events in flight are those that are sent, and not acknowledged.
         let mut in_flight = Backlog {
             events: left.events.saturating_sub(unsent.events),
             bytes: left.bytes.saturating_sub(unsent.bytes),
         };
         let mut frames = Vec::new();
-        for (index, event) in events {
-            let room = (LARGE_EVENTS_IN_FLIGHT * event.size()).clamp(BYTES_IN_FLIGHT, LARGE_BYTES_IN_FLIGHT);
+        for event in outbox.behind(link.sent) {
+            let index = event.index;
+            let size = event.content.size();
+            let room = (LARGE_EVENTS_IN_FLIGHT * size).clamp(BYTES_IN_FLIGHT, LARGE_BYTES_IN_FLIGHT);
             let full = in_flight.events >= EVENTS_IN_FLIGHT || in_flight.bytes >= room;
             if full && index > at_least {
                 break;
             }
             in_flight.events += 1;
-            in_flight.bytes += event.size();
+            in_flight.bytes += size;
             link.sent = index;
-            frames.push(EventFrame::of(index, event, index <= link.since));
+            frames.push(EventFrame::of(event, index <= link.since));
         }
         frames
     }
@@ -207,8 +219,11 @@ impl Deliveries {
         backlog.events > most.events || backlog.bytes > most.bytes
     }
 
-    /// Returns whether a session has acknowledged enough outside the log for an Acknowledge entry.
+    /// Returns whether sessions have acknowledged enough outside the log for an Acknowledge entry.
     pub fn wants_fold(&mut self, table: &Table) -> bool {
+        if self.unfolded > FOLD_EVENTS {
+            return true;
+        }
         while let Some(session) = self.worth_logging.first().copied() {
             if is_worth_logging(untrimmed(table, session, self.last_acknowledged(session)), self.most) {
                 return true;
@@ -223,7 +238,9 @@ impl Deliveries {
     pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
         let mut list = Vec::new();
         let mut done = Vec::new();
-        let rest = self.untrimmed.iter().filter(|session| !self.worth_logging.contains(session));
+        let in_turn =
+            self.untrimmed.range(self.last_folded..).chain(self.untrimmed.range(..self.last_folded));
+        let rest = in_turn.filter(|session| !self.worth_logging.contains(session));
         for session in self.worth_logging.iter().chain(rest) {
             if list.len() >= FOLDED {
                 break;
@@ -237,6 +254,12 @@ impl Deliveries {
             self.untrimmed.remove(&session);
             self.worth_logging.remove(&session);
         }
+        // A full entry leaves sessions for the next one. But busy sessions can fill every entry, so the count
+        // must fall too.
+        (self.unfolded, self.last_folded) = match list.get(FOLDED - 1) {
+            Some(last) => (self.unfolded / 2, last.session),
+            None => (0, SessionId(0)),
+        };
         list
     }
 
@@ -278,16 +301,16 @@ impl Delivery {
 }
 
 impl EventFrame {
-    fn of(index: Index, event: &Event, again: bool) -> Self {
+    fn of(event: &StoredEvent, again: bool) -> Self {
         let length = |body: &Bytes| u32::try_from(body.len()).expect("events fit into frames");
         let header = EventHeader {
-            index,
+            index: event.index,
             previous: event.previous,
             atomic: event.atomic,
-            bodies: event.bodies.iter().map(length).collect(),
-            parts: event.parts.clone(),
+            bodies: event.content.bodies().iter().map(length).collect(),
+            parts: event.content.parts().to_vec(),
         };
-        let bodies = match &event.bodies[..] {
+        let bodies = match event.content.bodies() {
             // A single body needs no copy.
             [body] => body.clone(),
             bodies => bodies.concat().into(),
@@ -298,8 +321,9 @@ impl EventFrame {
 
 /// Returns the events in a session's outbox that are acknowledged but not trimmed.
 fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog {
-    let all = table.backlog(session, Index::ZERO);
-    let left = table.backlog(session, acknowledged);
+    let Some(outbox) = table.outbox(session) else { return Backlog::default() };
+    let all = outbox.backlog(Index::ZERO);
+    let left = outbox.backlog(acknowledged);
     Backlog { events: all.events - left.events, bytes: all.bytes - left.bytes }
 }
 

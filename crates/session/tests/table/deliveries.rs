@@ -303,3 +303,37 @@ fn rule_e6_the_first_atomic_event_that_is_not_acknowledged() {
     leader.replica.acknowledge(1, second);
     assert_eq!(unacknowledged(&leader), None);
 }
+
+#[test]
+fn rule_e2_many_sessions_that_acknowledge_little_want_an_entry_together() {
+    let mut replica = Replica::with_sessions(100);
+    let mut deliveries = Deliveries::new(Backlog { events: 10_000, bytes: 16 << 20 });
+    let all: Vec<String> = (1..=100).map(|session| session.to_string()).collect();
+    for _ in 0..330 {
+        replica.command(1, &format!("send {} a", all.join(",")));
+    }
+    for session in 1..=100 {
+        assert!(!deliveries.wants_fold(&replica.table), "{session}");
+        deliveries.acknowledged(&replica.table, SessionId(session), replica.index(), None);
+    }
+    assert!(deliveries.wants_fold(&replica.table));
+    assert_eq!(deliveries.fold(&replica.table).len(), 100);
+    assert!(!deliveries.wants_fold(&replica.table));
+}
+
+#[test]
+fn rule_e2_full_entries_take_the_sessions_in_turn() {
+    const SESSIONS: u64 = 5_000;
+    let mut replica = Replica::with_sessions(SESSIONS);
+    let mut deliveries = Deliveries::new(Backlog { events: 10_000, bytes: 16 << 20 });
+    let all: Vec<String> = (1..=SESSIONS).map(|session| session.to_string()).collect();
+    replica.command(1, &format!("send {} a", all.join(",")));
+    for session in 1..=SESSIONS {
+        deliveries.acknowledged(&replica.table, SessionId(session), replica.index(), None);
+    }
+    // No entry is applied, so all sessions stay due, as busy ones do.
+    let entries = [(); 2].map(|()| deliveries.fold(&replica.table));
+    assert!(entries[0].len() < all.len());
+    let folded: std::collections::BTreeSet<_> = entries.iter().flatten().map(|one| one.session).collect();
+    assert_eq!(folded.len(), all.len());
+}

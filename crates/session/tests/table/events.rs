@@ -1,7 +1,7 @@
 //! Tests events in the replicated table: one test per rule, a reference model, and the snapshot.
 
 use atomix_protocol::client::ReplyOutcome;
-use atomix_protocol::session::{Close, SessionEntry};
+use atomix_protocol::session::{Close, RaiseLevel, SessionEntry};
 use atomix_protocol::{EntryKind, Index, InstanceId, SessionId, Term, limits};
 use atomix_session::table::{Backlog, Effect, Event, Lookup};
 use bytes::Bytes;
@@ -397,4 +397,15 @@ fn rule_m4_a_shared_body_is_written_once_and_shared_again() {
 #[test]
 fn no_damaged_snapshot_with_events_is_taken_for_another() {
     check_damage(&furnished().bytes(), Replica::new);
+}
+
+#[test]
+fn rule_m4_a_snapshot_with_the_largest_event_can_be_read() {
+    let mut replica = Replica::with_sessions(2);
+    let raise = RaiseLevel { kind: atomix_session::EVENT_ROOM.into(), level: 1, decided_in: TERM };
+    replica.apply(&SessionEntry::RaiseLevel(raise));
+    let effects = replica.command(2, &format!("fill {} 1", limits::ROOM_FRAME_BYTES - 96));
+    assert_eq!(effects[0], published(1, false));
+    let restored = Replica::new().restored(&replica.bytes());
+    assert_eq!(restored.events(1), [replica.index().0]);
 }

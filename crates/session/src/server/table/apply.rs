@@ -31,7 +31,7 @@ impl Table {
         self.interventions.clear();
         self.fire_timers(machine);
         self.continue_clean_up(machine);
-        if self.state.levels.of(LEADERSHIPS) > 0 {
+        if entry.kind == EntryKind::NoOp && self.state.levels.of(LEADERSHIPS) > 0 {
             self.state.leaderships.note(entry);
         }
         self.state.note_for_operators(entry);

@@ -6,22 +6,35 @@ use std::time::Duration;
 
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::session::{Acknowledged, Overflow};
-use atomix_protocol::{Index, Sequence, SessionId, Term};
+use atomix_protocol::{Index, InstanceId, Sequence, SessionId, Term};
 use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::clients::client_info;
-use super::outbox::Draft;
+use super::outbox::Outbox;
 use super::record::Record;
+use super::stored_event::{Content, Draft, largest_size};
 use super::{Backlog, Effect, Event, State, Table};
 use crate::server::levels::EVENT_ROOM;
 use crate::server::state_machine::{Outboxes, Publication};
 
+/// One event for one receiver.
+struct Part {
+    session: SessionId,
+    instance: InstanceId,
+    /// Number of the body among the distinct bodies of the entry.
+    number: u32,
+}
+
 impl Table {
     /// Returns the events of a session after an index, in order, as far as the log has not trimmed them.
     pub fn events(&self, session: SessionId, after: Index) -> impl Iterator<Item = (Index, &Event)> + '_ {
-        let record = self.state.sessions.get(&session);
-        record.into_iter().flat_map(move |record| record.outbox.behind(after))
+        let events = self.outbox(session).into_iter().flat_map(move |outbox| outbox.behind(after));
+        events.map(|stored| (stored.index, stored.event()))
+    }
+
+    pub(crate) fn outbox(&self, session: SessionId) -> Option<&Outbox> {
+        self.state.sessions.get(&session).map(|record| &record.outbox)
     }
 
     /// Returns the amount of events in a session's outbox after an index. The time does not depend on that
@@ -60,20 +73,29 @@ impl Table {
     /// publishing, with each distinct body once. Returns whether any session got one.
     pub(super) fn fill_outboxes(&mut self, atomic: bool, effects: &mut Vec<Effect>) -> bool {
         let published = mem::take(&mut self.published);
+        if published.events.is_empty() {
+            return false;
+        }
+        let (bodies, parts) = self.state.sort_by_session(published.events);
+        let largest = largest_size(self.state.levels.of(EVENT_ROOM) > 0);
+        let index = self.state.index;
         let mut any = false;
-        for (session, draft) in self.state.draft(published.events) {
-            if !draft.fits() {
+        for parts in parts.chunk_by(|a, b| a.session == b.session) {
+            let session = parts[0].session;
+            let Some(record) = self.state.sessions.get_mut(&session).filter(|record| !record.given_up) else {
+                continue;
+            };
+            let content = content(parts, &bodies, largest);
+            if content.size() > largest {
                 // No frame can carry these events, and a client must never miss one silently.
                 self.state.give_up(session, effects);
                 continue;
             }
             any = true;
-            let index = self.state.index;
+            record.outbox.push(index, atomic, content);
             if atomic {
                 self.state.awaited.insert((index, session));
             }
-            let record = self.state.sessions.get_mut(&session).expect("drafts are for open sessions");
-            record.outbox.push(index, atomic, draft);
             effects.push(Effect::Published { session, atomic });
         }
         any
@@ -119,26 +141,25 @@ impl State {
         self.sessions.get(&session).is_some_and(|record| !record.given_up)
     }
 
-    /// Groups the published events by session. Each distinct body is copied once for all sessions. The
-    /// originals may be slices that keep whole commands in memory.
-    fn draft(&self, events: Vec<Publication>) -> BTreeMap<SessionId, Draft> {
-        let mut drafts: BTreeMap<SessionId, Draft> = BTreeMap::new();
+    /// Returns the distinct bodies, and the events by session in order of publishing. Each body is copied once
+    /// for all sessions. The originals may be slices that keep whole commands in memory.
+    fn sort_by_session(&self, events: Vec<Publication>) -> (Vec<Bytes>, Vec<Part>) {
         let mut numbers: BTreeMap<Bytes, u32> = BTreeMap::new();
-        let has_more_room = !events.is_empty() && self.levels.of(EVENT_ROOM) > 0;
+        let mut bodies = Vec::new();
+        let mut parts = Vec::new();
         for Publication { to, body } in events {
-            let mut shared = None;
-            for (session, instance) in to {
-                if !self.takes_events(session) {
-                    continue;
-                }
-                let (body, number) = shared.get_or_insert_with(|| number(&mut numbers, &body));
-                drafts
-                    .entry(session)
-                    .or_insert_with(|| Draft::new(has_more_room))
-                    .add(instance, *number, body);
+            // Snapshots contain the numbers, and a body without a receiver has none.
+            if !to.iter().any(|(session, _)| self.takes_events(*session)) {
+                continue;
             }
+            let number = *numbers.entry(body).or_insert_with_key(|body| {
+                bodies.push(Bytes::copy_from_slice(body));
+                u32::try_from(bodies.len() - 1).expect("fewer bodies than bytes")
+            });
+            parts.extend(to.into_iter().map(|(session, instance)| Part { session, instance, number }));
         }
-        drafts
+        parts.sort_by_key(|part| part.session);
+        (bodies, parts)
     }
 
     /// Drops the replies and events that a client has acknowledged. Returns whether there were any.
@@ -176,12 +197,14 @@ impl State {
     }
 }
 
-fn number(numbers: &mut BTreeMap<Bytes, u32>, body: &Bytes) -> (Bytes, u32) {
-    if let Some((known, number)) = numbers.get_key_value(body) {
-        return (known.clone(), *number);
+/// Collects the events of one session. The result stops growing once its size is above `largest`.
+fn content(parts: &[Part], bodies: &[Bytes], largest: u64) -> Content {
+    if let [part] = parts {
+        return Content::single(part.instance, part.number, &bodies[part.number as usize]);
     }
-    let own = Bytes::copy_from_slice(body);
-    let number = u32::try_from(numbers.len()).expect("fewer bodies than bytes");
-    numbers.insert(own.clone(), number);
-    (own, number)
+    let mut draft = Draft::new(largest);
+    for part in parts {
+        draft.add(part.instance, part.number, &bodies[part.number as usize]);
+    }
+    draft.finish()
 }

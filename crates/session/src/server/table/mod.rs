@@ -10,6 +10,7 @@ mod leaderships;
 mod outbox;
 mod record;
 mod snapshot;
+mod stored_event;
 mod timeline;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::server::timers::Timers;
 
 pub use crate::server::state_machine::Backlog;
 pub use snapshot::Restored;
+pub(crate) use stored_event::StoredEvent;
 
 /// Limits of the table. All replicas must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

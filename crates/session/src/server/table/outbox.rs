@@ -1,102 +1,42 @@
 //! The events of one session that the log has not trimmed yet.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use atomix_protocol::{Index, InstanceId, limits};
-use bytes::Bytes;
+use atomix_protocol::Index;
 use imbl::{OrdMap, OrdSet};
 
-use super::{Backlog, Event};
+use super::Backlog;
+use super::stored_event::{Content, StoredEvent};
 
-/// Bytes that an index with events counts for, beside its bodies and parts.
-const EVENT_CHARGE: u64 = 64;
-/// Bytes that a body counts for beside its own. At least as much as its length takes in a frame.
-const BODY_CHARGE: u64 = 16;
-/// Bytes that a part counts for. At least as much as it takes in a frame.
-const PART_CHARGE: u64 = 16;
+/// Most events in a chunk. After a snapshot, a change of the outbox copies at most this many.
+const CHUNK_EVENTS: usize = 32;
+/// Events for which an empty outbox keeps room.
+const SPARE_EVENTS: usize = 4;
+
+/// Events in ascending order. A snapshot shares them.
+type Chunk = Arc<Vec<StoredEvent>>;
 
 /// The events of one session. Clones are cheap, and outboxes share their bodies.
+///
+/// Each event names the index of the one before, and the first names `trimmed`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outbox {
-    /// Index of the latest event. It is the last one in `events`, or equal to `trimmed` if there are none.
+pub(crate) struct Outbox {
+    /// Index of the latest event. It is the last one in `newest`, or equal to `trimmed` if there are none.
     last: Index,
+    /// Total of all events through `last`, counted since this replica started. Only differences of totals are
+    /// meaningful.
+    total: Backlog,
     /// Index of the last event that was removed.
     trimmed: Index,
-    /// Total of all events through `trimmed`, counted since this replica started. Only differences of totals
-    /// are meaningful.
+    /// Total of all events through `trimmed`.
     trimmed_total: Backlog,
-    /// The events. Each names the index of the one before, and the first names `trimmed`.
-    events: OrdMap<Index, Arc<StoredEvent>>,
+    /// The events before those in `newest`, by the last index of each chunk. Invariant: no chunk is empty.
+    older: OrdMap<Index, Chunk>,
+    /// The latest events. Invariant: empty only if the outbox is.
+    newest: Chunk,
     /// Indexes of the events that the client must acknowledge at once.
     atomic: OrdSet<Index>,
-}
-
-/// The events of one index.
-#[derive(Debug)]
-pub(super) struct StoredEvent {
-    pub(super) event: Event,
-    /// The number of each body among all bodies of that index. Outboxes that share a body have the same
-    /// number for it.
-    pub(super) numbers: Vec<u32>,
-    /// Total of all events through this one.
-    total: Backlog,
-}
-
-/// The events of one index for one session, while they are collected.
-#[derive(Debug, Default)]
-pub(super) struct Draft {
-    bodies: Vec<Bytes>,
-    numbers: Vec<u32>,
-    /// Position of the body of each number.
-    places: BTreeMap<u32, u32>,
-    parts: Vec<(InstanceId, u32)>,
-    bytes: u64,
-    /// Whether the cluster has the level [`EVENT_ROOM`](crate::EVENT_ROOM).
-    has_more_room: bool,
-}
-
-impl Draft {
-    pub(super) fn new(has_more_room: bool) -> Self {
-        Draft { has_more_room, ..Draft::default() }
-    }
-
-    /// Adds an event with the body of this number, and returns the body's position. A draft that is too large
-    /// already does not grow.
-    pub(super) fn add(&mut self, instance: InstanceId, number: u32, body: &Bytes) -> u32 {
-        if !self.fits() {
-            return 0;
-        }
-        let place = match self.places.get(&number) {
-            Some(place) => *place,
-            None => {
-                let place = u32::try_from(self.bodies.len()).expect("far fewer bodies than bytes");
-                self.places.insert(number, place);
-                self.bodies.push(body.clone());
-                self.numbers.push(number);
-                self.bytes += body.len() as u64 + BODY_CHARGE;
-                place
-            }
-        };
-        self.parts.push((instance, place));
-        self.bytes += PART_CHARGE;
-        place
-    }
-
-    /// Returns whether the events fit into one frame.
-    pub(super) fn fits(&self) -> bool {
-        let most = if self.has_more_room { limits::ROOM_FRAME_BYTES } else { limits::EVENT_BYTES };
-        self.bytes + EVENT_CHARGE <= most as u64
-    }
-}
-
-impl Event {
-    /// Returns the bytes that the event counts for in a [`Backlog`].
-    pub(crate) fn size(&self) -> u64 {
-        let bodies: u64 = self.bodies.iter().map(|body| body.len() as u64 + BODY_CHARGE).sum();
-        EVENT_CHARGE + bodies + self.parts.len() as u64 * PART_CHARGE
-    }
 }
 
 impl Outbox {
@@ -106,7 +46,7 @@ impl Outbox {
     }
 
     /// Returns the index of the latest event; zero if there was none.
-    pub(super) fn last(&self) -> Index {
+    pub(crate) fn last(&self) -> Index {
         self.last
     }
 
@@ -115,32 +55,36 @@ impl Outbox {
         self.trimmed
     }
 
-    pub(super) fn push(&mut self, index: Index, atomic: bool, draft: Draft) {
-        let Draft { bodies, numbers, parts, .. } = draft;
-        let event = Event { previous: self.last, atomic, bodies, parts };
-        let before = self.total_through(self.last);
-        let total = Backlog { events: before.events + 1, bytes: before.bytes + event.size() };
-        self.events.insert(index, Arc::new(StoredEvent { event, numbers, total }));
+    pub(super) fn push(&mut self, index: Index, atomic: bool, content: Content) {
+        if self.newest.len() == CHUNK_EVENTS {
+            let full = std::mem::replace(&mut self.newest, Arc::new(Vec::with_capacity(CHUNK_EVENTS)));
+            self.older.insert(self.last, full);
+        }
+        self.total = Backlog { events: self.total.events + 1, bytes: self.total.bytes + content.size() };
+        let public = OnceLock::new();
+        let stored = StoredEvent { index, previous: self.last, atomic, total: self.total, content, public };
+        Arc::make_mut(&mut self.newest).push(stored);
         if atomic {
             self.atomic.insert(index);
         }
         self.last = index;
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Index, &StoredEvent)> {
-        self.events.iter().map(|(index, stored)| (*index, &**stored))
+    pub(super) fn iter(&self) -> impl Iterator<Item = &StoredEvent> {
+        self.behind(Index::ZERO)
     }
 
     /// Returns the events after an index.
-    pub(super) fn behind(&self, after: Index) -> impl Iterator<Item = (Index, &Event)> {
+    pub(crate) fn behind(&self, after: Index) -> impl Iterator<Item = &StoredEvent> {
         let range = (Bound::Excluded(after), Bound::Unbounded);
-        self.events.range(range).map(|(index, stored)| (*index, &stored.event))
+        let older = self.has_older_behind(after).then(|| self.older.range(range));
+        let chunks = older.into_iter().flatten().map(|(_, chunk)| chunk).chain([&self.newest]);
+        chunks.flat_map(move |chunk| &chunk[count_through(chunk, after)..])
     }
 
-    pub(super) fn backlog(&self, after: Index) -> Backlog {
-        let all = self.total_through(self.last);
+    pub(crate) fn backlog(&self, after: Index) -> Backlog {
         let before = self.total_through(after);
-        Backlog { events: all.events - before.events, bytes: all.bytes - before.bytes }
+        Backlog { events: self.total.events - before.events, bytes: self.total.bytes - before.bytes }
     }
 
     /// Returns the first event after an index that the client must acknowledge at once.
@@ -151,15 +95,20 @@ impl Outbox {
     /// Drops events through `acknowledged`. An index after the latest event is impossible and ignored.
     /// Returns whether anything was dropped, and the indexes of urgent events among it.
     pub(super) fn trim(&mut self, acknowledged: Index) -> (bool, Vec<Index>) {
-        if acknowledged > self.last {
+        if acknowledged > self.last || acknowledged <= self.trimmed {
             return (false, Vec::new());
         }
         let before = self.trimmed;
-        while let Some((index, stored)) = self.events.get_min().filter(|(index, _)| *index <= acknowledged) {
-            self.trimmed = *index;
-            self.trimmed_total = stored.total;
-            self.events.remove(&self.trimmed);
+        self.trimmed_total = self.total_through(acknowledged);
+        self.trimmed = self.first_behind(acknowledged).map_or(self.last, |first| first.previous);
+        while let Some(last) = self.older.get_min().map(|(last, _)| *last) {
+            if last > acknowledged {
+                drop_through(self.older.get_mut(&last).expect("the first key"), acknowledged);
+                break;
+            }
+            self.older.remove(&last);
         }
+        drop_through(&mut self.newest, acknowledged);
         let mut atomic = Vec::new();
         while let Some(index) = self.atomic.get_min().copied().filter(|index| *index <= acknowledged) {
             self.atomic.remove(&index);
@@ -168,21 +117,70 @@ impl Outbox {
         (self.trimmed > before, atomic)
     }
 
+    fn has_older_behind(&self, after: Index) -> bool {
+        !self.older.is_empty() && self.newest.first().is_some_and(|first| after < first.previous)
+    }
+
+    fn first_behind(&self, after: Index) -> Option<&StoredEvent> {
+        let chunk =
+            if self.has_older_behind(after) { self.older.get_next(&after.next())?.1 } else { &self.newest };
+        chunk.get(count_through(chunk, after))
+    }
+
     fn total_through(&self, index: Index) -> Backlog {
-        self.events.get_prev(&index).map_or(self.trimmed_total, |(_, stored)| stored.total)
+        if index >= self.last {
+            return self.total;
+        }
+        if index <= self.trimmed {
+            return self.trimmed_total;
+        }
+        let next = self.first_behind(index).expect("the latest event is behind the index");
+        Backlog { events: next.total.events - 1, bytes: next.total.bytes - next.content.size() }
+    }
+}
+
+/// Returns how many events of a chunk are at or before an index.
+fn count_through(chunk: &[StoredEvent], index: Index) -> usize {
+    // Most callers want the latest event alone. A search would read memory that is not in the cache.
+    match chunk.last() {
+        Some(last) if last.index <= index => chunk.len(),
+        Some(last) if last.previous <= index => chunk.len() - 1,
+        _ => chunk.partition_point(|stored| stored.index <= index),
+    }
+}
+
+fn drop_through(chunk: &mut Chunk, index: Index) {
+    let count = count_through(chunk, index);
+    if count == 0 {
+        return;
+    }
+    let events = Arc::make_mut(chunk);
+    events.drain(..count);
+    // An idle session must not keep the memory of a burst.
+    if events.is_empty() {
+        events.shrink_to(SPARE_EVENTS);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use atomix_protocol::InstanceId;
+    use bytes::Bytes;
+    use rand::rngs::Xoshiro256PlusPlus;
+    use rand::{RngExt, SeedableRng};
+
+    use super::super::stored_event::{BODY_CHARGE, EVENT_CHARGE, PART_CHARGE};
     use super::*;
+
+    /// Returns an event whose body is as long as its index.
+    fn content(index: u64) -> Content {
+        Content::single(InstanceId(1), 0, &Bytes::from(vec![0; index as usize]))
+    }
 
     fn outbox() -> Outbox {
         let mut outbox = Outbox::default();
         for index in [3, 5, 9, 10] {
-            let mut draft = Draft::default();
-            draft.add(InstanceId(1), 0, &Bytes::from(vec![0; index]));
-            outbox.push(Index(index as u64), index == 5 || index == 10, draft);
+            outbox.push(Index(index), index == 5 || index == 10, content(index));
         }
         outbox
     }
@@ -224,14 +222,40 @@ mod tests {
         );
     }
 
+    fn assert_holds(outbox: &Outbox, indexes: &[u64]) {
+        for after in 0..=outbox.last().0 + 1 {
+            let expected: Vec<u64> = indexes.iter().copied().filter(|index| *index > after).collect();
+            let found: Vec<u64> = outbox.behind(Index(after)).map(|stored| stored.index.0).collect();
+            assert_eq!(found, expected, "after {after}");
+            assert_eq!(outbox.backlog(Index(after)), backlog(expected.len() as u64, expected.iter().sum()));
+        }
+        let last = outbox.iter().fold(outbox.trimmed(), |previous, stored| {
+            assert_eq!(stored.previous, previous);
+            stored.index
+        });
+        assert_eq!(last, outbox.last());
+    }
+
     #[test]
-    fn a_draft_that_fits_no_frame_is_known_for_it() {
-        let mut draft = Draft::default();
-        let large = Bytes::from(vec![0; limits::EVENT_BYTES / 2]);
-        draft.add(InstanceId(1), 0, &large);
-        draft.add(InstanceId(2), 0, &large);
-        assert!(draft.fits(), "the same body counts once");
-        draft.add(InstanceId(1), 1, &large);
-        assert!(!draft.fits());
+    fn an_outbox_of_many_chunks_equals_a_list_and_a_clone_keeps_its_events() {
+        for seed in 0..20 {
+            let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+            let mut outbox = Outbox::default();
+            let mut indexes: Vec<u64> = Vec::new();
+            for _ in 0..8 {
+                let clone = (outbox.clone(), indexes.clone());
+                for _ in 0..random.random_range(0..3 * CHUNK_EVENTS) {
+                    let index = outbox.last().0 + random.random_range(1..3);
+                    outbox.push(Index(index), false, content(index));
+                    indexes.push(index);
+                }
+                let acknowledged = outbox.last().0.saturating_sub(random.random_range(0..12u64).pow(2));
+                let drops = indexes.first().is_some_and(|first| *first <= acknowledged);
+                indexes.retain(|index| *index > acknowledged);
+                assert_eq!(outbox.trim(Index(acknowledged)).0, drops);
+                assert_holds(&outbox, &indexes);
+                assert_holds(&clone.0, &clone.1);
+            }
+        }
     }
 }

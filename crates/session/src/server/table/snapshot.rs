@@ -26,8 +26,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::leaderships::Leaderships;
-use super::outbox::{Draft, Outbox, StoredEvent};
+use super::outbox::Outbox;
 use super::record::{KeptReply, Record};
+use super::stored_event::{Content, Draft, StoredEvent, largest_size};
 use super::{State, Table};
 use crate::server::levels::KindLevel;
 use crate::server::state_machine::{RestoreError, SnapshotSource, StateMachine};
@@ -283,9 +284,9 @@ impl State {
     /// Returns the distinct bodies of all outboxes. A body has the same number in all outboxes that share it.
     fn bodies(&self) -> BTreeMap<(Index, u32), &Bytes> {
         let events = self.sessions.iter().flat_map(|(_, record)| record.outbox.iter());
-        let bodies = events.flat_map(|(index, stored)| {
-            let numbers = stored.numbers.iter().map(move |number| (index, *number));
-            numbers.zip(&stored.event.bodies)
+        let bodies = events.flat_map(|stored| {
+            let numbers = stored.content.numbers().iter().map(|number| (stored.index, *number));
+            numbers.zip(stored.content.bodies())
         });
         bodies.collect()
     }
@@ -328,8 +329,8 @@ impl State {
         if has_future_event || has_event_before_opening {
             return Err(malformed("a session has impossible events"));
         }
-        let atomic = record.outbox.iter().filter(|(_, stored)| stored.event.atomic);
-        self.awaited.extend(atomic.map(|(index, _)| (index, session)));
+        let atomic = record.outbox.iter().filter(|stored| stored.atomic);
+        self.awaited.extend(atomic.map(|stored| (stored.index, session)));
         self.sessions.insert(session, record);
         Ok(())
     }
@@ -360,7 +361,7 @@ impl SessionImage {
             session,
             record: record.clone(),
             trimmed: record.outbox.trimmed(),
-            events: record.outbox.iter().map(|(index, stored)| EventImage::of(index, stored)).collect(),
+            events: record.outbox.iter().map(EventImage::of).collect(),
             replies: record.replies.iter().cloned().collect(),
         }
     }
@@ -383,22 +384,23 @@ impl SessionImage {
             if image.index <= outbox.last() || image.index.0 < self.session.0 {
                 return Err(malformed("events are out of order"));
             }
-            outbox.push(image.index, image.atomic, image.draft(bodies)?);
+            outbox.push(image.index, image.atomic, image.content(bodies)?);
         }
         Ok(Record { outbox, replies: Arc::new(self.replies.into()), ..self.record })
     }
 }
 
 impl EventImage {
-    fn of(index: Index, stored: &StoredEvent) -> Self {
-        let event = &stored.event;
-        EventImage { index, atomic: event.atomic, bodies: stored.numbers.clone(), parts: event.parts.clone() }
+    fn of(stored: &StoredEvent) -> Self {
+        let StoredEvent { index, atomic, ref content, .. } = *stored;
+        EventImage { index, atomic, bodies: content.numbers().to_vec(), parts: content.parts().to_vec() }
     }
 
     /// Returns the event with its bodies. They must be in the order in which the parts first use them, each
     /// once.
-    fn draft(&self, bodies: &mut Bodies) -> Result<Draft, RestoreError> {
-        let mut draft = Draft::default();
+    fn content(&self, bodies: &mut Bodies) -> Result<Content, RestoreError> {
+        // Whichever level the cluster has, no larger event was stored.
+        let mut draft = Draft::new(largest_size(true));
         let mut seen = 0;
         for (instance, place) in &self.parts {
             let number = usize::try_from(*place).ok().and_then(|place| self.bodies.get(place));
@@ -416,7 +418,7 @@ impl EventImage {
         if self.parts.is_empty() || seen as usize != self.bodies.len() || !draft.fits() {
             return Err(malformed("an event is malformed"));
         }
-        Ok(draft)
+        Ok(draft.finish())
     }
 }
 
