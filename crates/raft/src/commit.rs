@@ -4,6 +4,7 @@
 use atomix_protocol::Index;
 use atomix_protocol::peer::SnapshotMeta;
 
+use crate::progress::Progress;
 use crate::server::Server;
 use crate::state::State;
 use crate::{Output, Raft};
@@ -58,6 +59,17 @@ impl Raft {
         let snapshots = &mut self.server.snapshots;
         snapshots.tail = snapshots.tail.max(snapshots.published_index());
         self.release_compactable();
+    }
+
+    /// Drops the oldest applied entries from memory while it holds more than `kept_bytes`. A leader keeps
+    /// those that a follower lacks.
+    ///
+    /// The entries stay in the log. If a follower needs one later, the leader requests it with
+    /// [`Output::Fetch`].
+    pub fn release_replicated(&mut self, kept_bytes: u64) {
+        let followers = self.as_leader().into_iter().flat_map(|leader| leader.progress.values());
+        let through = followers.map(Progress::match_index).fold(self.applied_index(), Index::min);
+        self.server.log.evict(through, kept_bytes);
     }
 
     /// Returns the bytes of the entries that are not applied yet.

@@ -11,6 +11,10 @@ use crate::elections;
 use crate::leader::Leader;
 use crate::output::{Notice, Output};
 
+/// Entries that no follower lacks may fill this share of the log's memory. By default that is as much as can
+/// be in flight to a follower. So a new leader sends them without a read from its disk.
+const KEPT_SHARE: u64 = 8;
+
 impl Engine {
     /// Lets consensus and the other parts react to each other until consensus has no more outputs.
     pub(super) fn settle(&mut self) {
@@ -109,6 +113,7 @@ impl Engine {
         let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
         if let Some(raft) = &mut self.node.raft {
             raft.applied(last);
+            raft.release_replicated(self.node.options.raft.log_memory_bytes / KEPT_SHARE);
         }
         if let Some(leader) = &mut self.leader {
             leader.applied(&mut self.node, last);

@@ -174,6 +174,10 @@ impl Leader {
     /// election timeout. Otherwise a new leader would refuse commands because the server with the full disk
     /// answered first.
     pub(crate) fn lacks_room(&self, server: &Server, now: LocalTime) -> bool {
+        // Each command asks, and the quorums below cost more than the rest of its checks.
+        if server.room && self.progress.values().all(|progress| progress.room) {
+            return false;
+        }
         let configuration = server.log.configuration();
         let room = |id| match self.progress.get(&id) {
             Some(progress) => {

@@ -11,6 +11,9 @@ use configurations::{Configurations, carried};
 
 pub(crate) use configurations::later;
 
+/// A list with room for eight times this many entries never shrinks.
+const FEW_ENTRIES: usize = 4_096;
+
 /// Entries, terms and configurations of one server's log.
 #[derive(Debug)]
 pub(crate) struct Log {
@@ -24,6 +27,9 @@ pub(crate) struct Log {
     last: EntryId,
     /// Total bytes of all entries appended before the first one in memory.
     start: u64,
+    /// The same total for each entry that [`Log::evict`] has dropped, and that memory would still have room
+    /// for. Invariant: these entries directly precede those in memory.
+    evicted: VecDeque<u64>,
     /// Cluster time of the entry before the first one in memory.
     time_before: ClusterTime,
     /// Last index that memory may drop: the entries through it are durable, committed and applied.
@@ -54,6 +60,7 @@ impl Log {
             entries: VecDeque::new(),
             last: base,
             start: 0,
+            evicted: VecDeque::new(),
             time_before: time,
             released: base.index,
             configurations: Configurations::new(configuration),
@@ -78,25 +85,41 @@ impl Log {
         self.bytes_behind(self.released)
     }
 
-    /// Returns the bytes of the entries in memory behind an index.
+    /// Returns the bytes of the entries behind an index, as far as they are in memory or evicted.
     pub(crate) fn bytes_behind(&self, index: Index) -> u64 {
         if index >= self.last.index {
             return 0;
         }
-        // An index before the entries in memory has all of them behind it.
-        let before = self.stored(index).map_or(self.start, |stored| stored.end);
-        self.end() - before
+        self.end() - self.total_through(index)
     }
 
-    /// Returns the index before the last entries through `through` that are in memory and have at most
-    /// `bytes` together.
+    /// Returns the index before the last entries through `through` that have at most `bytes` together. Only
+    /// entries count that are in memory or evicted.
     pub(crate) fn tail(&self, through: Index, bytes: u64) -> Index {
-        let Some(end) = self.stored(through).map(|stored| stored.end) else { return through };
-        if end - self.start <= bytes {
-            return self.first_in_memory().previous();
+        if through < self.first_counted() || through > self.last.index {
+            return through;
         }
-        let before = self.entries.partition_point(|stored| end.saturating_sub(stored.end) > bytes);
-        Index(self.first_in_memory().0 + before as u64)
+        let least = self.total_through(through).saturating_sub(bytes);
+        let mut before = self.evicted.partition_point(|total| *total < least);
+        if self.start < least {
+            before += 1 + self.entries.partition_point(|stored| stored.end < least);
+        }
+        self.first_counted().previous().plus(before as u64)
+    }
+
+    /// Returns the total bytes through an index that is not behind the last one. An index before the counted
+    /// entries has all of them behind it.
+    fn total_through(&self, index: Index) -> u64 {
+        if let Some(stored) = self.stored(index) {
+            return stored.end;
+        }
+        let offset = index.next().0.saturating_sub(self.first_counted().0);
+        self.evicted.get(offset as usize).copied().unwrap_or(self.start)
+    }
+
+    /// Returns the index of the first entry that is in memory or evicted.
+    fn first_counted(&self) -> Index {
+        Index(self.first_in_memory().0 - self.evicted.len() as u64)
     }
 
     fn end(&self) -> u64 {
@@ -204,14 +227,35 @@ impl Log {
     /// Drops released entries through `through`, the oldest first, while memory holds more than `bound`
     /// bytes.
     pub(crate) fn drop_oldest(&mut self, through: Index, bound: u64) {
-        while let Some(oldest) = self.entries.front()
-            && oldest.entry.id.index <= through.min(self.released)
-            && self.end() - self.start > bound
+        let through = through.min(self.released);
+        while let Some(start) = self.evicted.front()
+            && self.first_counted() <= through
+            && self.end() - start > bound
         {
-            self.start = oldest.end;
-            self.time_before = oldest.entry.time;
-            self.entries.pop_front();
+            self.evicted.pop_front();
         }
+        while self.drop_first(through, bound).is_some() {}
+    }
+
+    /// Does the same as [`Log::drop_oldest`], but keeps the sizes of the entries. So they still count for the
+    /// tail, and for the next snapshot.
+    pub(crate) fn evict(&mut self, through: Index, bound: u64) {
+        while let Some(start) = self.drop_first(through.min(self.released), bound) {
+            self.evicted.push_back(start);
+        }
+        // Recovery may have loaded a long log.
+        if self.entries.capacity() > 8 * self.entries.len().max(FEW_ENTRIES) {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
+    }
+
+    /// Drops the first entry in memory, if it is not behind `through` and memory holds more than `bound`
+    /// bytes. Returns the total before it.
+    fn drop_first(&mut self, through: Index, bound: u64) -> Option<u64> {
+        let is_over = self.end() - self.start > bound;
+        let oldest = self.entries.pop_front_if(|oldest| is_over && oldest.entry.id.index <= through)?;
+        self.time_before = oldest.entry.time;
+        Some(core::mem::replace(&mut self.start, oldest.end))
     }
 
     /// Drops terms and configurations through `through` that no entry in memory needs.
@@ -330,6 +374,28 @@ mod tests {
             [(6, 0, 6), (6, 63, 6), (6, 64, 5), (6, 129, 4), (6, 192, 3), (6, 9_999, 3), (3, 9_999, 3)]
         {
             assert_eq!(log.tail(Index(through), bytes), Index(expected), "{bytes} bytes through {through}");
+        }
+    }
+
+    #[test]
+    fn evicted_entries_count_as_if_memory_held_them() {
+        for (evicted, bound) in [(4, 9_999), (7, 9_999), (7, 256), (5, 128), (4, 64), (7, 0)] {
+            let [mut whole, mut short] = [(); 2].map(|()| log((1, 2), &[1, 1, 1, 1, 1]));
+            short.release(Index(7), u64::MAX);
+            short.evict(Index(evicted), 0);
+            assert_eq!(short.first_in_memory(), Index(evicted + 1));
+            whole.release(Index(7), bound);
+            short.release(Index(7), bound);
+            for index in (0..9).map(Index) {
+                assert_eq!(short.bytes_behind(index), whole.bytes_behind(index), "{evicted} {bound} {index}");
+                for bytes in [0, 63, 64, 129, 192, 9_999] {
+                    assert_eq!(
+                        short.tail(index, bytes),
+                        whole.tail(index, bytes),
+                        "{evicted} {bound} {index}"
+                    );
+                }
+            }
         }
     }
 
