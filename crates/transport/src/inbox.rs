@@ -28,6 +28,8 @@ pub(crate) enum Report {
 pub(crate) enum Notice {
     /// The inbox of this link may hold a report.
     Link(u64),
+    /// Another thread has attempted the writes of these links.
+    Attempted(Vec<u64>),
     /// A connection came in. The permit limits the number of these notices.
     Accepted(Connection, OwnedSemaphorePermit),
 }

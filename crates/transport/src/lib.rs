@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod allowance;
+mod delegated;
 mod error;
 mod inbox;
 mod link;
@@ -23,6 +24,7 @@ mod memory;
 mod transport;
 
 pub use allowance::Allowance;
+pub use delegated::DelegatedWrites;
 pub use error::TransportError;
 pub use links::{LinkEvent, LinkLimits, Links};
 pub use memory::MemoryNetwork;

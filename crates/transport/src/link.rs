@@ -1,13 +1,16 @@
 //! One connection of `Links`, and the tasks that read from it and finish its writes.
 
 use std::mem;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::JoinHandle;
+use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 use crate::inbox::{Inbox, Report};
@@ -29,7 +32,7 @@ pub(crate) struct Link {
     pub(crate) queue: Vec<Bytes>,
     /// Invariant: total length of the frames in `queue`.
     pub(crate) queued: usize,
-    /// Length of the write that a task is finishing.
+    /// Length of the write that has begun and not ended.
     pub(crate) writing: usize,
     /// Share of this link in `Links::waiting`.
     pub(crate) waiting: usize,
@@ -44,6 +47,32 @@ pub(crate) enum Outgoing {
     Idle(Box<dyn FrameSender>),
     /// A task finishes a write that the connection could not take at once, and then returns the sender.
     Sending(oneshot::Receiver<Sent>, Task),
+    /// Another thread begins a write.
+    Delegated(oneshot::Receiver<Attempt>),
+}
+
+/// Frames and the sender that is about to write them.
+pub(crate) struct Write {
+    sender: Box<dyn FrameSender>,
+    frames: Vec<Bytes>,
+}
+
+/// How far a write has come without waiting.
+pub(crate) enum Attempt {
+    Ended(Sent),
+    Blocked(Pin<Box<dyn Future<Output = Sent> + Send>>),
+}
+
+impl Write {
+    /// Writes as much as the connection takes at once.
+    pub(crate) fn attempt(self) -> Attempt {
+        // Under tokio's budget, all but the first 128 writes of a flush would seem blocked, and need a task.
+        let mut sending = Box::pin(unconstrained(send(self.sender, self.frames)));
+        match sending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(sent) => Attempt::Ended(sent),
+            Poll::Pending => Attempt::Blocked(sending),
+        }
+    }
 }
 
 pub(crate) type Sent = Result<(Box<dyn FrameSender>, Vec<Bytes>), TransportError>;
@@ -79,18 +108,37 @@ impl Link {
         }
     }
 
-    /// Writes the queued frames, or leaves the write to a task. With `timed`, that task reports a stall.
-    pub(crate) fn write(&mut self, sender: Box<dyn FrameSender>, timed: bool) -> Result<(), TransportError> {
-        let bytes = mem::take(&mut self.queued);
-        let mut sending = Box::pin(send(sender, mem::take(&mut self.queue)));
-        if let Poll::Ready(sent) = sending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            let (sender, spare) = sent?;
-            self.outgoing = Outgoing::Idle(sender);
-            if spare.capacity() <= SPARE_FRAMES {
-                self.queue = spare;
-            }
-            return Ok(());
+    /// Takes the queued frames for a write.
+    pub(crate) fn begin(&mut self, sender: Box<dyn FrameSender>) -> Write {
+        self.writing = mem::take(&mut self.queued);
+        Write { sender, frames: mem::take(&mut self.queue) }
+    }
+
+    /// Follows up a delegated write, if its thread has attempted it.
+    pub(crate) fn collect_delegated(&mut self, timed: bool) -> Result<(), TransportError> {
+        let Outgoing::Delegated(attempt) = &mut self.outgoing else { return Ok(()) };
+        match attempt.try_recv() {
+            Ok(attempt) => self.follow_up(attempt, timed),
+            Err(TryRecvError::Empty) => Ok(()),
+            Err(TryRecvError::Closed) => Err(TransportError::Lost("a write was dropped".into())),
         }
+    }
+
+    /// Takes the sender back, or leaves the rest of the write to a task. With `timed`, that task reports a
+    /// stall.
+    pub(crate) fn follow_up(&mut self, attempt: Attempt, timed: bool) -> Result<(), TransportError> {
+        let mut sending = match attempt {
+            Attempt::Blocked(sending) => sending,
+            Attempt::Ended(sent) => {
+                let (sender, spare) = sent?;
+                self.outgoing = Outgoing::Idle(sender);
+                self.writing = 0;
+                if self.queue.is_empty() && spare.capacity() <= SPARE_FRAMES {
+                    self.queue = spare;
+                }
+                return Ok(());
+            }
+        };
         let (done, result) = oneshot::channel();
         let inbox = self.inbox.clone();
         let task = Task::spawn(async move {
@@ -106,7 +154,6 @@ impl Link {
             let _ = done.send(sent);
             inbox.post(Report::Sent).await;
         });
-        self.writing = bytes;
         self.outgoing = Outgoing::Sending(result, task);
         Ok(())
     }
@@ -141,17 +188,25 @@ async fn send(mut sender: Box<dyn FrameSender>, mut frames: Vec<Bytes>) -> Sent 
 /// Sends the remaining frames, then keeps reading until the other end has closed too. If a socket is closed
 /// while it holds unread bytes, the system resets the connection, and the last frames may be lost.
 pub(crate) async fn finish(mut link: Link) {
-    let mut sender = match mem::replace(&mut link.outgoing, Outgoing::Dialing) {
-        Outgoing::Dialing => return,
-        Outgoing::Idle(sender) => sender,
-        Outgoing::Sending(result, _task) => match result.await {
-            Ok(Ok((sender, _))) => sender,
-            _ => return,
-        },
-    };
+    let outgoing = mem::replace(&mut link.outgoing, Outgoing::Dialing);
+    let Some(mut sender) = free_sender(outgoing).await else { return };
     if !link.queue.is_empty() && sender.send(&mut link.queue).await.is_err() {
         return;
     }
     drop(sender);
     let _ = (&mut link.task.0).await;
+}
+
+/// Waits for the end of the write that is under way. Returns the sender, unless the connection is lost.
+async fn free_sender(outgoing: Outgoing) -> Option<Box<dyn FrameSender>> {
+    let sent = match outgoing {
+        Outgoing::Dialing => return None,
+        Outgoing::Idle(sender) => return Some(sender),
+        Outgoing::Sending(result, _task) => result.await.ok()?,
+        Outgoing::Delegated(attempt) => match attempt.await.ok()? {
+            Attempt::Ended(sent) => sent,
+            Attempt::Blocked(sending) => sending.await,
+        },
+    };
+    sent.ok().map(|(sender, _)| sender)
 }

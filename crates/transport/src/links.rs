@@ -2,7 +2,7 @@
 //!
 //! One task per connection receives frames and passes them on in batches. Sending needs no task as a rule:
 //! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all
-//! bytes at once gets a task that finishes the write.
+//! bytes at once gets a task that finishes the write. Other threads may take over the writes of a large flush.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::link::{Link, Outgoing, Task, finish, read};
-use crate::{Connection, Listener, Transport, TransportError};
+use crate::{Connection, DelegatedWrites, Listener, Transport, TransportError};
 
 /// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
 const ACCEPTED: usize = 128;
@@ -27,6 +27,12 @@ const ACCEPTED: usize = 128;
 const BURST_FACTOR: usize = 4;
 /// Longest time for which they may do so.
 const BURST_TIME: Duration = Duration::from_secs(5);
+/// Links that a flush writes itself before it delegates, and most links of one [`DelegatedWrites`]. Their
+/// writes take far longer than the wake-up of a thread.
+const LINKS_PER_THREAD: usize = 64;
+/// Longest delegated write. If the threads fall behind, the writes grow. The event loop then does them itself,
+/// and so can't fill the memory with frames.
+const DELEGATED_BYTES: usize = 16 << 10;
 
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
@@ -96,6 +102,7 @@ pub struct Links {
     links: BTreeMap<u64, Link>,
     /// Links with frames that [`Links::flush`] has not written yet.
     unflushed: Vec<u64>,
+    delegate: Option<Box<dyn FnMut(DelegatedWrites) + Send>>,
     listening: Option<Task>,
     certificate_expiry: Option<watch::Receiver<SystemTime>>,
     waiting: Waiting,
@@ -157,6 +164,7 @@ impl Links {
             ordinary: Queue::new(),
             links: BTreeMap::new(),
             unflushed: Vec::new(),
+            delegate: None,
             listening: None,
             certificate_expiry: None,
             waiting: Waiting::default(),
@@ -178,6 +186,14 @@ impl Links {
     /// that exceeds the limit is closed. Preferred links don't count.
     pub fn limit_incomplete(&mut self, bytes: usize) {
         self.allowances.limit = Some(bytes);
+    }
+
+    /// Lets other threads write if one flush has more than 64 links. They also write the frames that were
+    /// flushed meanwhile. `delegate` must not block.
+    ///
+    /// Preferred links and long writes are never delegated. The frames of each link stay in order.
+    pub fn delegate_writes(&mut self, delegate: impl FnMut(DelegatedWrites) + Send + 'static) {
+        self.delegate = Some(Box::new(delegate));
     }
 
     /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's
@@ -282,8 +298,10 @@ impl Links {
             }
             !is_preferred
         });
-        for link in unflushed {
-            self.flush_one(link);
+        let (own, others) = unflushed.split_at(unflushed.len().min(LINKS_PER_THREAD));
+        self.flush_elsewhere(others);
+        for link in own {
+            self.flush_one(*link);
         }
     }
 
@@ -316,7 +334,8 @@ impl Links {
                     return Poll::Ready(event);
                 }
             }
-            Poll::Pending
+            // The result of a delegated write can end a link that is preferred by now.
+            self.try_next_preferred().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
@@ -347,6 +366,8 @@ impl Links {
                         return Some(event);
                     }
                 }
+                // Frames may have waited for these writes.
+                Notice::Attempted(links) => self.flush_elsewhere(&links),
                 Notice::Accepted(connection, _permit) if self.links.len() < self.limits.links => {
                     return Some(LinkEvent::Accepted(connection));
                 }
@@ -383,13 +404,41 @@ impl Links {
         None
     }
 
+    /// Flushes links on other threads, if there are any.
+    fn flush_elsewhere(&mut self, links: &[u64]) {
+        if self.delegate.is_none() {
+            return links.iter().for_each(|link| self.flush_one(*link));
+        }
+        for share in links.chunks(LINKS_PER_THREAD) {
+            let mut writes = DelegatedWrites::new(self.ordinary.notifier.clone());
+            for link in share {
+                self.flush_with(*link, Some(&mut writes));
+            }
+            if let Some(delegate) = self.delegate.as_mut().filter(|_| !writes.is_empty()) {
+                delegate(writes);
+            }
+        }
+    }
+
     fn flush_one(&mut self, link: u64) {
+        self.flush_with(link, None);
+    }
+
+    /// Begins to write the queued frames of a link, unless a write is under way. Then enforces the limits.
+    fn flush_with(&mut self, link: u64, delegated: Option<&mut DelegatedWrites>) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         entry.unflushed = false;
+        if let Err(error) = entry.collect_delegated(self.waiting.limit.is_some()) {
+            return self.lost(link, error);
+        }
         match mem::replace(&mut entry.outgoing, Outgoing::Dialing) {
             Outgoing::Idle(sender) if !entry.queue.is_empty() => {
                 self.counters.sent += entry.queued as u64;
-                if let Err(error) = entry.write(sender, self.waiting.limit.is_some()) {
+                let write = entry.begin(sender);
+                let may_delegate = !entry.preferred && entry.writing <= DELEGATED_BYTES;
+                if let Some(delegated) = delegated.filter(|_| may_delegate) {
+                    entry.outgoing = Outgoing::Delegated(delegated.add(link, write));
+                } else if let Err(error) = entry.follow_up(write.attempt(), self.waiting.limit.is_some()) {
                     return self.lost(link, error);
                 }
             }
@@ -398,7 +447,9 @@ impl Links {
         if entry.queued > self.limits.queued_bytes {
             return self.not_reading(link);
         }
-        self.waiting.set(link, entry, entry.queued + entry.writing);
+        // A delegated write and the frames behind it wait for a thread, and not for the other end.
+        let is_delegated = matches!(entry.outgoing, Outgoing::Delegated(_));
+        self.waiting.set(link, entry, if is_delegated { 0 } else { entry.queued + entry.writing });
         while self.waiting.is_excessive() {
             let Some(&(_, largest)) = self.waiting.links.last() else { return };
             self.not_reading(largest);

@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix_transport::{
-    Connection, FrameSender, LinkEvent, LinkLimits, Links, MemoryNetwork, Transport, TransportError,
+    Connection, DelegatedWrites, FrameSender, LinkEvent, LinkLimits, Links, MemoryNetwork, Transport,
+    TransportError,
 };
 use bytes::Bytes;
 
@@ -313,4 +314,135 @@ async fn a_stalled_write_closes_an_ordinary_link_under_a_budget() {
     assert!(closed(&mut links).is_empty());
     pass(2).await;
     assert_eq!(closed(&mut links), [1]);
+}
+
+/// Links 0 to 199 with their other ends. The first 64 of a flush are written at once, and the test decides
+/// when the others are.
+struct Crowd {
+    links: Links,
+    far: Vec<Connection>,
+    delegated: std::sync::mpsc::Receiver<DelegatedWrites>,
+}
+
+impl Crowd {
+    const LINKS: u64 = 200;
+
+    async fn new() -> Self {
+        let network = MemoryNetwork::new();
+        let mut listener = network.listen("here").await.expect("free");
+        let mut links = Links::new(Arc::new(network.clone()), limits());
+        let (delegate, delegated) = std::sync::mpsc::channel();
+        links.delegate_writes(move |writes| delegate.send(writes).expect("the test has the receiver"));
+        let mut far = Vec::new();
+        for link in 0..Self::LINKS {
+            far.push(network.connect("here").await.expect("it listens"));
+            links.adopt(link, listener.accept().await.expect("connected"));
+        }
+        Crowd { links, far, delegated }
+    }
+
+    fn send_to_all(&mut self, frame: &str) {
+        for link in 0..Self::LINKS {
+            self.links.send(link, frame.to_owned().into());
+        }
+        self.links.flush();
+    }
+
+    /// Runs the delegated writes on another thread. Returns the number of their batches.
+    fn run_delegated(&mut self) -> usize {
+        let all: Vec<_> = self.delegated.try_iter().collect();
+        let count = all.len();
+        std::thread::spawn(|| all.into_iter().for_each(DelegatedWrites::run)).join().expect("no panic");
+        assert!(self.links.try_next().is_none());
+        count
+    }
+}
+
+#[tokio::test]
+async fn frames_behind_a_delegated_write_leave_in_order_without_a_further_flush() {
+    let mut crowd = Crowd::new().await;
+    for text in ["a", "b", "c"] {
+        crowd.send_to_all(text);
+    }
+    assert_eq!([(); 3].map(|()| crowd.run_delegated()), [3, 3, 0]);
+    for far in &mut crowd.far {
+        assert_eq!(receive(far, 3).await, ["a", "b", "c"]);
+    }
+}
+
+#[tokio::test]
+async fn a_preferred_link_is_not_delegated() {
+    let mut crowd = Crowd::new().await;
+    crowd.links.prefer(199);
+    crowd.send_to_all("a");
+    assert_eq!(receive(&mut crowd.far[199], 1).await, ["a"]);
+}
+
+#[tokio::test]
+async fn a_link_that_closes_during_a_delegated_write_delivers_all_its_frames() {
+    let mut crowd = Crowd::new().await;
+    crowd.send_to_all("a");
+    crowd.links.send(100, "b".into());
+    crowd.links.close(100);
+    crowd.run_delegated();
+    assert_eq!(receive(&mut crowd.far[100], 2).await, ["a", "b"]);
+    assert_eq!(crowd.far[100].receiver.receive(&mut Vec::new()).await, Ok(false));
+}
+
+#[tokio::test]
+async fn a_delegated_write_that_blocks_is_finished_by_a_task() {
+    let mut crowd = Crowd::new().await;
+    // More batches than the network takes at once.
+    let frames: Vec<String> = (0..300).map(|number| number.to_string()).collect();
+    for frame in &frames {
+        crowd.send_to_all(frame);
+        crowd.run_delegated();
+    }
+    let Crowd { mut links, mut far, delegated } = crowd;
+    let received = tokio::select! {
+        event = links.next() => panic!("{event:?}"),
+        received = receive(&mut far[100], frames.len()) => received,
+    };
+    assert_eq!(received, frames);
+    assert!(delegated.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn the_links_of_dropped_writes_close() {
+    let mut crowd = Crowd::new().await;
+    crowd.send_to_all("a");
+    drop(crowd.delegated.try_recv());
+    for expected in 64..128 {
+        assert!(matches!(crowd.links.try_next(), Some(LinkEvent::Closed(link, _)) if link == expected));
+    }
+    assert!(crowd.links.try_next().is_none());
+}
+
+#[tokio::test]
+async fn frames_that_wait_for_a_thread_close_no_link_as_not_reading() {
+    let mut crowd = Crowd::new().await;
+    crowd.links.limit_waiting(10);
+    for text in ["a", "b", "c"] {
+        crowd.send_to_all(text);
+    }
+    assert!(crowd.links.try_next().is_none());
+}
+
+#[tokio::test]
+async fn a_long_write_is_not_delegated() {
+    let mut crowd = Crowd::new().await;
+    let long = "a".repeat(20_000);
+    crowd.send_to_all(&long);
+    assert_eq!(receive(&mut crowd.far[199], 1).await, [long]);
+}
+
+#[tokio::test]
+async fn a_link_that_is_preferred_during_a_dropped_write_is_reported_at_once() {
+    let mut crowd = Crowd::new().await;
+    crowd.send_to_all("a");
+    (64..128).for_each(|link| crowd.links.prefer(link));
+    drop(crowd.delegated.try_recv());
+    let next = std::pin::pin!(crowd.links.next());
+    let event = next.poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+    assert!(matches!(event, std::task::Poll::Ready(LinkEvent::Closed(64, _))), "{event:?}");
 }

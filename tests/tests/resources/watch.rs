@@ -32,6 +32,32 @@ async fn each_change_once_and_in_order_through_two_leaders() {
     assert!(matches!(&removed, MapChange::Removed { old, .. } if *old == last), "{removed:?}");
 }
 
+/// More clients than the server's loop writes to itself.
+#[tokio::test]
+async fn each_of_many_watchers_gets_each_change_in_order() {
+    let cluster = Cluster::in_memory(1).await;
+    let mut watchers = Vec::new();
+    for _ in 0..200 {
+        let client = cluster.client().await.unwrap();
+        let watched: DistributedMap<String, u64> = client.map("/watched").await.unwrap();
+        watchers.push((watched.watch().await.unwrap(), watched, client));
+    }
+    let writer = cluster.client().await.unwrap();
+    let written: DistributedMap<String, u64> = writer.map("/watched").await.unwrap();
+    for number in 0..20 {
+        written.put(&number.to_string(), &number).await.unwrap();
+    }
+    for (changes, ..) in &mut watchers {
+        for number in 0..20 {
+            let change = changes.next().await.unwrap();
+            assert!(
+                matches!(&change, MapChange::Added { key, .. } if *key == number.to_string()),
+                "{change:?}"
+            );
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_stream_says_why_it_ends() {
     let cluster = Cluster::in_memory(1).await;

@@ -127,6 +127,10 @@ impl Host for ServerSide {
         self.host.memory_bytes()
     }
 
+    fn cores(&self) -> usize {
+        self.host.cores()
+    }
+
     fn introduction(&self) -> atomix_host::Introduction {
         self.host.introduction()
     }

@@ -1,0 +1,62 @@
+//! Writes to many connections, which another thread carries out.
+
+use std::{fmt, mem};
+
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::inbox::Notice;
+use crate::link::{Attempt, Write};
+
+/// Writes that [`Links::delegate_writes`](crate::Links::delegate_writes) hands out. Call [`DelegatedWrites::run`]
+/// on any thread. If this value is dropped instead, the links close.
+#[must_use]
+pub struct DelegatedWrites {
+    links: Vec<u64>,
+    writes: Vec<(Write, oneshot::Sender<Attempt>)>,
+    runtime: Handle,
+    notifier: mpsc::UnboundedSender<Notice>,
+}
+
+impl DelegatedWrites {
+    pub(crate) fn new(notifier: mpsc::UnboundedSender<Notice>) -> Self {
+        DelegatedWrites { links: Vec::new(), writes: Vec::new(), runtime: Handle::current(), notifier }
+    }
+
+    pub(crate) fn add(&mut self, link: u64, write: Write) -> oneshot::Receiver<Attempt> {
+        let (sender, attempt) = oneshot::channel();
+        self.links.push(link);
+        self.writes.push((write, sender));
+        attempt
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.links.is_empty()
+    }
+
+    /// Writes to each connection as much as it takes at once. Never waits for a slow one: a task finishes
+    /// that write.
+    pub fn run(mut self) {
+        // A transport may use timers and tasks.
+        let _entered = self.runtime.enter();
+        for (write, result) in self.writes.drain(..) {
+            let _ = result.send(write.attempt());
+        }
+    }
+}
+
+impl Drop for DelegatedWrites {
+    fn drop(&mut self) {
+        // The notice comes last, so that the event loop finds each write attempted or dropped.
+        self.writes.clear();
+        if !self.is_empty() {
+            let _ = self.notifier.send(Notice::Attempted(mem::take(&mut self.links)));
+        }
+    }
+}
+
+impl fmt::Debug for DelegatedWrites {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DelegatedWrites").field("links", &self.links.len()).finish_non_exhaustive()
+    }
+}
