@@ -25,7 +25,8 @@ const VERIFIED: usize = 256 << 10;
 /// which commits wait.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// Length of a snapshot's data, and the CRC of each piece.
+/// Length of a snapshot's data, and its CRC through the end of each piece. So one pass over the data serves
+/// the pieces and the whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pieces {
     pub(crate) size: u64,
@@ -39,7 +40,7 @@ impl Pieces {
             let filled = (self.size % PIECE as u64) as usize;
             let (now, later) = data.split_at(data.len().min(PIECE - filled));
             if filled == 0 {
-                self.crcs.push(0);
+                self.crcs.push(self.crc());
             }
             if let Some(crc) = self.crcs.last_mut() {
                 *crc = crc32c::crc32c_append(*crc, now);
@@ -49,11 +50,20 @@ impl Pieces {
         }
     }
 
+    /// Returns the CRC of all data.
+    fn crc(&self) -> u32 {
+        self.crcs.last().copied().unwrap_or(0)
+    }
+
     /// Whether `data` matches the CRCs of its pieces. It must start at a piece, at `offset`.
     pub(crate) fn hold(&self, offset: u64, data: &[u8]) -> bool {
         let first = usize::try_from(offset / PIECE as u64).unwrap_or(usize::MAX);
         let mut wanted = self.crcs.get(first..).unwrap_or_default().iter();
-        data.chunks(PIECE).all(|piece| wanted.next() == Some(&crc32c::crc32c(piece)))
+        let mut crc = first.checked_sub(1).and_then(|before| self.crcs.get(before)).copied().unwrap_or(0);
+        data.chunks(PIECE).all(|piece| {
+            crc = crc32c::crc32c_append(crc, piece);
+            wanted.next() == Some(&crc)
+        })
     }
 }
 
@@ -232,7 +242,6 @@ pub(crate) fn verify(
     if meta.last != last || meta.size != size {
         return Ok(Decoded::Invalid);
     }
-    let mut crc = 0;
     let mut pieces = Pieces::default();
     let mut data = vec![0; VERIFIED];
     while pieces.size < size {
@@ -240,10 +249,9 @@ pub(crate) fn verify(
         if read(data_at(pieces.size), &mut data[..wanted])? < wanted {
             return Ok(Decoded::Invalid);
         }
-        crc = crc32c::crc32c_append(crc, &data[..wanted]);
         pieces.take(&data[..wanted]);
     }
-    Ok(if crc == meta.checksum { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
+    Ok(if pieces.crc() == meta.checksum { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
 }
 
 fn encode_header(meta: &SnapshotMeta, encoded_meta: &[u8]) -> [u8; HEADER] {
@@ -268,14 +276,13 @@ pub(crate) struct FileSnapshotWriter {
     list: Arc<Mutex<SnapshotList>>,
     begun: Option<EntryId>,
     pieces: Pieces,
-    crc: u32,
     /// Bytes written since the last sync.
     unsynced: u64,
 }
 
 impl FileSnapshotWriter {
     pub(crate) fn new(disk: Box<dyn Disk>, list: Arc<Mutex<SnapshotList>>) -> Self {
-        FileSnapshotWriter { disk, list, begun: None, pieces: Pieces::default(), crc: 0, unsynced: 0 }
+        FileSnapshotWriter { disk, list, begun: None, pieces: Pieces::default(), unsynced: 0 }
     }
 
     fn seal(&mut self, meta: &SnapshotMeta) -> io::Result<()> {
@@ -307,7 +314,6 @@ impl SnapshotWriter for FileSnapshotWriter {
         list.finished = None;
         self.begun = None;
         self.pieces = Pieces::default();
-        self.crc = 0;
         self.unsynced = 0;
         let created = self.disk.allocate(names::UNPUBLISHED, HEADER as u64);
         note(&mut *self.disk, created, "create")?;
@@ -324,7 +330,6 @@ impl SnapshotWriter for FileSnapshotWriter {
         let written = self.disk.write_at(names::UNPUBLISHED, data_at(self.pieces.size), &[data]);
         note(&mut *self.disk, written, "write")?;
         self.pieces.take(data);
-        self.crc = crc32c::crc32c_append(self.crc, data);
         self.unsynced += data.len() as u64;
         if self.unsynced >= SYNC_BYTES {
             let synced = self.disk.sync(names::UNPUBLISHED);
@@ -337,7 +342,7 @@ impl SnapshotWriter for FileSnapshotWriter {
 
     fn finish(&mut self, meta: &SnapshotMeta) -> Result<(), StorageError> {
         let begun = self.begun.take();
-        let verifies = (self.pieces.size, self.crc) == (meta.size, meta.checksum);
+        let verifies = (self.pieces.size, self.pieces.crc()) == (meta.size, meta.checksum);
         if begun != Some(meta.last) || !verifies {
             return Err(StorageError::BadSnapshot(format!(
                 "the bytes written do not match the description of {}",
@@ -356,6 +361,6 @@ impl SnapshotWriter for FileSnapshotWriter {
     }
 
     fn written(&self) -> (u64, u32) {
-        (self.pieces.size, self.crc)
+        (self.pieces.size, self.pieces.crc())
     }
 }

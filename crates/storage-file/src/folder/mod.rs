@@ -1,5 +1,6 @@
 //! A real directory as a [`Disk`].
 
+mod freeing;
 mod opening;
 mod unfinished;
 
@@ -17,6 +18,7 @@ use atomix_storage::StorageError;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use self::freeing::Freeing;
 use self::opening::{create, locked, refuse_nested_restore, restrict_to_owner, unusable};
 pub use self::unfinished::UnfinishedDirectory;
 use crate::disk::failed;
@@ -45,6 +47,7 @@ pub struct FolderDisk {
     prepared: Option<Prepared>,
     /// Error of an earlier file in the background that was never requested. The next request returns it.
     failed: Option<io::Error>,
+    freeing: Freeing,
     may_be_a_copy: bool,
     /// Last time at which the directory was found at its path.
     last_check: Option<Instant>,
@@ -173,6 +176,7 @@ impl FolderDisk {
             folder,
             prepared: None,
             failed: None,
+            freeing: Freeing::default(),
             may_be_a_copy,
             last_check: None,
             hides_marker: false,
@@ -464,7 +468,8 @@ impl Disk for FolderDisk {
         self.folder.writable()?;
         self.folder.open.lock().remove(name);
         self.folder.expected.lock().remove(name);
-        std::fs::remove_file(self.folder.path.join(name))
+        let free_bytes = self.free_and_total_bytes().map_or(0, |(free, _)| free);
+        self.freeing.remove(&self.folder.path.join(name), free_bytes)
     }
 
     fn fork(&self) -> io::Result<Box<dyn Disk>> {
