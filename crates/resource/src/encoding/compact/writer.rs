@@ -37,6 +37,10 @@ impl Flavor for Buffer {
             self.refused.get_or_insert(length);
             return Err(Error::SerializeBufferFull);
         }
+        if length > self.bytes.capacity() {
+            // Short fields usually follow a long one. Without room for them, the buffer would double again.
+            self.bytes.reserve(bytes.len() + 32);
+        }
         self.bytes.extend_from_slice(bytes);
         Ok(())
     }
