@@ -16,13 +16,6 @@ use super::link::{Link, LinkStage};
 use super::{Core, Input, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
 use crate::client::session::SessionEnd;
 
-/// Lower bound of the time that a server may leave a request without response.
-const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Upper bound of that time, until links have failed to respond.
-const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually
-/// replaced a frozen leader.
-const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
 /// Pause before the read link is dialled again. It doubles up to the longest pause.
 const READER_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_READER_PAUSE: Duration = Duration::from_millis(3_200);
@@ -35,18 +28,6 @@ pub(super) enum LinkRole {
 }
 
 impl Core {
-    /// Returns how long a server may leave requests without any frame. It is a quarter of the session
-    /// timeout, within bounds, so that the client leaves a hanging leader in time to find the next one. It
-    /// doubles if other links did not respond either, because a new connection does not make a slow cluster
-    /// faster.
-    pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
-        let usual = (self.timeout / 4).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
-        match (self.unresponsive_links, self.round_trip) {
-            (0, Some(round_trip)) if role == LinkRole::Main => usual.min(NEAR_TIMEOUT + round_trip * 4),
-            (links, _) => usual * (1 << links.min(3)),
-        }
-    }
-
     /// Returns whether the main link and the read link are in use.
     pub(super) fn bound(&self) -> (bool, bool) {
         let is_bound = |link: &Option<Link>| link.as_ref().is_some_and(Link::is_bound);
@@ -67,41 +48,23 @@ impl Core {
             self.dial_at = None;
             if let Some(server) = self.router.pick() {
                 let time_limit = self.router.attempt_timeout().min(self.options.connect_timeout);
-                self.link = Some(self.dial(server, now + time_limit));
+                self.link = Some(self.dial(server, now, time_limit));
             }
         }
         if self.wants_reader() && self.reader_at.is_some_and(|at| at <= now) {
             self.reader_at = None;
             if let Some(server) = self.options.read_from.clone() {
-                self.reader = Some(self.dial(server, now + self.options.connect_timeout));
+                self.reader = Some(self.dial(server, now, self.options.connect_timeout));
             }
         }
         self.advance_scout(now);
     }
 
-    pub(super) fn dial(&mut self, server: Address, give_up: LocalTime) -> Link {
+    pub(super) fn dial(&mut self, server: Address, now: LocalTime, time_limit: Duration) -> Link {
         self.last_link += 1;
         let id = LinkId(self.last_link);
         self.outputs.push(Output::Dial(id, server.clone()));
-        Link::new(id, server, give_up)
-    }
-
-    /// Closes links that have exceeded their time limit.
-    pub(super) fn give_up_links(&mut self, now: LocalTime) {
-        let main = self.response_timeout(LinkRole::Main);
-        let reader = self.response_timeout(LinkRole::Reader);
-        let late =
-            |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
-        if let Some(link) = self.link.as_ref().filter(|link| late(link, main)) {
-            if link.is_bound() {
-                self.unresponsive_links = self.unresponsive_links.saturating_add(1);
-            }
-            self.router.avoid(link.to.clone());
-            self.leave(now, LinkRole::Main);
-        }
-        if self.reader.as_ref().is_some_and(|link| late(link, reader)) {
-            self.leave(now, LinkRole::Reader);
-        }
+        Link::new(id, server, now, time_limit)
     }
 
     pub(super) fn on_dialed(&mut self, now: LocalTime, link: LinkId) {
@@ -118,6 +81,7 @@ impl Core {
         let give_up = self.handshake_deadline(now, role);
         let Some(link) = self.link_mut(role) else { return };
         link.stage = LinkStage::Handshake;
+        link.greeted = now;
         link.give_up = give_up;
         let id = link.id;
         let server = link.to.clone();
@@ -133,6 +97,9 @@ impl Core {
     pub(super) fn on_closed(&mut self, now: LocalTime, link: LinkId) {
         match self.role_of(link) {
             Some(LinkRole::Main) => {
+                if let Some(leader) = self.link.as_ref().filter(|link| link.confirmed && link.relays == 0) {
+                    self.router.begin_elsewhere(&leader.to);
+                }
                 let next = self.router.failed(now);
                 self.count_closing();
                 self.count_closing_of_queries(link, self.closings.limit());
@@ -152,6 +119,9 @@ impl Core {
         };
         if let Some(missing) = MissingRight::decode(bytes) {
             return self.on_missing_right(role, missing);
+        }
+        if role == LinkRole::Main {
+            self.note_wait(now);
         }
         let stage = self.link_mut(role).map(|link| link.stage);
         match (stage, Frame::decode(bytes)) {
@@ -417,7 +387,7 @@ impl Core {
             self.queries.link_lost(now, link.id);
             self.note_end(now, &link);
         }
-        self.round_trip = None;
+        self.confirmation_time = None;
         self.contacts.pause();
         self.events.pause();
         self.resend = Resend::default();
@@ -452,14 +422,6 @@ impl Core {
     fn awaits_leader(&self) -> bool {
         let awaits_end = self.closing.as_ref().is_some_and(|closing| closing.asked);
         self.window.awaits_answer() || self.contacts.awaits_confirmation() || self.status_wanted || awaits_end
-    }
-
-    fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {
-        let time_limit = match role {
-            LinkRole::Main => self.router.attempt_timeout().min(self.options.handshake_timeout),
-            LinkRole::Reader => self.options.handshake_timeout,
-        };
-        now + time_limit
     }
 
     fn role_of(&self, link: LinkId) -> Option<LinkRole> {

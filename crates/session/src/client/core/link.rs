@@ -38,6 +38,14 @@ pub(super) struct Link {
     pub(super) relays: u8,
     /// The leader's address, as the last of these relays has named it.
     pub(super) leader: Option<Address>,
+    /// When the client dialled the link.
+    pub(super) dialed: LocalTime,
+    /// When the client last sent its handshake.
+    pub(super) greeted: LocalTime,
+    /// Time that the answer to that handshake took.
+    pub(super) round_trip: Duration,
+    /// Whether a time limit was extended, because the client noticed it late.
+    pub(super) is_extended: bool,
     /// Time limit of the current stage, until the link is in use.
     pub(super) give_up: LocalTime,
     /// Since when a request has had no response of any kind.
@@ -51,8 +59,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(id: LinkId, to: Address, give_up: LocalTime) -> Self {
-        Link { id, to, give_up, ..Link::default() }
+    pub(super) fn new(id: LinkId, to: Address, dialed: LocalTime, time_limit: Duration) -> Self {
+        Link { id, to, dialed, give_up: dialed + time_limit, ..Link::default() }
     }
 
     pub(super) fn is_bound(&self) -> bool {

@@ -23,6 +23,7 @@ mod responses;
 mod router;
 #[cfg(test)]
 mod tests;
+mod time_limits;
 mod window;
 
 use std::time::Duration;
@@ -69,7 +70,7 @@ pub struct Core {
     /// Main links given up because their server did not respond, since a leader last confirmed a keep-alive.
     unresponsive_links: u32,
     /// Time that the last confirmed keep-alive took on the main link.
-    round_trip: Option<Duration>,
+    confirmation_time: Option<Duration>,
     /// The session, once it is open.
     session: Option<SessionId>,
     /// Whether a request to open the session was sent. The session may then exist although no answer has
@@ -152,7 +153,7 @@ impl Core {
             scouts: Scouts::default(),
             last_link: 0,
             unresponsive_links: 0,
-            round_trip: None,
+            confirmation_time: None,
             session: None,
             open_sent: false,
             timeout: options.session_timeout,

@@ -143,7 +143,7 @@ impl Core {
             self.scouts.next_at = now + RELAYED_PAUSE;
             return;
         };
-        let scout = self.dial(server, now + time_limit);
+        let scout = self.dial(server, now, time_limit);
         self.scouts.last = Some(scout.id);
         self.scouts.link = Some(scout);
     }
@@ -156,6 +156,7 @@ impl Core {
         match input {
             Input::Dialed(_) => {
                 scout.stage = LinkStage::Handshake;
+                scout.greeted = now;
                 self.send(id, &handshake::hello(expected, self.options.attempt));
                 self.scouts.link = Some(scout);
             }
@@ -187,6 +188,7 @@ impl Core {
         self.scouts.last = None;
         // The leader is the same, so the session is not suspended while it moves.
         scout.confirmed = is_shortcut;
+        scout.round_trip = now.since(scout.greeted);
         self.link = Some(scout);
         self.on_handshake(now, LinkRole::Main, frame);
     }

@@ -236,7 +236,7 @@ impl Core {
     /// Extends the session's validity, and notes that the server at the main link is the leader.
     fn on_confirmed(&mut self, now: LocalTime, contact: u64) {
         if let Some(sent) = self.contacts.sent_at(contact) {
-            self.round_trip = Some(now.since(sent));
+            self.confirmation_time = Some(now.since(sent));
         }
         if self.contacts.confirm(contact, self.timeout) {
             self.unresponsive_links = 0;

@@ -22,6 +22,11 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 /// Initial time limit of an attempt. A frozen process still accepts connections, so only a time limit detects
 /// it.
 const ATTEMPT: Duration = Duration::from_millis(250);
+/// An attempt may take this many times as long as the slowest one before it, up to [`LONGEST_PATIENCE`]. After
+/// a change of leader, all clients connect at once. If they gave up, each would queue again, and cost its
+/// server another connection.
+const PATIENCE_FACTOR: u32 = 4;
+const LONGEST_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Tries the known servers in turn, but first those that a server has named as leader. Pauses grow until a
 /// leader confirms a keep-alive.
@@ -46,6 +51,8 @@ pub(super) struct Router {
     avoided: Option<(Address, usize)>,
     /// Attempts since a leader last confirmed a keep-alive.
     failures: u32,
+    /// Longest time for which one of them has waited for a server that had accepted the connection.
+    slowest: Duration,
     /// Servers that have reported another cluster since then.
     foreign: BTreeSet<Address>,
     /// Cluster of the last server that has accepted the client.
@@ -71,6 +78,7 @@ impl Router {
             free_hint: true,
             avoided: None,
             failures: 0,
+            slowest: Duration::ZERO,
             foreign: BTreeSet::new(),
             cluster: None,
             reach: Reach::default(),
@@ -196,10 +204,22 @@ impl Router {
         self.avoided = Some((server, self.in_turn()));
     }
 
+    /// Begins the search at any other server, because the link to the leader has closed. That server has most
+    /// likely ended.
+    pub(super) fn begin_elsewhere(&mut self, leader: &Address) {
+        let others = self.reported.saturating_sub(1) as u64;
+        if let Some(place) = self.reported().iter().position(|server| server == leader)
+            && let Some(step) = self.random.next_u64().checked_rem(others)
+        {
+            self.turn = (place + 1 + step as usize) % self.reported;
+        }
+    }
+
     /// Resets the search after a leader has confirmed a keep-alive, and so has shown that a quorum follows
     /// it.
     pub(super) fn found(&mut self) {
         self.failures = 0;
+        self.slowest = Duration::ZERO;
         self.free_hint = true;
         self.foreign.clear();
     }
@@ -237,10 +257,20 @@ impl Router {
         foreign * 2 > current.len()
     }
 
+    /// Notes how long an attempt has waited for a server that may be busy.
+    pub(super) fn waited(&mut self, time: Duration) {
+        self.slowest = self.slowest.max(time);
+    }
+
+    /// Returns the time that a server may take because earlier attempts were slow.
+    pub(super) fn patience(&self) -> Duration {
+        self.slowest.saturating_mul(PATIENCE_FACTOR).min(LONGEST_PATIENCE)
+    }
+
     /// Returns the time limit of an attempt. It grows each time all servers have been tried.
     pub(super) fn attempt_timeout(&self) -> Duration {
         let rounds = self.failures / u32::try_from(self.in_turn().max(1)).unwrap_or(u32::MAX);
-        ATTEMPT.saturating_mul(1 << rounds.min(6))
+        ATTEMPT.saturating_mul(1 << rounds.min(6)).max(self.patience())
     }
 
     fn pause(&mut self) -> Duration {
@@ -319,6 +349,18 @@ mod tests {
         let mut alone = Router::new(vec!["a".into()], 1);
         alone.avoid("a".into());
         assert_eq!(alone.pick(), Some("a".into()));
+    }
+
+    #[test]
+    fn the_search_begins_at_any_server_but_the_lost_leader() {
+        let mut router = router();
+        router.learn(Servers { configuration: Index(1), addresses: router.servers().to_vec() });
+        let mut first = BTreeSet::new();
+        for _ in 0..50 {
+            router.begin_elsewhere(&"b".into());
+            first.extend(router.pick());
+        }
+        assert_eq!(first, ["a", "c"].map(Address::from).into());
     }
 
     #[test]

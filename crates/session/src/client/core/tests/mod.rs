@@ -1,6 +1,7 @@
 //! Tests the core with crafted frames, also in orders in which no correct server sends them.
 
 mod admission;
+mod time_limits;
 
 use atomix_protocol::client::{
     AnswerHeader, Attach, Attached, ClientResponse, EndReason, EventHeader, NotLogged, Opened, ReplyHeader,
@@ -75,6 +76,11 @@ impl Rig {
     }
 
     fn greet(&mut self, link: LinkId) {
+        self.greet_after(link, Duration::ZERO);
+    }
+
+    /// Accepts the connection at once, and answers the handshake after a time.
+    fn greet_after(&mut self, link: LinkId, time: Duration) {
         let hello = Hello {
             role: Role::Server,
             server: Some(ServerId(1)),
@@ -82,6 +88,7 @@ impl Rig {
             ..Hello::of_client(Some(ClusterId(1)), BootNonce(1))
         };
         self.core.step(self.now, Input::Dialed(link));
+        self.now = self.now + time;
         self.core.step(self.now, Input::Frame(link, Frame::Hello(hello).encode(GroupId::DEFAULT)));
     }
 
@@ -636,21 +643,5 @@ fn s7_in_an_outage_of_an_hour_the_client_dials_within_each_session_timeout() {
         }
         rig.pass();
         assert!(rig.now <= last + Duration::from_millis(TIMEOUT_MS), "no attempt since {last:?}");
-    }
-}
-
-#[test]
-fn a_client_leaves_a_silent_leader_sooner_if_it_is_near() {
-    for (round_trip, expected_ms) in [(1, 364), (20, 440), (200, 500)] {
-        let mut rig = Rig::connected();
-        rig.core.keep_alive(rig.now);
-        rig.now = rig.now + Duration::from_millis(round_trip);
-        rig.respond(MAIN, ClientResponse::Confirmed { contact: 2 });
-        let sent = rig.now;
-        rig.submit(1);
-        while !rig.drain().iter().any(|output| matches!(output, Output::Close(MAIN))) {
-            rig.pass();
-        }
-        assert_eq!(rig.now.since(sent), Duration::from_millis(expected_ms));
     }
 }

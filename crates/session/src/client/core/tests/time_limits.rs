@@ -1,0 +1,89 @@
+//! Tests how long the core waits for frozen servers, and for busy ones.
+
+use super::*;
+
+const fn millis(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+impl Rig {
+    /// Passes time until the client closes a link. Returns that time in milliseconds.
+    fn wait_for_close(&mut self, link: LinkId) -> u128 {
+        let begun = self.now;
+        while !self.drain().iter().any(|output| matches!(output, Output::Close(closed) if *closed == link)) {
+            self.pass();
+        }
+        self.now.since(begun).as_millis()
+    }
+
+    fn wait_for_dial(&mut self) -> LinkId {
+        loop {
+            if let Some(Output::Dial(link, _)) =
+                self.drain().into_iter().find(|o| matches!(o, Output::Dial(..)))
+            {
+                return link;
+            }
+            self.pass();
+        }
+    }
+
+    /// Creates a session that has lost its leader, and has dialled the first of three servers.
+    fn searching() -> (Self, LinkId) {
+        let mut rig = Rig::connected();
+        let addresses = ["leader", "b", "c"].map(Address::from).to_vec();
+        let servers = atomix_protocol::client::Servers { configuration: Index(1), addresses };
+        rig.respond(MAIN, ClientResponse::Servers(servers));
+        rig.core.step(rig.now, Input::Closed(MAIN));
+        let link = rig.wait_for_dial();
+        (rig, link)
+    }
+}
+
+#[test]
+fn a_client_leaves_a_silent_leader_sooner_if_it_is_near_and_later_if_it_was_slow() {
+    // Times of the handshake and of a keep-alive, which waits for the next heartbeat.
+    for (handshake, keep_alive, expected) in [(1, 45, 364), (20, 20, 440), (200, 200, 500), (1, 350, 700)] {
+        let mut rig = Rig::new(None);
+        rig.greet_after(MAIN, millis(handshake));
+        let opened = Opened { attempt: 4, session: SESSION, timeout_ms: TIMEOUT_MS };
+        rig.respond(MAIN, ClientResponse::Opened(opened));
+        rig.now = rig.now + millis(keep_alive);
+        rig.respond(MAIN, ClientResponse::Confirmed { contact: 1 });
+        rig.submit(1);
+        assert_eq!(rig.wait_for_close(MAIN), expected);
+    }
+}
+
+#[test]
+fn a_slow_handshake_gives_the_server_more_time_to_attach_the_session() {
+    for (handshake, expected) in [(1, 250), (200, 800)] {
+        let (mut rig, link) = Rig::searching();
+        rig.greet_after(link, millis(handshake));
+        assert_eq!(rig.wait_for_close(link), expected);
+    }
+}
+
+#[test]
+fn only_a_silent_server_that_has_accepted_the_connection_lengthens_the_next_attempt() {
+    for (accepts, expected) in [(false, 250), (true, 1_000)] {
+        let (mut rig, first) = Rig::searching();
+        if accepts {
+            rig.core.step(rig.now, Input::Dialed(first));
+        }
+        assert_eq!(rig.wait_for_close(first), 250);
+        // The second failure of a search is followed by a pause.
+        let second = rig.wait_for_dial();
+        assert_eq!(rig.wait_for_close(second), expected);
+    }
+}
+
+#[test]
+fn a_client_that_is_late_itself_extends_an_attempt_once() {
+    let (mut rig, link) = Rig::searching();
+    let mut closes_after = |time| {
+        rig.now = rig.now + millis(time);
+        rig.core.step(rig.now, Input::Tick);
+        rig.drain().iter().any(|output| matches!(output, Output::Close(closed) if *closed == link))
+    };
+    assert_eq!([400, 1_500, 400].map(&mut closes_after), [false, false, true]);
+}

@@ -1,0 +1,85 @@
+//! How long a client waits for a server. It must leave a frozen one soon, and must stay with a busy one.
+
+use std::time::Duration;
+
+use atomix_protocol::LocalTime;
+
+use super::Core;
+use super::connection::LinkRole;
+use super::link::{Link, LinkStage};
+
+/// Lower bound of the time that a server may leave a request without response.
+const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Upper bound of that time, until links have failed to respond.
+const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually
+/// replaced a frozen leader.
+const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
+/// A client that notices a time limit so much later is busy itself. It may not have read the answer yet.
+const OWN_DELAY: Duration = Duration::from_millis(50);
+
+impl Core {
+    /// Returns how long a server may leave a request without any response. This is a quarter of the session
+    /// timeout, within bounds, so that the client leaves a hanging leader in time to find the next one. It
+    /// doubles if other links did not respond either, because a new connection does not make a slow cluster
+    /// faster. For the same reason, it grows after slow answers.
+    pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
+        let usual = (self.timeout / 4).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
+        let Some(link) = self.link.as_ref().filter(|_| role == LinkRole::Main) else {
+            return usual * (1 << self.unresponsive_links.min(3));
+        };
+        let limit = match (self.unresponsive_links, self.confirmation_time) {
+            // A keep-alive also waits for the next heartbeat, so the handshake shows the distance better.
+            (0, Some(time)) => usual.min(NEAR_TIMEOUT + time.min(link.round_trip) * 4),
+            (links, _) => usual * (1 << links.min(3)),
+        };
+        let slow = self.confirmation_time.map_or(self.router.patience(), |time| time * 2);
+        limit.max(slow.min(self.timeout / 2))
+    }
+
+    pub(super) fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {
+        let time_limit = match role {
+            LinkRole::Main => self.router.attempt_timeout().min(self.options.handshake_timeout),
+            LinkRole::Reader => self.options.handshake_timeout,
+        };
+        now + time_limit
+    }
+
+    /// Notes how long the main link has waited for a frame before it is in use.
+    pub(super) fn note_wait(&mut self, now: LocalTime) {
+        let Some(link) = self.link.as_mut().filter(|link| !link.is_bound()) else { return };
+        if link.stage == LinkStage::Handshake {
+            link.round_trip = now.since(link.greeted);
+        }
+        self.router.waited(now.since(link.dialed));
+    }
+
+    /// Closes links that have exceeded their time limit.
+    pub(super) fn give_up_links(&mut self, now: LocalTime) {
+        let late =
+            |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
+        if self.link.as_ref().is_some_and(|link| late(link, self.response_timeout(LinkRole::Main))) {
+            self.give_up_main_link(now);
+        }
+        if self.reader.as_ref().is_some_and(|link| late(link, self.response_timeout(LinkRole::Reader))) {
+            self.leave(now, LinkRole::Reader);
+        }
+    }
+
+    fn give_up_main_link(&mut self, now: LocalTime) {
+        let Some(link) = &mut self.link else { return };
+        if link.is_bound() {
+            self.unresponsive_links = self.unresponsive_links.saturating_add(1);
+        } else if now.since(link.give_up) > OWN_DELAY && !link.is_extended {
+            self.router.waited(now.since(link.dialed));
+            link.give_up = now + self.router.patience().min(self.options.handshake_timeout);
+            link.is_extended = true;
+            return;
+        } else if link.stage != LinkStage::Dialing {
+            // A machine that is gone accepts no connection, and says nothing about the load of the others.
+            self.router.waited(now.since(link.dialed));
+        }
+        self.router.avoid(link.to.clone());
+        self.leave(now, LinkRole::Main);
+    }
+}
