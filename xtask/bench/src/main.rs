@@ -51,6 +51,9 @@ enum Command {
     /// One member of the floor
     #[command(hide = true)]
     Floor(peers::floor::Options),
+    /// The time of a sync
+    #[command(hide = true)]
+    Syncs { file: PathBuf },
     /// One recovery of a log
     #[command(hide = true)]
     Recover {
@@ -89,6 +92,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Floor(options) => peers::floor::run(&options)?,
+        Command::Syncs { file } => peers::slow::disk::probe(&file)?,
         Command::Recover { data, keep } => return standalone::recovery::child(&data, keep),
     }
     Ok(End::Passed)

@@ -85,7 +85,11 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("sim", Only("atomix storage-file transport"), Any),
     ("xtask", Only(XTASK), Any),
     ("harness", Only("atomix cli"), Any),
-    ("bench", Only("atomix cli harness protocol raft storage storage-file transport transport-tcp"), Any),
+    (
+        "bench",
+        Only("atomix cli client harness protocol raft storage storage-file transport transport-tcp"),
+        Any,
+    ),
     (
         "fuzz-targets",
         Only("atomix collections coordination messaging protocol session testkit variables"),

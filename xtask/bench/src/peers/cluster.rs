@@ -12,7 +12,9 @@ use harness::task::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::peers::system::{Kind, Ports, System, address};
+use crate::peers::slow::disk;
+use crate::peers::slow::network::Network;
+use crate::peers::system::{Kind, Ports, Seat, System, address};
 
 /// Ports below the ephemeral range, so that no outgoing connection takes one before its member listens.
 const PORTS: Range<u16> = 12_000..32_000;
@@ -23,6 +25,8 @@ pub(crate) struct Cluster<'a> {
     system: &'a System,
     ports: Vec<Ports>,
     children: Vec<Child>,
+    /// The proxies of a slow cluster.
+    network: Option<Network>,
     folder: TempDir,
     /// Time just before the first member was started.
     pub(crate) started: Instant,
@@ -31,6 +35,20 @@ pub(crate) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Starts fresh members with their files below `data`. Does not wait for them.
     pub(crate) fn start(system: &'a System, members: usize, data: &Path) -> Result<Self> {
+        Self::start_on(None, system, members, data)
+    }
+
+    /// As [`Cluster::start`], with delay on all connections and with slow syncs.
+    pub(crate) fn start_slow(system: &'a System, members: usize, data: &Path) -> Result<Self> {
+        Self::start_on(Some(Network::new()?), system, members, data)
+    }
+
+    fn start_on(
+        mut network: Option<Network>,
+        system: &'a System,
+        members: usize,
+        data: &Path,
+    ) -> Result<Self> {
         let folder = TempDir::with_prefix_in("peer-bench-", data)?;
         if rustix::fs::statfs(data)?.f_type == TMPFS {
             let advice = "pass --data with a folder on a disk";
@@ -38,11 +56,14 @@ impl<'a> Cluster<'a> {
         }
         // These members must not wait for the removal of the previous cluster's files.
         File::open(folder.path())?.sync_all()?;
-        let ports = |_| {
-            Ok(Ports { client: free_port()?, peer: free_port()?, election: free_port()?, http: free_port()? })
-        };
-        let ports = (0..members).map(ports).collect::<Result<_>>()?;
-        let mut cluster = Cluster { system, ports, children: Vec::new(), folder, started: Instant::now() };
+        let ports: Vec<Ports> = (0..members).map(|_| free_ports()).collect::<Result<_>>()?;
+        if let Some(network) = &mut network {
+            for port in (0..).zip(&ports).flat_map(|(member, own)| system.open_ports(member, own)) {
+                network.forward(port)?;
+            }
+        }
+        let mut cluster =
+            Cluster { system, ports, children: Vec::new(), network, folder, started: Instant::now() };
         cluster.restart()?;
         Ok(cluster)
     }
@@ -51,15 +72,41 @@ impl<'a> Cluster<'a> {
     pub(crate) fn restart(&mut self) -> Result<()> {
         self.kill();
         self.started = Instant::now();
-        for member in 0..self.ports.len() {
-            let folder = self.folder_of(member);
-            fs::create_dir_all(&folder)?;
-            let output = File::create(folder.join("output"))?;
-            let mut command = self.system.command(member, &self.ports, &folder)?;
-            self.children
-                .push(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
+        (0..self.ports.len()).try_for_each(|member| self.spawn(member, false))
+    }
+
+    /// Starts a learner, and returns its address for clients. First, `announce` gets its address for members.
+    pub(crate) async fn add(&mut self, announce: impl AsyncFnOnce(&str) -> Result<()>) -> Result<String> {
+        assert!(!self.is_slow(), "a new member gets no proxies");
+        let ports = free_ports()?;
+        announce(&address(ports.peer)).await?;
+        let client = address(ports.client);
+        self.ports.push(ports);
+        self.spawn(self.children.len(), true)?;
+        Ok(client)
+    }
+
+    fn spawn(&mut self, member: usize, joins: bool) -> Result<()> {
+        let folder = self.folder_of(member);
+        fs::create_dir_all(&folder)?;
+        let output = File::create(folder.join("output"))?;
+        let is_slow = self.is_slow();
+        let mut command = self.system.command(&Seat { member, all: &self.ports, is_slow, joins }, &folder)?;
+        if is_slow {
+            command = disk::slowed(&command, &folder);
         }
+        self.children.push(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
         Ok(())
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        self.network.is_some()
+    }
+
+    /// Returns how many syncs of each member were delayed so far. Empty unless the cluster is slow.
+    pub(crate) fn delayed_syncs(&self) -> Result<Vec<usize>> {
+        let members = if self.is_slow() { self.ports.len() } else { 0 };
+        (0..members).map(|member| disk::delayed_syncs(&self.folder_of(member))).collect()
     }
 
     /// Returns the addresses for clients.
@@ -111,6 +158,10 @@ impl Drop for Cluster<'_> {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+fn free_ports() -> Result<Ports> {
+    Ok(Ports { client: free_port()?, peer: free_port()?, election: free_port()?, http: free_port()? })
 }
 
 /// Returns a new port each time, so that clients of an earlier cluster do not reach a later one.

@@ -5,6 +5,9 @@
 //! leader answers a read alone, with only the length of the value. It also sends each committed write to
 //! the watchers of its key, and keeps no record of that.
 //!
+//! On a slow disk, the leader syncs on a second thread. Otherwise requests and acknowledgements would wait
+//! for its sync.
+//!
 //! A request is its length, an id, the operation, the key's length, the key and the value. A reply is the id
 //! and a length. A batch is its length, its index and the writes. A follower acknowledges the index. An
 //! event is a reply with the id [`EVENT`], followed by the value.
@@ -13,7 +16,7 @@ use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
@@ -39,6 +42,9 @@ pub(crate) struct Options {
     listen: String,
     /// Addresses of the followers, if this member is the leader
     followers: Vec<String>,
+    /// Sync the leader's log on a second thread. That is faster on a slow disk, and slower on a fast one
+    #[arg(long)]
+    sync_thread: bool,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -129,7 +135,7 @@ fn follow(listen: &str, mut log: RawFile) -> Result<()> {
     Ok(())
 }
 
-async fn lead(options: &Options, log: RawFile) -> Result<()> {
+async fn lead(options: &Options, mut log: RawFile) -> Result<()> {
     let state = State { durable: vec![0; 1 + options.followers.len()], ..State::default() };
     let leader = Arc::new(Leader { state: Mutex::new(state), arrived: Notify::new() });
     let mut tasks = JoinSet::new();
@@ -157,8 +163,16 @@ async fn lead(options: &Options, log: RawFile) -> Result<()> {
             tokio::spawn(server.clone().serve(listener.accept().await?.0));
         }
     });
+    let mut store: Box<dyn FnMut(u64, Vec<u8>) -> Result<()>> = if options.sync_thread {
+        let (queue, batches) = mpsc::channel();
+        let leader = leader.clone();
+        std::thread::spawn(move || leader.store_all(log, &batches));
+        Box::new(move |index, batch| Ok(queue.send((index, batch))?))
+    } else {
+        Box::new(|index, batch| leader.store(&mut log, index, &batch))
+    };
     tokio::select! {
-        result = leader.replicate(log, &followers) => result,
+        result = leader.replicate(&mut store, &followers) => result,
         Some(result) = tasks.join_next() => result?,
     }
 }
@@ -197,7 +211,11 @@ impl Leader {
         Ok(())
     }
 
-    async fn replicate(&self, mut log: RawFile, followers: &[Arc<Outbox>]) -> Result<()> {
+    async fn replicate(
+        &self,
+        mut store: impl FnMut(u64, Vec<u8>) -> Result<()>,
+        followers: &[Arc<Outbox>],
+    ) -> Result<()> {
         let mut index = 0;
         loop {
             while self.state.lock().inbox.is_empty() {
@@ -210,10 +228,28 @@ impl Leader {
             }
             // The senders run first, so that the followers sync while the leader does.
             yield_now().await;
-            log.append(&batch)?;
-            self.state.lock().acknowledge(0, index);
+            store(index, batch)?;
             yield_now().await;
         }
+    }
+
+    /// Syncs the batches through `index`.
+    fn store(&self, log: &mut RawFile, index: u64, batches: &[u8]) -> Result<()> {
+        log.append(batches)?;
+        self.state.lock().acknowledge(0, index);
+        Ok(())
+    }
+
+    /// Stores batches as they arrive. Those that have gathered during one sync share the next.
+    fn store_all(&self, mut log: RawFile, batches: &mpsc::Receiver<(u64, Vec<u8>)>) -> Result<()> {
+        while let Ok((mut index, mut bytes)) = batches.recv() {
+            for (later, batch) in batches.try_iter() {
+                index = later;
+                bytes.extend(batch);
+            }
+            self.store(&mut log, index, &bytes)?;
+        }
+        Ok(())
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) async fn connect<C: Client>(addresses: &[String], clients: usize) -> 
 }
 
 /// Runs a load, and waits until its clients have closed. Otherwise they would disturb the next measurement.
-pub(crate) async fn and_close(load: impl Future<Output = Result<Measurement>>) -> Result<Measurement> {
+pub(crate) async fn and_close<T>(load: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Handle::current().metrics();
     let before = runtime.num_alive_tasks();
     let measured = load.await;

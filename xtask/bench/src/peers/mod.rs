@@ -5,13 +5,16 @@ mod chart;
 mod client;
 mod cluster;
 pub(crate) mod comparison;
+mod crowd;
 pub(crate) mod floor;
 pub(crate) mod http;
 pub(crate) mod instructions;
+mod large;
 mod load;
 mod machine;
 mod outage;
 pub(crate) mod scaling;
+pub(crate) mod slow;
 mod system;
 
 use harness::task::Result;

@@ -8,6 +8,7 @@ use std::process::Command;
 use harness::task::Result;
 
 use crate::peers::callgrind;
+use crate::peers::slow::network::HIDDEN_HOST;
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
@@ -26,8 +27,28 @@ pub(crate) struct Ports {
     pub(crate) http: u16,
 }
 
+/// The host at which clients and members reach a member.
+const HOST: &str = "127.0.0.1";
+
 pub(crate) fn address(port: u16) -> String {
-    format!("127.0.0.1:{port}")
+    format!("{HOST}:{port}")
+}
+
+/// The place of one member in its cluster.
+pub(crate) struct Seat<'a> {
+    pub(crate) member: usize,
+    pub(crate) all: &'a [Ports],
+    /// Whether the member is behind proxies, and has slow syncs.
+    pub(crate) is_slow: bool,
+    /// Whether the member is the last one, and joins the others as a learner. Only for Atomix and etcd.
+    pub(crate) joins: bool,
+}
+
+impl Seat<'_> {
+    /// Returns the host at which the member listens.
+    fn host(&self) -> &'static str {
+        if self.is_slow { HIDDEN_HOST } else { HOST }
+    }
 }
 
 pub(crate) struct System {
@@ -78,8 +99,20 @@ impl System {
         Ok(String::from_utf8_lossy(&output.stdout).lines().next().unwrap_or_default().trim().into())
     }
 
+    /// Returns the ports at which a member accepts connections, apart from those of HTTP.
+    pub(crate) fn open_ports(&self, member: usize, own: &Ports) -> Vec<u16> {
+        match self.kind {
+            Kind::Atomix => vec![own.client],
+            Kind::Etcd => vec![own.client, own.peer],
+            Kind::ZooKeeper => vec![own.client, own.peer, own.election],
+            Kind::Floor => vec![if member == 0 { own.client } else { own.peer }],
+        }
+    }
+
     /// Returns the command that starts a member with its files in `folder`.
-    pub(crate) fn command(&self, member: usize, all: &[Ports], folder: &Path) -> Result<Command> {
+    pub(crate) fn command(&self, seat: &Seat, folder: &Path) -> Result<Command> {
+        let &Seat { member, all, is_slow, joins } = seat;
+        let listen = |port: u16| format!("{}:{port}", seat.host());
         let mut command = if self.is_counted {
             callgrind::command(&self.program, folder)
         } else {
@@ -90,7 +123,12 @@ impl System {
         match self.kind {
             Kind::Atomix => {
                 let members: Vec<String> = all.iter().map(|ports| address(ports.client)).collect();
-                command.args(["serve", "--listen", &members[member], "--bootstrap", &members.join(",")]);
+                command.args(["serve", "--listen", &listen(own.client), "--advertise", &members[member]]);
+                if joins {
+                    command.args(["--join", &members[..member].join(","), "--as", "learner"]);
+                } else {
+                    command.args(["--bootstrap", &members.join(",")]);
+                }
                 // The default leaves no room for 10,000 sessions beside the other members.
                 command.args(["--max-connections", "12000"]);
                 if self.is_counted {
@@ -106,34 +144,40 @@ impl System {
                 let url = |port| format!("http://{}", address(port));
                 let members: Vec<String> =
                     (0..).zip(all).map(|(n, ports)| format!("m{n}={}", url(ports.peer))).collect();
-                let client = url(own.client);
-                let peer = url(own.peer);
                 command.args(["--name", &format!("m{member}"), "--initial-cluster", &members.join(",")]);
-                command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-                command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+                command.args(["--initial-cluster-state", if joins { "existing" } else { "new" }]);
+                command.args(["--listen-client-urls", &format!("http://{}", listen(own.client))]);
+                command.args(["--listen-peer-urls", &format!("http://{}", listen(own.peer))]);
+                command.args(["--advertise-client-urls", &url(own.client)]);
+                command.args(["--initial-advertise-peer-urls", &url(own.peer)]);
                 command.args(["--logger=zap", "--log-level=error", "--quota-backend-bytes=8589934592"]);
                 command.arg("--data-dir").arg(data);
             }
-            Kind::ZooKeeper => return self.zookeeper(member, all, folder),
+            Kind::ZooKeeper => return self.zookeeper(seat, folder),
             Kind::Floor if member == 0 => {
-                command.arg("floor").arg(data).arg(address(own.client));
+                command.arg("floor").arg(data).arg(listen(own.client));
                 command.args(all[1..].iter().map(|ports| address(ports.peer)));
+                command.args(is_slow.then_some("--sync-thread"));
             }
-            Kind::Floor => _ = command.arg("floor").arg(data).arg(address(own.peer)),
+            Kind::Floor => _ = command.arg("floor").arg(data).arg(listen(own.peer)),
         }
         Ok(command)
     }
 
-    fn zookeeper(&self, member: usize, all: &[Ports], folder: &Path) -> Result<Command> {
+    fn zookeeper(&self, seat: &Seat, folder: &Path) -> Result<Command> {
+        let &Seat { member, all, .. } = seat;
+        let host = seat.host();
         let mut settings = format!(
             "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
-             dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\n",
+             dataDir={}\nclientPortAddress={host}\nclientPort={}\n",
             folder.display(),
             all[member].client
         );
         if all.len() > 1 {
             for (id, ports) in (1..).zip(all) {
-                settings += &format!("server.{id}={}:{}\n", address(ports.peer), ports.election);
+                // A member listens at the address in its own line.
+                let host = if id == member + 1 { host } else { HOST };
+                settings += &format!("server.{id}={host}:{}:{}\n", ports.peer, ports.election);
             }
         }
         fs::write(folder.join("zoo.cfg"), settings)?;

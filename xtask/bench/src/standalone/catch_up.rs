@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::members::member;
-use super::proxy::{CLOSED, Proxy, Traffic};
+use crate::measure::proxy::{CLOSED, Proxy, Traffic};
 
 /// Keys of the map.
 const KEYS: u64 = 400_000;
@@ -75,7 +75,7 @@ pub(super) async fn run(cluster: &mut Cluster, executable: &Path) -> Result<bool
     let address = cluster.addresses()[server].clone();
     let hidden = free_addresses(1)?.remove(0);
     cluster.kill(server).await?;
-    let proxy = Proxy::start(&address, &hidden).await?;
+    let proxy = Proxy::start(&address, &hidden, Duration::ZERO)?;
     start_hidden(cluster, server, &hidden)?;
     let incarnation = status(cluster, server).await?.incarnation;
     let peer_address = proxy.address.as_str().into();

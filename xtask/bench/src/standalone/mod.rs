@@ -10,7 +10,6 @@ mod lock;
 mod log;
 mod members;
 mod memory;
-mod proxy;
 pub(crate) mod recovery;
 mod table;
 mod tls;

@@ -1,13 +1,21 @@
 //! Atomix through its public API, with all defaults. The client finds the leader from any address.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use atomix::{
-    DistributedLock, DistributedMap, DistributedTopic, MapStream, Messages, Transaction, TransactionError,
+    DistributedLock, DistributedMap, DistributedTopic, Index, LockGuard, MapStream, Messages, Transaction,
+    TransactionError,
 };
+use atomix_client::Backup;
+use atomix_transport_tcp::TcpTransport;
 use bytes::Bytes;
 use harness::task::Result;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
+use tokio::task::JoinSet;
 
-use super::Client;
+use super::{Client, Holder, Operator, Progress};
+use crate::peers::large::WAIT;
 
 pub(crate) struct Atomix {
     session: atomix::Atomix,
@@ -87,5 +95,81 @@ impl Client for Atomix {
         let lock = self.lock.get_or_try_init(|| async { self.session.lock("/lock").await }).await?;
         lock.lock().await?.unlock().await?;
         Ok(())
+    }
+}
+
+impl Operator for Atomix {
+    type Holder = AtomixHolder;
+
+    async fn progress(address: &str) -> Result<Progress> {
+        let status = atomix::cluster_status(address).await?;
+        Ok(Progress {
+            term: status.term.0,
+            commit: status.commit_index.0,
+            applied: status.applied_index.0,
+            snapshots: Some(status.counters.snapshots_taken),
+        })
+    }
+
+    /// All members write a snapshot at once, as they do when their logs have grown. The first request of a
+    /// backup causes that. The backup is not read.
+    async fn snapshot(members: &[String], leader: usize) -> Result<u64> {
+        let index = Index(Self::progress(&members[leader]).await?.commit);
+        let mut snapshots = JoinSet::new();
+        for member in members {
+            let member = member.as_str().into();
+            let transport = Arc::new(TcpTransport::default());
+            snapshots.spawn(async move { Backup::begin(transport, &member, index, WAIT).await });
+        }
+        let mut least = u64::MAX;
+        for backup in snapshots.join_all().await {
+            least = least.min(backup?.meta.size);
+        }
+        Ok(least)
+    }
+
+    /// A new server asks for its membership itself.
+    async fn add_learner(_leader: &str, _peer: &str) -> Result<()> {
+        Ok(())
+    }
+}
+
+pub(crate) struct AtomixHolder {
+    name: String,
+    map: DistributedMap<String, Bytes>,
+    lock: DistributedLock,
+    guard: LockGuard,
+    watch: MapStream<String, Bytes>,
+    _session: atomix::Atomix,
+}
+
+impl Holder for AtomixHolder {
+    async fn join(members: Vec<String>, name: String, session_timeout: Option<Duration>) -> Result<Self> {
+        let mut builder = atomix::Atomix::builder();
+        if let Some(timeout) = session_timeout {
+            builder = builder.session_timeout(timeout);
+        }
+        let session = builder.connect(members).await?;
+        let map: DistributedMap<String, Bytes> = session.map("/pb").await?;
+        let lock = session.lock(&format!("/locks/{name}")).await?;
+        let guard = lock.lock().await?;
+        let watch = map.watch_key(&name).await?;
+        Ok(AtomixHolder { name, map, lock, guard, watch, _session: session })
+    }
+
+    fn has_lost(&mut self) -> bool {
+        self.guard.loss().is_some()
+    }
+
+    /// The library finds the new leader, and repeats the write.
+    async fn write(&mut self, _elected: watch::Receiver<bool>) -> Result<()> {
+        self.map.put(&self.name, &Bytes::from_static(b"x")).await?;
+        Ok(())
+    }
+
+    async fn confirm(&mut self) -> Result<()> {
+        self.watch.next().await?;
+        ensure!(self.lock.holder().await?.is_some(), "the lock is free");
+        self.guard.loss().map_or(Ok(()), |loss| Err(format!("the lock is lost: {loss:?}").into()))
     }
 }

@@ -7,8 +7,11 @@ pub(crate) mod floor;
 #[cfg(feature = "others")]
 pub(crate) mod zookeeper;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use harness::task::Result;
+use tokio::sync::watch;
 
 /// One connection, with any number of outstanding operations.
 pub(crate) trait Client: Sized + Send + Sync + 'static {
@@ -60,4 +63,45 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
 
     /// Acquires and releases the one lock that all clients share.
     fn cycle_lock(&self) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// How far one member is.
+pub(crate) struct Progress {
+    pub(crate) term: u64,
+    pub(crate) commit: u64,
+    pub(crate) applied: u64,
+    /// Snapshots of the whole state that the member has written, if the system writes any by itself.
+    pub(crate) snapshots: Option<u64>,
+}
+
+/// The requests of an operator, for the rows with a large state or a crowd.
+pub(crate) trait Operator: Client {
+    type Holder: Holder;
+
+    async fn progress(address: &str) -> Result<Progress>;
+
+    /// Causes a snapshot of the whole present state, and waits for its end. Returns its length.
+    async fn snapshot(members: &[String], leader: usize) -> Result<u64>;
+
+    /// Prepares the cluster for a learner that is about to start with this address for members.
+    async fn add_learner(leader: &str, peer: &str) -> Result<()>;
+}
+
+/// A client with its own connection and session. It holds a lock, and watches a key.
+pub(crate) trait Holder: Sized + Send + 'static {
+    /// Connects to the first member. The lock and the key have this name.
+    fn join(
+        members: Vec<String>,
+        name: String,
+        session_timeout: Option<Duration>,
+    ) -> impl Future<Output = Result<Self>> + Send;
+
+    /// Returns whether the client has noticed the end of its session.
+    fn has_lost(&mut self) -> bool;
+
+    /// Writes the key after the leader has died. `elected` becomes true when another member leads.
+    fn write(&mut self, elected: watch::Receiver<bool>) -> impl Future<Output = Result<()>> + Send;
+
+    /// Waits until the watch reports that write. Fails if the cluster has taken the lock away.
+    fn confirm(&mut self) -> impl Future<Output = Result<()>> + Send;
 }

@@ -1,5 +1,6 @@
 //! The comparison. The systems take turns in each round, so that drift of the machine affects all alike.
 
+mod operations;
 mod report;
 mod round;
 mod row;
@@ -36,6 +37,16 @@ pub(crate) struct Options {
     /// Keys of the row `million`
     #[arg(long, default_value_t = row::MILLION, value_name = "KEYS")]
     million_keys: usize,
+    /// Size of the state in the rows `steady`, `snapshot` and `catch-up`
+    #[arg(long, default_value_t = 1_024, value_name = "MIB")]
+    state_mib: usize,
+    /// Clients of the row `crowd`
+    #[arg(long, default_value_t = 10_000, value_name = "CLIENTS")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    crowd_clients: u16,
+    /// Session timeout of those clients in all systems [default: 5 for Atomix, 60 for etcd]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..=3_600))]
+    crowd_timeout: Option<u64>,
     /// Server binary [default: beside this program]. Repeat it for more columns; ratios refer to the last
     #[arg(long, value_name = "PATH")]
     atomix: Vec<PathBuf>,
@@ -52,7 +63,8 @@ pub(crate) struct Options {
 
 impl Options {
     fn wants(&self, row: Row) -> bool {
-        self.rows.is_empty() || self.rows.contains(&row)
+        let is_reference = row == Row::Steady && (self.wants(Row::Snapshot) || self.wants(Row::CatchUp));
+        self.rows.is_empty() || self.rows.contains(&row) || is_reference
     }
 
     fn systems(&self) -> Result<Vec<System>> {
@@ -87,12 +99,12 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     eprintln!("{notes}");
     for number in 1..=options.rounds.max(options.million_rounds) {
         for Column { system, samples } in &mut columns {
-            let round = Round { options, system, number, samples };
+            let mut round = Round { options, system, number, samples };
             match system.kind {
-                Kind::Atomix => round.run::<client::atomix::Atomix>().await,
+                Kind::Atomix => round.run_with_operations::<client::atomix::Atomix>().await,
                 Kind::Floor => round.run::<client::floor::Floor>().await,
                 #[cfg(feature = "others")]
-                Kind::Etcd => round.run::<client::etcd::Etcd>().await,
+                Kind::Etcd => round.run_with_operations::<client::etcd::Etcd>().await,
                 #[cfg(feature = "others")]
                 Kind::ZooKeeper => round.run::<client::zookeeper::ZooKeeper>().await,
                 #[cfg(not(feature = "others"))]

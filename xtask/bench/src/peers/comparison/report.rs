@@ -51,7 +51,7 @@ pub(super) fn table(columns: &[Column], options: &Options) -> String {
     let mut lines = Vec::new();
     let wanted = Row::value_variants().iter().filter(|row| options.wants(**row));
     for &row in wanted.flat_map(|row| std::iter::once(row).chain(row.further())) {
-        let mut line = vec![row.title(options.million_keys)];
+        let mut line = vec![row.title(options)];
         line.extend(columns.iter().map(|column| column.cell(row, atomix)));
         lines.push(line);
     }

@@ -15,6 +15,7 @@ use crate::peers::client::Client;
 use crate::peers::cluster::Cluster;
 use crate::peers::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
 use crate::peers::outage::{failover, ready};
+use crate::peers::slow;
 use crate::peers::system::{Kind, System};
 
 const WATCHERS: Audience = Audience::Watchers(1_000);
@@ -36,11 +37,13 @@ pub(super) struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
-    pub(super) async fn run<C: Client>(mut self) {
+    /// Measures the rows that need only a client.
+    pub(super) async fn run<C: Client>(&mut self) {
         let mut shared = None;
         for &row in Row::value_variants() {
             let measured = match row {
                 _ if !self.wants(row) => continue,
+                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd => continue,
                 Row::Kill | Row::Freeze | Row::Start | Row::Million => {
                     // These rows start clusters of their own.
                     drop(shared.take());
@@ -48,16 +51,20 @@ impl<'a> Round<'a> {
                 }
                 _ => self.load::<C>(&mut shared, row).await,
             };
-            if let Err(problem) = measured {
-                self.record(row, None, &problem.to_string());
-                for &further in row.further() {
-                    self.record(further, None, &problem.to_string());
-                }
+            self.record_failure(row, measured);
+        }
+    }
+
+    pub(super) fn record_failure(&mut self, row: Row, measured: Result<()>) {
+        if let Err(problem) = measured {
+            self.record(row, None, &problem.to_string());
+            for &further in row.further() {
+                self.record(further, None, &problem.to_string());
             }
         }
     }
 
-    fn wants(&self, row: Row) -> bool {
+    pub(super) fn wants(&self, row: Row) -> bool {
         let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
         let offered = match self.system.kind {
             Kind::Floor => row.has_floor(),
@@ -68,14 +75,14 @@ impl<'a> Round<'a> {
         offered && self.number <= rounds && self.options.wants(row)
     }
 
-    fn record(&mut self, row: Row, value: Option<f64>, details: &str) {
+    pub(super) fn record(&mut self, row: Row, value: Option<f64>, details: &str) {
         let name = format!("{row:?}").to_lowercase();
         let shown = value.map_or("FAILED".into(), figure);
         eprintln!("round {} {:<9} {name:<11} {shown:>8}  {details}", self.number, self.system.name);
         self.samples.push((row, value));
     }
 
-    async fn fresh<C: Client>(&self, members: usize) -> Result<Cluster<'a>> {
+    pub(super) async fn fresh<C: Client>(&self, members: usize) -> Result<Cluster<'a>> {
         let mut cluster = Cluster::start(self.system, members, &self.options.data)?;
         ready::<C>(&mut cluster).await?;
         Ok(cluster)
@@ -86,17 +93,21 @@ impl<'a> Round<'a> {
         if self.system.kind == Kind::Floor { 1 } else { 3 }
     }
 
-    async fn filled<C: Client>(&self) -> Result<Cluster<'a>> {
-        let cluster = self.fresh::<C>(3).await?;
+    pub(super) async fn filled<C: Client>(&self, is_slow: bool) -> Result<Cluster<'a>> {
+        let start = if is_slow { Cluster::start_slow } else { Cluster::start };
+        let mut cluster = start(self.system, 3, &self.options.data)?;
+        ready::<C>(&mut cluster).await?;
         fill::<C>(&cluster.addresses()[..self.serving()], 0..KEYS, VALUE_BYTES, 128).await?;
         Ok(cluster)
     }
 
-    async fn warm<C: Client>(&self) -> Result<Cluster<'a>> {
-        let cluster = self.filled::<C>().await?;
+    async fn warm<C: Client>(&self, is_slow: bool) -> Result<Cluster<'a>> {
+        let cluster = self.filled::<C>(is_slow).await?;
         if self.system.kind == Kind::ZooKeeper {
             let length = JVM_WARM_UP.min(4 * self.options.seconds);
-            let load = ClosedLoop { workers: 64, warm_up: Duration::ZERO, length, servers: Vec::new() };
+            // With delay, the same number of writes needs more workers.
+            let workers = if is_slow { 512 } else { 64 };
+            let load = ClosedLoop { workers, warm_up: Duration::ZERO, length, servers: Vec::new() };
             load.writes(&connect::<C>(&cluster.addresses(), 8).await?, KEYS, VALUE_BYTES).await?;
         }
         Ok(cluster)
@@ -105,14 +116,16 @@ impl<'a> Round<'a> {
     /// Measures a load on the shared cluster. After a failure, the next load gets a fresh cluster.
     async fn load<C: Client>(&mut self, shared: &mut Option<Cluster<'a>>, row: Row) -> Result<()> {
         let workers = match row {
-            Row::Write256 | Row::Read => 256,
+            Row::Write256 | Row::Slow256 | Row::Read => 256,
             Row::Write64 | Row::Txn => 64,
             Row::Lock => 8,
             _ => 1,
         };
-        let mut cluster = match shared.take() {
+        let kept = shared.take().filter(|cluster| cluster.is_slow() == row.is_slow());
+        let delays = if row.is_slow() { Some(slow::describe(&self.options.data).await?) } else { None };
+        let mut cluster = match kept {
             Some(cluster) => cluster,
-            None => self.warm::<C>().await?,
+            None => self.warm::<C>(row.is_slow()).await?,
         };
         let leader = ready::<C>(&mut cluster).await?;
         let all = cluster.addresses();
@@ -129,10 +142,18 @@ impl<'a> Round<'a> {
                 _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
             }
         };
+        let syncs = cluster.delayed_syncs()?;
         let measured = and_close(measure).await;
         let measured = cluster.check().and(measured)?;
         let value = if row.is_rate() { measured.figures.rate() } else { measured.figures.milliseconds(0.5) };
-        self.record(row, Some(value), &measured.to_string());
+        let details = match delays {
+            Some(delays) => format!(
+                "{measured}; {delays}, {}",
+                slow::check(&measured.figures, &syncs, &cluster.delayed_syncs()?)?
+            ),
+            None => measured.to_string(),
+        };
+        self.record(row, Some(value), &details);
         if row == Row::Write256 {
             self.record(Row::ServersTime, Some(measured.cost.servers_micros), "µs");
             self.record(Row::MachineTime, Some(measured.cost.busy_micros), "µs");
@@ -149,7 +170,7 @@ impl<'a> Round<'a> {
                 (self.fresh::<C>(3).await?.started.elapsed(), "ms".into())
             } else {
                 let signal = if row == Row::Kill { Signal::KILL } else { Signal::STOP };
-                let mut cluster = self.filled::<C>().await?;
+                let mut cluster = self.filled::<C>(false).await?;
                 let (pause, failed) = failover::<C>(&mut cluster, signal).await?;
                 (pause, format!("ms; {failed} probes failed meanwhile"))
             };

@@ -1,5 +1,6 @@
 //! The rows of the comparison.
 
+use super::Options;
 use crate::measure::text::integer;
 
 pub(super) const MILLION: usize = 1_000_000;
@@ -15,10 +16,16 @@ pub(super) enum Row {
     Lock,
     Watch,
     Topic,
+    Slow1,
+    Slow256,
     Kill,
     Freeze,
     Start,
     Million,
+    Steady,
+    Snapshot,
+    CatchUp,
+    Crowd,
     // The rest are further figures of the rows above.
     #[value(skip)]
     ServersTime,
@@ -26,10 +33,15 @@ pub(super) enum Row {
     MachineTime,
     #[value(skip)]
     ColdStart,
+    #[value(skip)]
+    CrowdKill,
 }
 
 impl Row {
-    pub(super) fn title(self, keys: usize) -> String {
+    pub(super) fn title(self, options: &Options) -> String {
+        let keys = options.million_keys;
+        let paced = format!("5,000 writes/s, state of {} MiB", integer(options.state_mib));
+        let crowd = format!("{} clients with a lock and a watch", integer(options.crowd_clients.into()));
         let title = match self {
             Row::Write1 => "write, 1 outstanding, p50 ms",
             Row::Write64 => "writes, 64 outstanding, /s",
@@ -41,23 +53,35 @@ impl Row {
             Row::Lock => "lock cycles, 8 on one lock, /s",
             Row::Watch => "write to the last of 1,000 watchers, p50 ms",
             Row::Topic => "message to the last of 1,000 subscribers on 50 connections, p50 ms",
+            Row::Slow1 => "1 ms each way, 2 ms per sync: write, 1 outstanding, p50 ms",
+            Row::Slow256 => "1 ms each way, 2 ms per sync: writes, 256 outstanding, /s",
             Row::Kill => "leader killed, to the next write, ms",
             Row::Freeze => "leader frozen, default timeouts, ms",
             Row::Start => "fresh cluster to the first write, ms",
             Row::Million => &format!("{} keys of 256 B, MiB per member", integer(keys)),
             Row::ColdStart => &format!("{} keys of 256 B, cold start, s", integer(keys)),
+            Row::Steady => &format!("{paced}, p99.9 ms"),
+            Row::Snapshot => &format!("{paced}, during snapshots, p99.9 ms"),
+            Row::CatchUp => &format!("{paced}, while a new member catches up, p99.9 ms"),
+            Row::Crowd => &format!("{crowd}, idle: processor time of all servers, ms/s"),
+            Row::CrowdKill => &format!("{crowd}: leader killed, to the last client's next write, ms"),
         };
         title.into()
     }
 
     /// Whether the figure is operations per second.
     pub(super) fn is_rate(self) -> bool {
-        matches!(self, Row::Write64 | Row::Write256 | Row::Txn | Row::Read | Row::Lock)
+        matches!(self, Row::Write64 | Row::Write256 | Row::Slow256 | Row::Txn | Row::Read | Row::Lock)
     }
 
     /// Whether the floor can run this load. It only writes, reads and watches.
     pub(super) fn has_floor(self) -> bool {
-        matches!(self, Row::Write1 | Row::Write64 | Row::Write256 | Row::Read | Row::Watch)
+        matches!(self, Row::Write1 | Row::Write64 | Row::Write256 | Row::Read | Row::Watch) || self.is_slow()
+    }
+
+    /// Whether the cluster has delay on its connections, and slow syncs.
+    pub(super) fn is_slow(self) -> bool {
+        matches!(self, Row::Slow1 | Row::Slow256)
     }
 
     /// Returns the rows that this row's measurement fills too.
@@ -65,6 +89,7 @@ impl Row {
         match self {
             Row::Write256 => &[Row::ServersTime, Row::MachineTime],
             Row::Million => &[Row::ColdStart],
+            Row::Crowd => &[Row::CrowdKill],
             _ => &[],
         }
     }

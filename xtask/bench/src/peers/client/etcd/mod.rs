@@ -1,4 +1,7 @@
-//! etcd through gRPC on HTTP/2. The messages declare only the fields that the loads use.
+//! etcd through gRPC on HTTP/2.
+
+mod holder;
+mod messages;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -6,19 +9,26 @@ use h2::{RecvStream, SendStream};
 use harness::task::Result;
 use prost::Message;
 use tokio::net::TcpStream;
+use tokio::runtime::Builder;
 use tokio::sync::OnceCell;
+use tokio::task::spawn_blocking;
 
-use super::Client;
+use super::{Client, Operator, Progress};
+use messages::{
+    Changes, Compare, Grant, Key, Lease, Lock, LockResponse, NewMember, Operation, Put, Range, SnapshotPart,
+    Status, Txn, TxnResponse, Watch,
+};
 
 /// Lifetime of a lock holder's lease. It is longer than any measurement.
 const LEASE_SECONDS: i64 = 7_200;
 /// etcd's `CompareTarget.VALUE`.
 const COMPARES_VALUE: i32 = 3;
 
+#[derive(Clone)]
 pub(crate) struct Etcd {
     connection: SendRequest<Bytes>,
     address: String,
-    lease: OnceCell<Lease>,
+    lease: OnceCell<i64>,
 }
 
 impl Etcd {
@@ -26,18 +36,13 @@ impl Etcd {
     async fn start(&self, method: &str, request: impl Message, last: bool) -> Result<Call> {
         let head = http::Request::post(format!("http://{}/{method}", self.address));
         let head = head.header("content-type", "application/grpc").header("te", "trailers").body(())?;
-        // A message follows a flag for compression and its length.
-        let mut body = BytesMut::with_capacity(5 + request.encoded_len());
-        body.put_u8(0);
-        body.put_u32(request.encoded_len() as u32);
-        request.encode(&mut body)?;
         let (response, mut requests) = self.connection.clone().ready().await?.send_request(head, false)?;
-        requests.send_data(body.freeze(), last)?;
+        requests.send_data(framed(&request)?, last)?;
         let response = response.await?;
         if let Some(problem) = response.headers().get("grpc-message") {
             return Err(format!("{method}: {problem:?}").into());
         }
-        Ok(Call { replies: response.into_body(), bytes: BytesMut::new(), _requests: requests })
+        Ok(Call { replies: response.into_body(), bytes: BytesMut::new(), requests })
     }
 
     async fn call<R: Message + Default>(&self, method: &str, request: impl Message) -> Result<R> {
@@ -48,13 +53,18 @@ impl Etcd {
             trailers => Err(format!("{method}: {trailers:?}").into()),
         }
     }
+
+    /// Returns the id of a new lease.
+    async fn grant(&self, seconds: i64) -> Result<i64> {
+        Ok(self.call::<Lease>("etcdserverpb.Lease/LeaseGrant", Grant { seconds }).await?.id)
+    }
 }
 
 /// A call whose replies are not read yet.
 pub(crate) struct Call {
     replies: RecvStream,
     bytes: BytesMut,
-    _requests: SendStream<Bytes>,
+    requests: SendStream<Bytes>,
 }
 
 impl Call {
@@ -89,8 +99,7 @@ impl Client for Etcd {
     }
 
     async fn is_leader(address: &str) -> Result<bool> {
-        let status: Status =
-            Self::connect(address).await?.call("etcdserverpb.Maintenance/Status", ()).await?;
+        let status = status(address).await?;
         Ok(status.header.is_some_and(|header| header.member == status.leader))
     }
 
@@ -123,136 +132,56 @@ impl Client for Etcd {
     }
 
     async fn cycle_lock(&self) -> Result<()> {
-        let grant = || self.call("etcdserverpb.Lease/LeaseGrant", Grant { seconds: LEASE_SECONDS });
-        let lease = self.lease.get_or_try_init(grant).await?.id;
+        let lease = *self.lease.get_or_try_init(|| self.grant(LEASE_SECONDS)).await?;
         let LockResponse { key } =
             self.call("v3lockpb.Lock/Lock", Lock { name: "lock".into(), lease }).await?;
         self.call("v3lockpb.Lock/Unlock", Key { key }).await
     }
 }
 
-/// etcd's `RangeRequest`, `WatchCreateRequest` and `UnlockRequest`.
-#[derive(Message)]
-struct Key {
-    #[prost(string, tag = "1")]
-    key: String,
+impl Operator for Etcd {
+    type Holder = holder::EtcdHolder;
+
+    async fn progress(address: &str) -> Result<Progress> {
+        let Status { term, commit, applied, .. } = status(address).await?;
+        Ok(Progress { term, commit, applied, snapshots: None })
+    }
+
+    /// The leader streams its database, as for `etcdctl snapshot save`. The bytes are dropped, as if another
+    /// machine stored them.
+    async fn snapshot(members: &[String], leader: usize) -> Result<u64> {
+        let leader = members[leader].clone();
+        let receive = async move {
+            let etcd = Self::connect(&leader).await?;
+            let mut parts = etcd.start("etcdserverpb.Maintenance/Snapshot", (), true).await?;
+            let mut length = 0;
+            loop {
+                let SnapshotPart { remaining_bytes, bytes } = parts.next().await?;
+                length += bytes.len() as u64;
+                if remaining_bytes == 0 {
+                    return Ok(length);
+                }
+            }
+        };
+        // On the threads of the writers, the stream would delay them.
+        spawn_blocking(|| Builder::new_current_thread().enable_all().build()?.block_on(receive)).await?
+    }
+
+    async fn add_learner(leader: &str, peer: &str) -> Result<()> {
+        let new = NewMember { peer_url: format!("http://{peer}"), is_learner: true };
+        Self::connect(leader).await?.call("etcdserverpb.Cluster/MemberAdd", new).await
+    }
 }
 
-/// etcd's `PutRequest`.
-#[derive(Message)]
-struct Put {
-    #[prost(string, tag = "1")]
-    key: String,
-    #[prost(bytes = "bytes", tag = "2")]
-    value: Bytes,
+async fn status(address: &str) -> Result<Status> {
+    Etcd::connect(address).await?.call("etcdserverpb.Maintenance/Status", ()).await
 }
 
-/// etcd's `TxnRequest`.
-#[derive(Message)]
-struct Txn {
-    #[prost(message, repeated, tag = "1")]
-    conditions: Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    on_success: Vec<Operation>,
-}
-
-/// etcd's `Compare`. Its default relation is equality.
-#[derive(Message)]
-struct Compare {
-    #[prost(int32, tag = "2")]
-    target: i32,
-    #[prost(string, tag = "3")]
-    key: String,
-    #[prost(bytes = "bytes", tag = "7")]
-    value: Bytes,
-}
-
-/// etcd's `RequestOp`.
-#[derive(Message)]
-struct Operation {
-    #[prost(message, optional, tag = "2")]
-    put: Option<Put>,
-}
-
-/// etcd's `TxnResponse`.
-#[derive(Message)]
-struct TxnResponse {
-    #[prost(bool, tag = "2")]
-    succeeded: bool,
-}
-
-/// etcd's `RangeResponse`.
-#[derive(Message)]
-struct Range {
-    #[prost(message, repeated, tag = "2")]
-    entries: Vec<Entry>,
-}
-
-/// etcd's `KeyValue`.
-#[derive(Message)]
-struct Entry {
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
-}
-
-/// etcd's `WatchRequest`.
-#[derive(Message)]
-struct Watch {
-    #[prost(message, optional, tag = "1")]
-    create: Option<Key>,
-}
-
-/// etcd's `WatchResponse`.
-#[derive(Message)]
-struct Changes {
-    #[prost(bool, tag = "3")]
-    created: bool,
-    #[prost(bytes = "bytes", repeated, tag = "11")]
-    events: Vec<Bytes>,
-}
-
-/// etcd's `LeaseGrantRequest`.
-#[derive(Message)]
-struct Grant {
-    #[prost(int64, tag = "1")]
-    seconds: i64,
-}
-
-/// etcd's `LeaseGrantResponse`.
-#[derive(Message)]
-struct Lease {
-    #[prost(int64, tag = "2")]
-    id: i64,
-}
-
-/// etcd's `LockRequest`.
-#[derive(Message)]
-struct Lock {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(int64, tag = "2")]
-    lease: i64,
-}
-
-/// etcd's `LockResponse`.
-#[derive(Message)]
-struct LockResponse {
-    #[prost(string, tag = "2")]
-    key: String,
-}
-
-/// etcd's `StatusResponse`.
-#[derive(Message)]
-struct Status {
-    #[prost(message, optional, tag = "1")]
-    header: Option<Header>,
-    #[prost(uint64, tag = "4")]
-    leader: u64,
-}
-
-/// etcd's `ResponseHeader`.
-#[derive(Message)]
-struct Header {
-    #[prost(uint64, tag = "2")]
-    member: u64,
+/// Encodes a message, which follows a flag for compression and its length.
+fn framed(message: &impl Message) -> Result<Bytes> {
+    let mut body = BytesMut::with_capacity(5 + message.encoded_len());
+    body.put_u8(0);
+    body.put_u32(message.encoded_len() as u32);
+    message.encode(&mut body)?;
+    Ok(body.freeze())
 }

@@ -1,0 +1,161 @@
+//! Many clients, each with its own connection, session, lock and watch: their idle cost, and their failover.
+
+use std::time::{Duration, Instant};
+
+use harness::figures::Figures;
+use harness::task::{Context as _, Result};
+use rustix::process::{Resource, Signal, getrlimit};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::measure::machine::cpu_micros;
+use crate::measure::text::figure;
+use crate::measure::workers::{OPERATION_TIMEOUT, for_each};
+use crate::peers::client::{Holder, Operator};
+use crate::peers::cluster::Cluster;
+use crate::peers::machine::Usage;
+use crate::peers::outage::ready;
+
+/// Open files that a process needs beside one for each client.
+const SPARE_FILES: u64 = 1_000;
+/// Pause between the last client's start and the idle time.
+const SETTLE: Duration = Duration::from_secs(2);
+/// Time between two questions for a new leader.
+const POLL: Duration = Duration::from_millis(10);
+
+pub(crate) struct Crowd<'a, 'b, C: Operator> {
+    holders: Vec<C::Holder>,
+    cluster: &'a mut Cluster<'b>,
+}
+
+impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
+    /// Starts clients, which are spread over the members. Without a `session_timeout`, each has its system's
+    /// default.
+    pub(crate) async fn gather(
+        cluster: &'a mut Cluster<'b>,
+        clients: usize,
+        session_timeout: Option<Duration>,
+    ) -> Result<Self> {
+        let files = clients as u64 + SPARE_FILES;
+        let is_allowed = getrlimit(Resource::Nofile).current.is_none_or(|limit| limit >= files);
+        ensure!(is_allowed, "{files} open files are needed; raise `ulimit -Hn`, or lower --crowd-clients");
+        let members = cluster.addresses();
+        let join = move |number: usize| {
+            let mut members = members.clone();
+            let first = number % members.len();
+            members.rotate_left(first);
+            async move {
+                let holder = C::Holder::join(members, format!("holder-{number}"), session_timeout).await;
+                holder.context(format!("client {number} can't start"))
+            }
+        };
+        let holders = for_each(0..clients, 64, join).await;
+        let holders = cluster.check().and(holders)?;
+        sleep(SETTLE).await;
+        Ok(Crowd { holders, cluster })
+    }
+
+    /// Returns the processor time of all servers, in milliseconds per second, and a description.
+    pub(crate) async fn idle(&mut self, length: Duration) -> Result<(f64, String)> {
+        let clock = Clock::start(self.cluster.pids())?;
+        sleep(length).await;
+        self.cluster.check()?;
+        let (servers, shares) = clock.shares()?;
+        let lost = self.holders.iter_mut().map(Holder::has_lost).filter(|has_lost| *has_lost).count();
+        ensure!(lost == 0, "{lost} idle clients have lost their locks; {shares}");
+        Ok((servers, format!("ms/s; {shares}")))
+    }
+
+    /// Kills the leader, and lets each client write once. Returns the milliseconds until the last write has
+    /// succeeded, and a description. Fails if a client has lost its lock or its watch.
+    pub(crate) async fn failover(self) -> Result<(f64, String)> {
+        let Crowd { holders, cluster } = self;
+        let leader = ready::<C>(cluster).await?;
+        let mut followers = cluster.addresses();
+        let term = C::progress(&followers.remove(leader)).await?.term;
+        let mut survivors = cluster.pids();
+        survivors.remove(leader);
+        let clock = Clock::start(survivors)?;
+        let elected = watch::Sender::new(false);
+        let clients = holders.len();
+        let killed = Instant::now();
+        cluster.signal(leader, Signal::KILL)?;
+        // A signal takes a moment to stop all threads. The old leader must not answer a write.
+        sleep(POLL).await;
+        let mut writes = JoinSet::new();
+        for mut holder in holders {
+            let elected = elected.subscribe();
+            writes.spawn(async move { holder.write(elected).await.map(|()| (holder, Instant::now())) });
+        }
+        let election = async {
+            let address = new_leader::<C>(&followers).await;
+            elected.send_replace(true);
+            (address, killed.elapsed())
+        };
+        let both = timeout(OPERATION_TIMEOUT, async { tokio::join!(election, writes.join_all()) });
+        let ((leader, election), writes) = both.await.context("not all clients have written")?;
+        let (_, shares) = clock.shares()?;
+        let mut figures = Figures::default();
+        let mut checks = JoinSet::new();
+        let mut problems = Vec::new();
+        for write in writes {
+            match write {
+                Ok((mut holder, end)) => {
+                    figures.add(killed, end);
+                    checks.spawn(async move { holder.confirm().await.map(|()| holder) });
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        let checks = timeout(OPERATION_TIMEOUT, checks.join_all()).await.context("a watch is silent")?;
+        let terms = C::progress(leader).await?.term - term;
+        problems.extend(checks.into_iter().filter_map(Result::err));
+        let [first, p50] = [0.0, 0.5].map(|quantile| figure(figures.milliseconds(quantile)));
+        let details = format!(
+            "first {first}, p50 {p50}; leader seen after {election:.2?}, {terms} new terms; {shares}"
+        );
+        if let Some(first) = problems.first() {
+            bail!("{} of {clients} clients failed, the first with: {first}; {details}", problems.len());
+        }
+        Ok((figures.milliseconds(1.0), format!("ms; {details}")))
+    }
+}
+
+/// Waits until one of the members leads, and returns its address.
+async fn new_leader<C: Operator>(members: &[String]) -> &str {
+    loop {
+        for member in members {
+            if C::is_leader(member).await.unwrap_or(false) {
+                return member;
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Processor time of the servers, and of this process with its clients.
+struct Clock {
+    servers: Vec<u32>,
+    begin: Instant,
+    usage: Usage,
+    own_micros: f64,
+}
+
+impl Clock {
+    fn start(servers: Vec<u32>) -> Result<Self> {
+        let own_micros = cpu_micros(&[std::process::id()])?;
+        Ok(Clock { usage: Usage::now(&servers)?, servers, begin: Instant::now(), own_micros })
+    }
+
+    /// Returns the servers' milliseconds per second since the start, and all shares in words.
+    fn shares(self) -> Result<(f64, String)> {
+        let now = Clock::start(self.servers)?;
+        let millis = (now.begin - self.begin).as_secs_f64() * 1e3;
+        let usage = now.usage.per_operation(self.usage, millis);
+        let servers = usage.servers_micros;
+        let clients = (now.own_micros - self.own_micros) / millis;
+        let idle = usage.percent(usage.idle_micros);
+        Ok((servers, format!("servers {servers:.0} ms/s, clients {clients:.0} ms/s, {idle:.0} % idle")))
+    }
+}
