@@ -43,7 +43,8 @@ impl Replica {
 
     /// Creates a replica with this many open sessions, whose ids begin at 1.
     pub(crate) fn with_sessions(count: u64) -> Self {
-        let mut replica = Replica::new();
+        let sessions = LIMITS.sessions.max(count.try_into().expect("few sessions"));
+        let mut replica = Replica::of(Limits { sessions, ..LIMITS });
         for session in 1..=count {
             let open = Open {
                 client: ClientId(session.into()),
