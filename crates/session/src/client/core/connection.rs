@@ -47,7 +47,7 @@ impl Core {
         if self.link.is_none() && self.dial_at.is_some_and(|at| at <= now) {
             self.dial_at = None;
             if let Some(server) = self.router.pick() {
-                let time_limit = self.router.attempt_timeout().min(self.options.connect_timeout);
+                let time_limit = self.router.dial_timeout(&server).min(self.options.connect_timeout);
                 self.link = Some(self.dial(server, now, time_limit));
             }
         }
@@ -98,7 +98,7 @@ impl Core {
         match self.role_of(link) {
             Some(LinkRole::Main) => {
                 if let Some(leader) = self.link.as_ref().filter(|link| link.confirmed && link.relays == 0) {
-                    self.router.begin_elsewhere(&leader.to);
+                    self.router.lose_leader(&leader.to, self.timeout / 4);
                 }
                 let next = self.router.failed(now);
                 self.count_closing();

@@ -44,8 +44,6 @@ pub(super) struct Link {
     pub(super) greeted: LocalTime,
     /// Time that the answer to that handshake took.
     pub(super) round_trip: Duration,
-    /// Whether a time limit was extended, because the client noticed it late.
-    pub(super) is_extended: bool,
     /// Time limit of the current stage, until the link is in use.
     pub(super) give_up: LocalTime,
     /// Since when a request has had no response of any kind.

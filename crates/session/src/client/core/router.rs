@@ -53,6 +53,8 @@ pub(super) struct Router {
     failures: u32,
     /// Longest time for which one of them has waited for a server that had accepted the connection.
     slowest: Duration,
+    /// The leader whose closed link has started this search.
+    lost_leader: Option<Address>,
     /// Servers that have reported another cluster since then.
     foreign: BTreeSet<Address>,
     /// Cluster of the last server that has accepted the client.
@@ -79,6 +81,7 @@ impl Router {
             avoided: None,
             failures: 0,
             slowest: Duration::ZERO,
+            lost_leader: None,
             foreign: BTreeSet::new(),
             cluster: None,
             reach: Reach::default(),
@@ -204,14 +207,16 @@ impl Router {
         self.avoided = Some((server, self.in_turn()));
     }
 
-    /// Begins the search at any other server, because the link to the leader has closed. That server has most
-    /// likely ended.
-    pub(super) fn begin_elsewhere(&mut self, leader: &Address) {
+    /// Notes that the link to the leader has closed. That server has most likely ended, so the search begins at
+    /// any other one. Those are about to be busy, and get `patience` from the start.
+    pub(super) fn lose_leader(&mut self, leader: &Address, patience: Duration) {
         let others = self.reported.saturating_sub(1) as u64;
         if let Some(place) = self.reported().iter().position(|server| server == leader)
             && let Some(step) = self.random.next_u64().checked_rem(others)
         {
             self.turn = (place + 1 + step as usize) % self.reported;
+            self.lost_leader = Some(leader.clone());
+            self.waited(patience / PATIENCE_FACTOR);
         }
     }
 
@@ -220,6 +225,7 @@ impl Router {
     pub(super) fn found(&mut self) {
         self.failures = 0;
         self.slowest = Duration::ZERO;
+        self.lost_leader = None;
         self.free_hint = true;
         self.foreign.clear();
     }
@@ -267,10 +273,20 @@ impl Router {
         self.slowest.saturating_mul(PATIENCE_FACTOR).min(LONGEST_PATIENCE)
     }
 
-    /// Returns the time limit of an attempt. It grows each time all servers have been tried.
+    /// Returns the time limit of each step of an attempt.
     pub(super) fn attempt_timeout(&self) -> Duration {
+        self.least_timeout().max(self.patience())
+    }
+
+    /// Returns the time limit of the first step. The machine of a lost leader may be gone.
+    pub(super) fn dial_timeout(&self, server: &Address) -> Duration {
+        if self.lost_leader.as_ref() == Some(server) { self.least_timeout() } else { self.attempt_timeout() }
+    }
+
+    /// Returns a time that grows each time all servers have been tried.
+    fn least_timeout(&self) -> Duration {
         let rounds = self.failures / u32::try_from(self.in_turn().max(1)).unwrap_or(u32::MAX);
-        ATTEMPT.saturating_mul(1 << rounds.min(6)).max(self.patience())
+        ATTEMPT.saturating_mul(1 << rounds.min(6))
     }
 
     fn pause(&mut self) -> Duration {
@@ -357,10 +373,11 @@ mod tests {
         router.learn(Servers { configuration: Index(1), addresses: router.servers().to_vec() });
         let mut first = BTreeSet::new();
         for _ in 0..50 {
-            router.begin_elsewhere(&"b".into());
+            router.lose_leader(&"b".into(), 4 * ATTEMPT);
             first.extend(router.pick());
         }
         assert_eq!(first, ["a", "c"].map(Address::from).into());
+        assert_eq!(["a", "b"].map(|server| router.dial_timeout(&server.into())), [4 * ATTEMPT, ATTEMPT]);
     }
 
     #[test]

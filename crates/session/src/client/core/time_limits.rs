@@ -68,12 +68,12 @@ impl Core {
 
     fn give_up_main_link(&mut self, now: LocalTime) {
         let Some(link) = &mut self.link else { return };
+        let latest = link.dialed + self.options.handshake_timeout;
         if link.is_bound() {
             self.unresponsive_links = self.unresponsive_links.saturating_add(1);
-        } else if now.since(link.give_up) > OWN_DELAY && !link.is_extended {
+        } else if now.since(link.give_up) > OWN_DELAY && now < latest {
             self.router.waited(now.since(link.dialed));
-            link.give_up = now + self.router.patience().min(self.options.handshake_timeout);
-            link.is_extended = true;
+            link.give_up = latest.min(now + self.router.patience());
             return;
         } else if link.stage != LinkStage::Dialing {
             // A machine that is gone accepts no connection, and says nothing about the load of the others.

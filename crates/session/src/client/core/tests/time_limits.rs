@@ -27,13 +27,16 @@ impl Rig {
         }
     }
 
-    /// Creates a session that has lost its leader, and has dialled the first of three servers.
-    fn searching() -> (Self, LinkId) {
+    /// Creates a session that has lost its leader, and has dialled the first of three servers. The leader's
+    /// link has closed, or was silent.
+    fn searching(has_closed: bool) -> (Self, LinkId) {
         let mut rig = Rig::connected();
         let addresses = ["leader", "b", "c"].map(Address::from).to_vec();
         let servers = atomix_protocol::client::Servers { configuration: Index(1), addresses };
         rig.respond(MAIN, ClientResponse::Servers(servers));
-        rig.core.step(rig.now, Input::Closed(MAIN));
+        if has_closed {
+            rig.core.step(rig.now, Input::Closed(MAIN));
+        }
         let link = rig.wait_for_dial();
         (rig, link)
     }
@@ -57,7 +60,7 @@ fn a_client_leaves_a_silent_leader_sooner_if_it_is_near_and_later_if_it_was_slow
 #[test]
 fn a_slow_handshake_gives_the_server_more_time_to_attach_the_session() {
     for (handshake, expected) in [(1, 250), (200, 800)] {
-        let (mut rig, link) = Rig::searching();
+        let (mut rig, link) = Rig::searching(false);
         rig.greet_after(link, millis(handshake));
         assert_eq!(rig.wait_for_close(link), expected);
     }
@@ -66,24 +69,29 @@ fn a_slow_handshake_gives_the_server_more_time_to_attach_the_session() {
 #[test]
 fn only_a_silent_server_that_has_accepted_the_connection_lengthens_the_next_attempt() {
     for (accepts, expected) in [(false, 250), (true, 1_000)] {
-        let (mut rig, first) = Rig::searching();
+        let (mut rig, first) = Rig::searching(false);
         if accepts {
             rig.core.step(rig.now, Input::Dialed(first));
         }
         assert_eq!(rig.wait_for_close(first), 250);
-        // The second failure of a search is followed by a pause.
         let second = rig.wait_for_dial();
         assert_eq!(rig.wait_for_close(second), expected);
     }
 }
 
 #[test]
-fn a_client_that_is_late_itself_extends_an_attempt_once() {
-    let (mut rig, link) = Rig::searching();
+fn a_client_that_is_late_itself_extends_an_attempt_up_to_the_handshake_timeout() {
+    let (mut rig, link) = Rig::searching(false);
     let mut closes_after = |time| {
         rig.now = rig.now + millis(time);
         rig.core.step(rig.now, Input::Tick);
         rig.drain().iter().any(|output| matches!(output, Output::Close(closed) if *closed == link))
     };
-    assert_eq!([400, 1_500, 400].map(&mut closes_after), [false, false, true]);
+    assert_eq!([400, 1_700, 2_100, 900].map(&mut closes_after), [false, false, false, true]);
+}
+
+#[test]
+fn after_the_leaders_link_has_closed_the_other_servers_get_a_quarter_of_the_session_timeout() {
+    let (mut rig, link) = Rig::searching(true);
+    assert_eq!(rig.wait_for_close(link), u128::from(TIMEOUT_MS / 4));
 }
