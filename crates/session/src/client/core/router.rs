@@ -55,7 +55,7 @@ pub(super) struct Router {
     slowest: Duration,
     /// The leader whose closed link has started this search.
     lost_leader: Option<Address>,
-    /// Servers that have reported another cluster since then.
+    /// Servers that have reported another cluster since then, in their last answer.
     foreign: BTreeSet<Address>,
     /// Cluster of the last server that has accepted the client.
     cluster: Option<ClusterId>,
@@ -194,6 +194,7 @@ impl Router {
     /// Notes that the server at an address has accepted the client.
     pub(super) fn answered(&mut self, server: &Address, cluster: Option<ClusterId>, relays: bool) {
         self.cluster = cluster.or(self.cluster);
+        self.foreign.remove(server);
         self.reach.answered(server, relays);
     }
 
@@ -378,6 +379,15 @@ mod tests {
         }
         assert_eq!(first, ["a", "c"].map(Address::from).into());
         assert_eq!(["a", "b"].map(|server| router.dial_timeout(&server.into())), [4 * ATTEMPT, ATTEMPT]);
+    }
+
+    #[test]
+    fn a_server_that_has_accepted_the_client_again_is_no_longer_foreign() {
+        let mut router = router();
+        assert!(!router.is_lost(&"a".into()));
+        router.answered(&"a".into(), None, false);
+        assert!(!router.is_lost(&"b".into()));
+        assert!(router.is_lost(&"c".into()));
     }
 
     #[test]
