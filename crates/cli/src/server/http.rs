@@ -146,11 +146,41 @@ impl Http {
 
 async fn answer(State(site): State<&'static Site>, request: Request) -> Response {
     let path = request.uri().path();
+    let api = site.api.get();
     if PROBES.contains(&path) {
-        return site.health.answer(request.method(), path).into_response();
+        let probe = site.health.answer(request.method(), path);
+        // A caller sends its first request when it sees `ready`, so the API must be open by then.
+        let is_early = path == "/ready" && probe.status().is_success() && api.is_none();
+        if !is_early {
+            return probe.into_response();
+        }
     }
-    match site.api.get() {
+    match api {
         Some((_, router)) => router.clone().call(request).await.into_response(),
         None => unavailable(&request, "this server recovers its data: try again, or use another one"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::Cluster;
+    use axum::body::Body;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_address_is_not_ready_before_its_api_is_open() {
+        let cluster = Cluster::dev(1).await.unwrap();
+        let replica = cluster.replica(0).unwrap();
+        replica.ready().await.unwrap();
+        let health = Health::new();
+        health.watch([replica]);
+        let site: &Site = Box::leak(Box::new(Site { health, api: OnceLock::new() }));
+        let status =
+            async |path| answer(State(site), Request::get(path).body(Body::empty()).unwrap()).await.status();
+        assert_eq!((status("/live").await.as_u16(), status("/ready").await.as_u16()), (200, 503));
+
+        site.api.get_or_init(|| (Gateway::builder(&replica.atomix()).build(), Router::new()));
+        assert_eq!(status("/ready").await, 200);
     }
 }
