@@ -211,12 +211,25 @@ impl World {
         })
     }
 
+    /// Returns the number of entries that the slowest member lacks.
+    pub(crate) fn backlog(&self) -> u64 {
+        let rafts = || self.replicas().filter_map(Server::raft);
+        let last = rafts().map(|raft| raft.last().index).max().unwrap_or_default();
+        rafts().map(Raft::durable_index).min().map_or(0, |durable| last.since(durable))
+    }
+
+    /// Returns the time in which the slowest member gets its backlog. The leader may send one entry at a
+    /// time, and a network that reorders messages costs a further round trip for each.
+    pub(crate) fn catch_up_time(&self) -> Time {
+        self.backlog() * self.settings.write_time(4)
+    }
+
     /// All members with a log are equal.
     pub(crate) fn expect_equal(&mut self) -> Check {
         self.workload.quiet = true;
         self.expect(
             Invariant::Convergence,
-            self.progress_deadline() + self.slack(),
+            self.progress_deadline() + self.slack() + self.catch_up_time(),
             "servers stay different",
             |world| {
                 let is_settled = |raft: &&Raft| {

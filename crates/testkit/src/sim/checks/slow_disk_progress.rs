@@ -146,10 +146,7 @@ impl World {
 
     /// Time limit for a commit. A follower that is behind must catch up first.
     fn slow_deadline(&self, sync: Time) -> Time {
-        let rafts = || self.replicas().filter_map(Server::raft);
-        let last = rafts().map(|raft| raft.last().index).max().unwrap_or_default();
-        let backlog = rafts().map(Raft::durable_index).min().map_or(0, |durable| last.since(durable));
-        self.progress_deadline() + (SYNCS + SYNCS_PER_ENTRY * backlog) * sync
+        self.progress_deadline() + self.catch_up_time() + (SYNCS + SYNCS_PER_ENTRY * self.backlog()) * sync
     }
 
     /// Number of times that the running servers gave up their leadership because of their disks.
