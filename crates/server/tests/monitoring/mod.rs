@@ -148,8 +148,21 @@ async fn metrics_follow_each_server_of_a_process() {
         (1.0, 0.0)
     );
 
-    let counters = atomix_client::counters(Arc::new(network), forming.address(), Duration::from_secs(20));
-    let counters = BTreeMap::from_iter(counters.await.expect("it answers"));
+    // A new server closes all connections until its identity is durable.
+    let counters = within(async {
+        loop {
+            let asked = atomix_client::counters(
+                Arc::new(network.clone()),
+                forming.address(),
+                Duration::from_secs(20),
+            );
+            match asked.await {
+                Ok(counters) => break BTreeMap::from_iter(counters),
+                Err(_) => tokio::task::yield_now().await,
+            }
+        }
+    });
+    let counters = counters.await;
     assert!(counters.contains_key("leader_changes_total") && counters.contains_key("sent_bytes_total"));
     let answer_is_counted = |_: &_| recorded.count("atomix_sent_bytes_total", "forming") > 0;
     within(forming.statuses().wait_for(answer_is_counted)).await.expect("it runs");
