@@ -17,6 +17,7 @@ pub(crate) struct Definition {
     pub(crate) operations: Vec<Operation>,
     pub(crate) timer_fired: Option<Ident>,
     pub(crate) session_ended: Option<Ident>,
+    pub(crate) cluster_restored: Option<Ident>,
     pub(crate) participants: Option<Ident>,
     pub(crate) held_tokens: Option<Ident>,
     pub(crate) create: Option<Create>,
@@ -51,6 +52,7 @@ impl Definition {
         let mut operations = Vec::new();
         let mut timer_fired = None;
         let mut session_ended = None;
+        let mut cluster_restored = None;
         let mut participants = None;
         let mut held_tokens = None;
         let mut create = None;
@@ -66,6 +68,7 @@ impl Definition {
                 }
                 Role::TimerFired(name) => timer_fired.replace(name).is_none(),
                 Role::SessionEnded(name) => session_ended.replace(name).is_none(),
+                Role::ClusterRestored(name) => cluster_restored.replace(name).is_none(),
                 Role::Participants(name) => participants.replace(name).is_none(),
                 Role::HeldTokens(name) => held_tokens.replace(name).is_none(),
                 Role::Create(constructor) => create.replace(constructor).is_none(),
@@ -84,6 +87,7 @@ impl Definition {
                 operations,
                 timer_fired,
                 session_ended,
+                cluster_restored,
                 participants,
                 held_tokens,
                 create,

@@ -172,6 +172,7 @@ impl Writer<'_> {
                 }
             }
         });
+        let cluster_restored = self.cluster_restored();
         let participants = self.participants();
         let held_tokens = self.held_tokens();
         quote! {
@@ -191,10 +192,18 @@ impl Writer<'_> {
 
                 #timer_fired
                 #session_ended
+                #cluster_restored
                 #participants
                 #held_tokens
             }
         }
+    }
+
+    /// The method `Resource::cluster_restored`, if a method has that role.
+    fn cluster_restored(&self) -> Option<TokenStream> {
+        let method = self.definition.cluster_restored.as_ref()?;
+        let call = quote_spanned!(at(method)=> Self::#method(self, skipped));
+        Some(quote!(fn cluster_restored(&mut self, skipped: u64) { #call }))
     }
 
     /// The constants of `Resource` that the attribute sets.

@@ -40,6 +40,7 @@ use crate::definition::Definition;
 /// | `#[query(2)]` | on one server, for a call that only reads |
 /// | `#[timer_fired]` | when a timer of this resource fires |
 /// | `#[session_ended]` | when a session has ended that had the resource open |
+/// | `#[cluster_restored]` | once, when a new cluster is formed from a backup with this state |
 /// | `#[participants]` | on the leader, when an operator asks which sessions hold, wait for or watch the resource |
 /// | `#[held_tokens]` | for a fenced command elsewhere, if this resource is a lock with several holders at once |
 /// | `#[create]` | when the resource is created; without it, the type needs `Default` |

@@ -10,8 +10,16 @@ use syn::{
 };
 
 /// The attributes that mark a method.
-const MARKERS: [&str; 7] =
-    ["command", "query", "timer_fired", "session_ended", "participants", "held_tokens", "create"];
+const MARKERS: [&str; 8] = [
+    "command",
+    "query",
+    "timer_fired",
+    "session_ended",
+    "cluster_restored",
+    "participants",
+    "held_tokens",
+    "create",
+];
 /// Methods that every handle has.
 const OF_THE_HANDLE: [&str; 7] =
     ["operations", "open", "path", "events", "with_consistency", "clone", "from_handle"];
@@ -22,6 +30,7 @@ pub(crate) enum Role {
     Operation(Operation),
     TimerFired(Ident),
     SessionEnded(Ident),
+    ClusterRestored(Ident),
     Participants(Ident),
     HeldTokens(Ident),
     Create(Create),
@@ -96,6 +105,13 @@ impl Role {
                 return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
             }
             return Ok(Role::Participants(name));
+        }
+        if is("cluster_restored") {
+            if !takes_self(signature, true) || signature.inputs.len() != 2 {
+                let form = "fn skip(&mut self, skipped: u64)";
+                return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+            }
+            return Ok(Role::ClusterRestored(name));
         }
         if is("held_tokens") {
             if !takes_self(signature, false) || signature.inputs.len() != 1 {

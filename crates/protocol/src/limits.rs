@@ -37,6 +37,11 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub const FRAME_BYTES: usize = 4 << 20;
 /// Longest body of a command or query in bytes.
 pub const COMMAND_BYTES: usize = 1 << 20;
+/// Greatest setting for the longest command. An event with two such values, the old and the new one, still
+/// fits into [`ROOM_ENTRY_BYTES`].
+pub const COMMAND_BYTES_MAX: usize = 1_664 << 10;
+/// Least setting for the longest command. The library's own commands fit into it.
+pub const COMMAND_BYTES_MIN: usize = COMMAND_BYTES;
 /// Longest reply to a command or query in bytes, unless the transport has longer frames.
 pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
 /// Most levels of options, lists, maps and variants in postcard that a client sends or reads.

@@ -163,6 +163,7 @@ pub use crate::opaque::Opaque;
 pub use crate::path::full_path;
 pub use crate::path::is_valid_path;
 pub use crate::registry::Registry;
+pub use crate::registry::local::SharedState;
 #[doc(hidden)]
 pub use crate::registry::releases::RELEASES;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_client::ClientOptions;
+use atomix_protocol::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
 use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
@@ -14,6 +15,7 @@ use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 /// Settings of a client: timeouts, credentials, and recovery after a lost session.
 ///
 /// Begin with [`Atomix::builder`], and end with [`connect`](AtomixBuilder::connect).
+#[derive(Clone)]
 #[must_use]
 pub struct AtomixBuilder {
     pub(super) options: ClientOptions,
@@ -79,6 +81,17 @@ impl AtomixBuilder {
     /// ```
     pub fn waiting_bytes(mut self, bytes: usize) -> Self {
         self.options.waiting_bytes = bytes;
+        self
+    }
+
+    /// Sets the longest command or query that this client sends, from 1 MiB, the default, to 1,664 KiB. The
+    /// servers need the same setting. A longer one ends as [`NotDone::TooLarge`](crate::NotDone::TooLarge).
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().command_bytes(1_536 << 10);
+    /// ```
+    pub fn command_bytes(mut self, bytes: usize) -> Self {
+        self.options.command_bytes = bytes;
         self
     }
 
@@ -188,6 +201,7 @@ impl AtomixBuilder {
 
     /// Returns a client that connects when it is first used.
     pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
+        check_command_bytes(self.options.command_bytes)?;
         self.options.servers = servers;
         let (transport, renewal) = self.credentials.renewable()?;
         Ok(Atomix::lazy(self.options, transport, Ways::of(&renewal)))
@@ -196,6 +210,18 @@ impl AtomixBuilder {
     pub(crate) fn with_options(options: ClientOptions) -> Self {
         AtomixBuilder { options, credentials: Credentials::new() }
     }
+}
+
+/// Checks a setting of the longest command.
+pub(crate) fn check_command_bytes(bytes: usize) -> Result<(), Error> {
+    if (COMMAND_BYTES_MIN..=COMMAND_BYTES_MAX).contains(&bytes) {
+        return Ok(());
+    }
+    Err(Error::Settings(format!(
+        "the longest command can't have {bytes} bytes: choose from {} MiB to {} KiB",
+        COMMAND_BYTES_MIN >> 20,
+        COMMAND_BYTES_MAX >> 10
+    )))
 }
 
 impl fmt::Debug for AtomixBuilder {

@@ -19,6 +19,8 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 
 pub use self::builder::AtomixBuilder;
+#[cfg(unix)]
+pub(crate) use self::builder::check_command_bytes;
 use crate::guests::Ways;
 use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 

@@ -14,6 +14,7 @@ use atomix_transport::Transport;
 use parking_lot::Mutex;
 
 use super::Replica;
+use crate::atomix::check_command_bytes;
 use crate::families::families;
 use crate::guests::Ways;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses, Limit};
@@ -122,6 +123,15 @@ impl ReplicaBuilder {
     /// topics and groups wait at most this long for such a client. The default is 5 seconds.
     pub fn reader_session_timeout(mut self, longest: Duration) -> Self {
         self.server.reader_session_timeout = longest;
+        self
+    }
+
+    /// Sets the longest command or query that this server accepts and its own client sends, from 1 MiB, the
+    /// default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other clients need
+    /// [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).
+    pub fn command_bytes(mut self, bytes: usize) -> Self {
+        self.server.command_bytes = bytes;
+        self.client.command_bytes = bytes;
         self
     }
 
@@ -321,6 +331,7 @@ impl ReplicaBuilder {
     }
 
     async fn start(mut self) -> Result<Replica, Error> {
+        check_command_bytes(self.server.command_bytes)?;
         let (transport, renewal) = self.credentials.renewable()?;
         let read = |written: &[Address]| read_addresses(&*transport, written);
         self.server.bootstrap = read(&self.server.bootstrap)?;

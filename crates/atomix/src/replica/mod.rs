@@ -1,6 +1,7 @@
 //! A server in this process, with its client.
 
 mod builder;
+mod local;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -20,8 +21,9 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 pub use self::builder::ReplicaBuilder;
+pub use self::local::{LocalReader, LocalState};
 use crate::credentials::Renewal;
-use crate::{AccessToken, Atomix, Error};
+use crate::{AccessToken, Atomix, AtomixBuilder, Error};
 
 /// Longest wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
 /// it. The session then ends by its timeout.
@@ -135,6 +137,19 @@ impl Replica {
                 Atomix::lazy(self.client_options.clone(), self.transport.clone(), atomix.ways().clone());
         }
         atomix.clone()
+    }
+
+    /// Returns a builder for a further client with the settings and the rights of [`Replica::atomix`], and
+    /// the addresses to connect it to.
+    pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
+        let builder = AtomixBuilder::with_options(self.client_options.clone());
+        (builder.transport(self.transport.clone()), self.client_options.servers.clone())
+    }
+
+    /// Returns a reader of this server's own copies of resources. It also works without a majority.
+    #[must_use]
+    pub fn local_reader(&self) -> LocalReader {
+        LocalReader(self.server.machine_reader())
     }
 
     /// Returns the status of the server. It is at most a few dozen milliseconds old.

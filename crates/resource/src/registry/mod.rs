@@ -7,6 +7,7 @@ mod comparison;
 pub(crate) mod digest;
 mod journal;
 mod levels;
+pub(crate) mod local;
 pub(crate) mod machine;
 mod participants;
 mod reconfiguration;
@@ -18,6 +19,7 @@ pub(crate) mod stopped;
 mod troubles;
 mod undo;
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -31,7 +33,7 @@ use atomix_protocol::question::List;
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
 use atomix_protocol::trouble::FindTroubles;
-use atomix_protocol::{InstanceId, ResourceId, SessionId, codec};
+use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
     RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
@@ -463,6 +465,14 @@ impl StateMachine for Registry {
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
         self.state = State::read(&self.kinds, snapshot)?;
         Ok(())
+    }
+
+    fn cluster_restored(&mut self, last: Index, first: Index) -> Result<(), RestoreError> {
+        self.state.cluster_restored(first.since(last))
+    }
+
+    fn for_local_reads(&self) -> Option<&dyn Any> {
+        Some(self)
     }
 
     fn fresh(&self) -> Option<Box<dyn StateMachine>> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::machine::Kind;
+use super::machine::{Kind, unshared};
 use super::releases::Origins;
 use super::state::{Instance, Slot, State};
 use super::stopped::{guarded, is_guarded};
@@ -146,6 +146,20 @@ impl State {
             state.add_instance(*id, *instance);
         }
         Ok(state)
+    }
+
+    /// Tells all resources that a new cluster begins with this state. A stopped one runs no code.
+    pub(crate) fn cluster_restored(&mut self, skipped: u64) -> Result<(), RestoreError> {
+        for id in self.alive.clone().iter().filter(|id| !self.stopped.contains_key(*id)) {
+            let Some(slot) = self.resources.get_mut(id) else { continue };
+            guarded(|| unshared(&mut slot.machine).cluster_restored(skipped)).map_err(|message| {
+                RestoreError(format!(
+                    "the code of {} panicked at the notice of the restore: {message}",
+                    slot.path
+                ))
+            })?;
+        }
+        Ok(())
     }
 
     fn read_resource(

@@ -136,6 +136,17 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
         let _ = (cx, timer);
     }
 
+    /// Learns that a new cluster is formed from a backup or a data directory with this state. Clients may
+    /// have seen later states of the old cluster. If they remember a counter of this resource, such as a
+    /// version, add `skipped` to it.
+    ///
+    /// `skipped` is the number of log indexes that the new cluster leaves out. It exceeds the number of
+    /// entries that the old cluster can have added since. A later restore of the same backup gets a greater
+    /// one. The call comes once, before any server of the new cluster runs.
+    fn cluster_restored(&mut self, skipped: u64) {
+        let _ = skipped;
+    }
+
     /// Decides about a request to delete the resource. By default the resource is deleted when this method
     /// returns. Sessions that have it open then get [`ResourceError::Deleted`](crate::ResourceError::Deleted)
     /// from their next operation.

@@ -1,5 +1,6 @@
 //! The interface of a replicated state machine. Commands, replies and queries are bytes.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write};
@@ -89,6 +90,21 @@ pub trait StateMachine: Send {
     /// By default there is none. The snapshot is then restored into this state machine, and the server stands
     /// still meanwhile.
     fn fresh(&self) -> Option<Box<dyn StateMachine>> {
+        None
+    }
+
+    /// Learns that a new cluster begins with this state. `last` is the last entry that the state contains,
+    /// and the new log continues after `first`. The call comes once, before any server of the new cluster
+    /// runs.
+    ///
+    /// # Errors
+    /// If the state can't be prepared. No cluster is formed then.
+    fn cluster_restored(&mut self, _last: Index, _first: Index) -> Result<(), RestoreError> {
+        Ok(())
+    }
+
+    /// Returns this state machine for readers in the server's process. `None`, the default, if it has none.
+    fn for_local_reads(&self) -> Option<&dyn Any> {
         None
     }
 

@@ -1,0 +1,101 @@
+//! Reads of a replica's own copy of a resource.
+
+use std::fmt;
+
+use atomix_resource::{Registry, Resource, ResourceId, SharedState};
+use atomix_server::MachineReader;
+
+use crate::{Error, Index};
+
+/// Reads the copies of resources that a [`Replica`](crate::Replica) has. It sends no message, so it also
+/// works without a leader or a majority. The cluster's rules do not apply to it.
+///
+/// A copy contains only committed commands, but it may lack the latest ones. After a restart it begins at
+/// the server's last snapshot. To see a command, pass its index to [`read_from`](LocalReader::read_from).
+///
+/// ```
+/// # #[cfg(feature = "tcp")]
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), atomix::Error> {
+/// use atomix::permissions::{PATH, Permissions};
+///
+/// let cluster = atomix::Cluster::dev(1).await?;
+/// let reader = cluster.replica(0).expect("it runs").local_reader();
+/// let before = reader.read::<Permissions>(PATH).await?;
+/// assert!(before.get().is_none());
+///
+/// let _permissions = cluster.client().await?.permissions().await?;
+/// let after = reader.read_from::<Permissions>(PATH, before.index().next()).await?;
+/// assert!(after.index() > before.index());
+/// # Ok(())
+/// # }
+/// # #[cfg(not(feature = "tcp"))]
+/// # fn main() {}
+/// ```
+#[derive(Clone, Debug)]
+pub struct LocalReader(pub(super) MachineReader);
+
+impl LocalReader {
+    /// Returns the replica's present copy of the resource at `path`.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the server has stopped.
+    pub async fn read<R: Resource>(&self, path: &str) -> Result<LocalState<R>, Error> {
+        self.read_from(path, Index::ZERO).await
+    }
+
+    /// Waits until the replica has applied the entry `index`, and returns its copy then. A replica that is
+    /// cut off never gets the entry, so give the wait a time limit.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the server has stopped.
+    pub async fn read_from<R: Resource>(&self, path: &str, index: Index) -> Result<LocalState<R>, Error> {
+        let path = path.to_owned();
+        let read = self.0.read(index, move |index, machine| {
+            let registry = machine.for_local_reads().and_then(|machine| machine.downcast_ref::<Registry>());
+            LocalState { index, state: registry.and_then(|registry| SharedState::of(registry, &path)) }
+        });
+        read.await.ok_or_else(|| Error::Stopped("it no longer answers local reads".into()))
+    }
+}
+
+/// A replica's copy of a resource after one entry. It never changes, and any thread can read it.
+///
+/// While it exists, the next command to the resource clones the state, as during a snapshot. That is cheap if
+/// the large parts are in an [`OrdMap`](crate::resource::OrdMap). [`LocalReader`] has an example.
+pub struct LocalState<R> {
+    index: Index,
+    state: Option<SharedState<R>>,
+}
+
+impl<R: Resource> LocalState<R> {
+    /// Returns the index of the last entry that the replica had applied.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
+    /// Returns the state. `None` if the path had no resource of this kind.
+    #[must_use]
+    pub fn get(&self) -> Option<&R> {
+        self.state.as_deref()
+    }
+
+    /// Returns the id of the resource. A later resource at the same path has another one.
+    #[must_use]
+    pub fn resource(&self) -> Option<ResourceId> {
+        self.state.as_ref().map(SharedState::id)
+    }
+}
+
+impl<R> Clone for LocalState<R> {
+    fn clone(&self) -> Self {
+        LocalState { index: self.index, state: self.state.clone() }
+    }
+}
+
+impl<R: Resource> fmt::Debug for LocalState<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalState").field("index", &self.index).field("state", &self.state).finish()
+    }
+}

@@ -1,0 +1,117 @@
+//! Reads of this server's state machine from the same process. They need neither a leader nor a majority.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use atomix_engine::Engine;
+use atomix_protocol::Index;
+use atomix_session::StateMachine;
+use tokio::sync::{mpsc, oneshot};
+
+/// Most reads that one turn takes from the queue.
+const PER_TURN: usize = 256;
+/// Fewest waiting reads at which the server searches for abandoned ones.
+const SWEEP_AT_LEAST: usize = 64;
+
+/// Runs functions on the state machine of a [`Server`](crate::Server), between two entries.
+#[derive(Clone, Debug)]
+pub struct MachineReader(mpsc::Sender<Request>);
+
+impl MachineReader {
+    /// Waits until the server has applied the entry `from`. Then calls `read` with the index of the last
+    /// applied entry and the state machine. Returns `None` if the server has stopped, or `read` has panicked.
+    ///
+    /// `read` runs on the thread of consensus. So it should only clone a shared pointer.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        from: Index,
+        read: impl FnOnce(Index, &dyn StateMachine) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.0.send((from, Box::new(Pending { read, answer }))).await.ok()?;
+        answered.await.ok()
+    }
+}
+
+pub(crate) type Request = (Index, Box<dyn Read>);
+
+pub(crate) trait Read: Send {
+    fn is_abandoned(&self) -> bool;
+    fn run(self: Box<Self>, index: Index, machine: &dyn StateMachine);
+}
+
+struct Pending<F, T> {
+    read: F,
+    answer: oneshot::Sender<T>,
+}
+
+impl<T: Send, F: FnOnce(Index, &dyn StateMachine) -> T + Send> Read for Pending<F, T> {
+    fn is_abandoned(&self) -> bool {
+        self.answer.is_closed()
+    }
+
+    fn run(self: Box<Self>, index: Index, machine: &dyn StateMachine) {
+        let Pending { read, answer } = *self;
+        // A read changes nothing, so the server goes on after its panic.
+        if let Ok(result) = catch_unwind(AssertUnwindSafe(|| read(index, machine))) {
+            _ = answer.send(result);
+        }
+    }
+}
+
+/// The reads that wait for the event loop.
+pub(crate) struct LocalReads {
+    pub(crate) requests: mpsc::Receiver<Request>,
+    /// By the index that they wait for, and then by arrival.
+    waiting: BTreeMap<(Index, u64), Box<dyn Read>>,
+    arrived: u64,
+    sweep_at: usize,
+}
+
+impl LocalReads {
+    pub(crate) fn new() -> (Self, MachineReader) {
+        let (sender, requests) = mpsc::channel(PER_TURN);
+        let reads = LocalReads { requests, waiting: BTreeMap::new(), arrived: 0, sweep_at: SWEEP_AT_LEAST };
+        (reads, MachineReader(sender))
+    }
+
+    pub(crate) fn add(&mut self, (from, read): Request) {
+        if self.waiting.len() >= self.sweep_at {
+            self.waiting.retain(|_, read| !read.is_abandoned());
+            self.sweep_at = SWEEP_AT_LEAST.max(2 * self.waiting.len());
+        }
+        self.arrived += 1;
+        self.waiting.insert((from, self.arrived), read);
+    }
+
+    /// Runs the reads whose entry is applied.
+    pub(crate) fn serve(&mut self, engine: &Engine) {
+        for _ in 0..PER_TURN {
+            let Ok(request) = self.requests.try_recv() else { break };
+            self.add(request);
+        }
+        let (applied, _) = engine.table().applied();
+        while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= applied) {
+            first.remove().run(applied, engine.machine());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn abandoned_reads_do_not_pile_up() {
+        let (mut reads, _) = LocalReads::new();
+        let mut add = || {
+            let (answer, answered) = oneshot::channel();
+            reads.add((Index(9), Box::new(Pending { read: |_, _: &dyn StateMachine| (), answer })));
+            answered
+        };
+        let _awaited = add();
+        (0..1_000).for_each(|_| drop(add()));
+        assert!(reads.waiting.len() <= SWEEP_AT_LEAST);
+        assert_eq!(reads.waiting.values().filter(|read| !read.is_abandoned()).count(), 1);
+    }
+}
