@@ -80,7 +80,7 @@ async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activi
 }
 
 /// Waits for a time of the wall clock.
-async fn reach(end: SystemTime) {
+pub(super) async fn reach(end: SystemTime) {
     while let Ok(rest) = end.duration_since(SystemTime::now()) {
         sleep(rest.min(CLOCK_CHECK)).await;
     }
@@ -93,6 +93,19 @@ async fn converse(
     last_request: Option<SystemTime>,
     activity: &Arc<Activity>,
 ) {
+    #[cfg(feature = "http2")]
+    let stream = if activity.context.has_http2 {
+        match super::http2::detect(stream, activity).await {
+            Some((stream, true)) => {
+                // Boxed, so that connections with HTTP/1.1 stay small.
+                return Box::pin(super::http2::converse(stream, peer, last_request, activity)).await;
+            }
+            Some((stream, false)) => stream,
+            None => return,
+        }
+    } else {
+        stream
+    };
     let limits = &activity.context.limits;
     let has_one_request = limits.idle_time.is_zero();
     let wire = Wire { stream, activity: activity.clone(), owes_refusal: false };

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use atomix::tls::rustls;
 use tokio::net::TcpStream;
@@ -38,10 +39,14 @@ pub(super) async fn accept(
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await.ok()?;
     let turn = context.signing.clone().acquire_owned().await.ok()?;
     let certificates = https.clone();
+    let has_http2 = context.has_http2;
     let signed = spawn_blocking(move || {
         // The thread goes on if the connection is closed, so it keeps the turn.
         let _turn = turn;
-        let config = certificates.server_config().ok()?;
+        let mut config = certificates.server_config().ok()?;
+        if has_http2 {
+            Arc::make_mut(&mut config).alpn_protocols.insert(0, b"h2".into());
+        }
         Some(hello.into_stream_with(config, |tls| tls.set_buffer_limit(Some(BUFFERED_BYTES))))
     });
     let finishing = signed.await.ok()??;

@@ -22,6 +22,8 @@
 mod activity;
 mod connection;
 mod handshake;
+#[cfg(feature = "http2")]
+mod http2;
 mod limits;
 mod listener;
 mod meters;
@@ -53,6 +55,7 @@ use crate::{Gateway, request};
 struct Context {
     router: Router,
     https: Option<Https>,
+    has_http2: bool,
     limits: ConnectionLimits,
     probes: Vec<String>,
     places: Places,
@@ -93,6 +96,7 @@ impl Server {
         ServerBuilder {
             listener,
             https: None,
+            has_http2: false,
             gateway: None,
             limits: ConnectionLimits::default(),
             probes: Vec::new(),
@@ -127,6 +131,7 @@ impl Server {
 pub struct ServerBuilder {
     listener: TcpListener,
     https: Option<Https>,
+    has_http2: bool,
     gateway: Option<Gateway>,
     limits: ConnectionLimits,
     probes: Vec<String>,
@@ -137,6 +142,16 @@ impl ServerBuilder {
     /// Serves only HTTPS, with these certificates.
     pub fn https(mut self, https: Https) -> Self {
         self.https = Some(https);
+        self
+    }
+
+    /// Also serves HTTP/2, as gRPC needs it: after ALPN, and to callers without TLS that begin with it.
+    ///
+    /// Such a connection counts as one request for as long as it lasts. It carries 16,384 at a time, so the
+    /// router must limit their memory. With TLS, one without a certificate gives way to new connections.
+    #[cfg(feature = "http2")]
+    pub fn http2(mut self) -> Self {
+        self.has_http2 = true;
         self
     }
 
@@ -175,7 +190,7 @@ impl ServerBuilder {
     /// # Panics
     /// Outside of a tokio runtime with I/O and timers.
     pub fn start(self, router: Router) -> io::Result<Server> {
-        let ServerBuilder { listener, https, gateway, limits, probes, name } = self;
+        let ServerBuilder { listener, https, has_http2, gateway, limits, probes, name } = self;
         let https = match (https, gateway.as_ref().and_then(|gateway| gateway.shared.reception.tls())) {
             (None, Some(tls)) => Some(Https::new(tls).map_err(io::Error::other)?),
             (https, _) => https,
@@ -188,6 +203,7 @@ impl ServerBuilder {
             // This turns handlers into routes once, instead of at each request.
             router: router.with_state(()),
             https,
+            has_http2,
             places: Places::new(&limits),
             limits,
             probes,

@@ -1,0 +1,171 @@
+//! Connections that speak HTTP/2, beside those with HTTP/1.1 at the same address.
+
+use std::convert::Infallible;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::{Duration, SystemTime};
+
+use axum::extract::ConnectInfo;
+use axum::http::Request;
+use bytes::{Buf as _, Bytes};
+use futures_util::future::OptionFuture;
+use hyper::body::Incoming;
+use hyper::server::conn::http2::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, timeout};
+use tower_service::Service as _;
+
+use super::activity::Activity;
+use super::connection::reach;
+use super::meters::Limit;
+use super::wire::Stream;
+use crate::Peer;
+
+/// The bytes with which a caller begins HTTP/2.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Most requests of one connection at a time. A caller may also cancel so many at once.
+const STREAMS: u32 = 16_384;
+/// Bytes that a caller may send ahead for one request, and for all requests of its connection.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = 4 << 20;
+/// Bytes of one response that may wait for the socket.
+const BUFFERED_BYTES: usize = 64 << 10;
+/// Silence after which the server sends a ping. The caller must answer within the limit `write_time`.
+const PING: Duration = Duration::from_secs(60);
+
+/// Reads as many bytes as it takes to tell the protocol. Returns the stream with all its bytes, and whether
+/// it speaks HTTP/2. `None` if the caller has left or is too slow, or if the server stops.
+pub(super) async fn detect(
+    mut stream: Box<dyn Stream>,
+    activity: &Activity,
+) -> Option<(Box<dyn Stream>, bool)> {
+    let context = &activity.context;
+    let mut first = [0; PREFACE.len()];
+    let reading = async {
+        let mut filled = 0;
+        while filled < PREFACE.len() && PREFACE.starts_with(&first[..filled]) {
+            filled += stream.read(&mut first[filled..]).await.ok().filter(|read| *read > 0)?;
+        }
+        Some(filled)
+    };
+    let mut is_stopping = context.is_stopping.clone();
+    let filled = tokio::select! {
+        read = timeout(context.limits.head_time, reading) => read.ok()??,
+        _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return None,
+    };
+    let first = Bytes::copy_from_slice(&first[..filled]);
+    let is_http2 = first == PREFACE;
+    Some((Box::new(Rewound { first, stream, is_http2 }), is_http2))
+}
+
+/// Serves a connection until it ends. After `last_request`, it takes no further request.
+pub(super) async fn converse(
+    stream: Box<dyn Stream>,
+    peer: Peer,
+    last_request: Option<SystemTime>,
+    activity: &Activity,
+) {
+    let context = &activity.context;
+    // The connection may carry streams at any time, so it never gives way to another one. But strangers must
+    // not occupy all places.
+    let is_stranger = peer.is_https && peer.certificate.is_none();
+    if !is_stranger && activity.begin_request(false).is_err() {
+        return context.meters.refused(Limit::Requests);
+    }
+    let service = service_fn(|mut request: Request<Incoming>| {
+        let begin = Instant::now();
+        request.extensions_mut().insert(peer.clone());
+        if let Some(address) = peer.address {
+            request.extensions_mut().insert(ConnectInfo(address));
+        }
+        let routed = context.router.clone().call(request);
+        let context = context.clone();
+        async move {
+            let response = routed.await?;
+            context.meters.answered(response.status(), begin.elapsed());
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let connection = Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .max_concurrent_streams(STREAMS)
+        .max_pending_accept_reset_streams(STREAMS as usize)
+        .max_local_error_reset_streams(None)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_header_list_size(context.limits.head_bytes.try_into().unwrap_or(u32::MAX))
+        .max_send_buf_size(BUFFERED_BYTES)
+        .keep_alive_interval(PING)
+        .keep_alive_timeout(context.limits.write_time)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection);
+    let mut is_stopping = context.is_stopping.clone();
+    tokio::select! {
+        biased;
+        _ = &mut connection => return,
+        _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
+        Some(()) = OptionFuture::from(last_request.map(reach)) => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    // A failure concerns only the caller.
+    _ = connection.await;
+}
+
+/// A stream whose first bytes were read already.
+struct Rewound {
+    first: Bytes,
+    stream: Box<dyn Stream>,
+    is_http2: bool,
+}
+
+impl AsyncRead for Rewound {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.first.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(context, buffer);
+        }
+        let length = self.first.len().min(buffer.remaining());
+        buffer.put_slice(&self.first[..length]);
+        self.first.advance(length);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Rewound {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    /// With vectored writes, HTTP/2 makes a system call for each frame from 256 bytes on. Without them, it
+    /// gathers frames of up to 1 KiB.
+    fn is_write_vectored(&self) -> bool {
+        !self.is_http2 && self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
