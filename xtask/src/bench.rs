@@ -32,7 +32,7 @@ pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
     // The benchmarks find the server's binary beside their own.
     let mut build = cargo(&words("build --release --locked --package bench --package atomix-cli"));
     match benchmark {
-        Benchmark::Peers => _ = build.arg("--features=bench/others"),
+        Benchmark::Peers => _ = build.arg("--features=bench/others,atomix-cli/etcd"),
         Benchmark::Consensus => _ = build.arg("--features=bench/openraft"),
         _ => {}
     }

@@ -8,6 +8,8 @@ mod ci;
 mod copy;
 mod dashboard;
 #[cfg(feature = "servers")]
+mod etcd;
+#[cfg(feature = "servers")]
 mod examples;
 #[cfg(feature = "servers")]
 mod faults;
@@ -105,6 +107,9 @@ enum WithServers {
         /// The only part to check
         part: Option<released::Part>,
     },
+    /// Check etcd's API with real clients, beside etcd, under faults, or at its limits
+    #[command(subcommand)]
+    Etcd(etcd::Check),
     /// Run the example crates
     Examples {
         /// Build the smallest example from nothing, and print how long it takes
@@ -124,6 +129,11 @@ fn main() -> ExitCode {
     let Some(name) = std::env::args().nth(1) else {
         return if Task::command().print_help().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     };
+    // The planted binary is also the server with the bugs, so that no build replaces the real one.
+    #[cfg(feature = "servers")]
+    if mutants::is_planted() && ["serve", "guard"].contains(&name.as_str()) {
+        return atomix_cli::run(|registry| registry);
+    }
     match run(Task::parse()) {
         Ok(End::Passed) => ExitCode::SUCCESS,
         Ok(End::Failed) => ExitCode::FAILURE,
@@ -163,6 +173,7 @@ fn run(task: Task) -> Result<End> {
             WithServers::Released { part } => server::run(released::run(part)),
             WithServers::Examples { build_time: true } => examples::build_from_nothing(),
             WithServers::Examples { build_time: false } => examples::run(),
+            WithServers::Etcd(check) => etcd::run(&check),
             WithServers::Manual(arguments) => manual::run(&arguments),
             WithServers::Schema(arguments) => server::run(schema::run(&arguments)),
             WithServers::ManualCargo(arguments) => manual::project::run(&arguments),

@@ -1,5 +1,5 @@
-//! `cargo xtask packages`: packages every published crate, and compiles clients for platforms on which no
-//! test runs.
+//! `cargo xtask packages`: packages every published crate, and compiles what no test builds: the command
+//! line without features, and clients for other platforms.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,6 +19,8 @@ pub(crate) fn run() -> Result<End> {
     let packages = metadata.packages.iter().filter(|package| package.manifest_path.starts_with(&published));
     let mut package = cargo(&["package", "--no-verify", "--locked", "--allow-dirty", "--quiet"]);
     pass(package.args(packages.map(|package| format!("--package={}", package.name))))?;
+    // All other steps build the command line with the feature `etcd`.
+    pass(&mut cargo(&["clippy", "--quiet", "--locked", "--package", "atomix-cli", "--", "-D", "warnings"]))?;
     let (present, missing): (Vec<&str>, Vec<&str>) =
         PLATFORMS.iter().partition(|platform| is_installed(platform));
     for platform in present {

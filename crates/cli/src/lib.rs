@@ -17,6 +17,7 @@ compile_error!(
 mod args;
 mod client;
 mod demo;
+mod etcd;
 pub mod exit;
 mod operations;
 mod output;

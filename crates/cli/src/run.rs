@@ -8,7 +8,6 @@ use atomix::{ReplicaBuilder, Storage};
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::{Command, command_line};
-use crate::demo;
 use crate::exit::{Exit, Failure, Result, complain, denial, failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status};
 use crate::output::stderr;
@@ -17,11 +16,13 @@ use crate::resources::{
     coordination, group, holders, list, management, map, queue, set, tasks, topic, txn, variable,
 };
 use crate::server::{config, dev, serve};
+use crate::{demo, etcd};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
 /// of `atomix`.
 ///
-/// `register` adds the kinds of resources. All servers of a cluster should have the same kinds.
+/// `register` adds the kinds of resources. All servers of a cluster should have the same kinds. With the
+/// feature `etcd`, they have etcd's key space without it.
 ///
 /// ```no_run
 /// # mod atomix_ledger { pub use atomix::resource::Registry; pub fn register(registry: Registry) -> Registry { registry } }
@@ -70,6 +71,7 @@ type Store<'a> = Box<dyn FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder>
 /// Runs the command line. It is not generic, because every program would then compile all commands again.
 fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
     signals::hold_back_hangup(true);
+    let register = Box::new(|registry| register(etcd::register(registry)));
     let line = command_line().try_get_matches().unwrap_or_else(|error| refuse(&error));
     let command = Command::from_arg_matches(&line).unwrap_or_else(|error| refuse(&error));
     if !matches!(command, Command::Serve(_) | Command::Dev(_)) {
@@ -120,6 +122,7 @@ async fn execute(
         Command::Serve(args) => serve::run(config::load(&args, line)?, register, store).await?,
         Command::Dev(args) => dev::run(args, register).await?,
         Command::Config(args) => config::run(&args, line)?,
+        Command::Etcd(args) => etcd::run(args).await?,
         Command::Permit(args) => permit::run(args).await?,
         Command::Cert(args) => cert::run(args)?,
         Command::Map(args) => map::run(args).await?,

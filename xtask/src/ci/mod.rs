@@ -39,6 +39,7 @@ const FOREGROUND: &[Step] = &[
     Step("eio", "xtask killpoints --eio", Skips),
     Step("powercuts", "xtask powercut --cuts 40", Skips),
     Step("full disks", "xtask full-disk --rounds 1", Skips),
+    Step("etcd", "xtask etcd faults --seconds 15", Nothing),
     Step("flips", "xtask flips --offsets 400", Nothing),
 ];
 

@@ -47,7 +47,8 @@ const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
 const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
-const XTASK: &str = "atomix cli harness macros protocol server storage storage-file testkit transport";
+const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
+const XTASK: &str = "atomix cli etcd harness macros protocol server storage storage-file testkit transport";
 
 /// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our
 /// crates lack the prefix `atomix-`.
@@ -78,10 +79,11 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
-    ("atomix", AllBut("cli http sim storage-redb testkit tests xtask"), Full(DRIVER)),
+    ("atomix", AllBut("cli etcd http sim storage-redb testkit tests xtask"), Full(DRIVER)),
     ("http", Only("atomix protocol transport"), Full(HTTP)),
-    ("cli", Only("atomix http"), Any),
-    ("testkit", AllBut("atomix cli http sim tests xtask"), Any),
+    ("etcd", Only("atomix http"), Full(ETCD)),
+    ("cli", Only("atomix etcd http"), Any),
+    ("testkit", AllBut("atomix cli etcd http sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
     ("xtask", Only(XTASK), Any),
     ("harness", Only("atomix cli"), Any),

@@ -12,7 +12,8 @@ pub(super) const BAN_LIST: &str = "#![deny(clippy::disallowed_methods, clippy::d
 pub(super) const NO_STD: &str = "#![no_std]";
 
 /// Files that decide. They need the ban list: no I/O, clocks or threads. `*` stands for any text.
-const DECIDERS: [&str; 9] = [
+const DECIDERS: [&str; 10] = [
+    "crates/etcd/src/store/*",
     "crates/protocol/src/*",
     "crates/raft/src/*",
     "crates/session/src/*",

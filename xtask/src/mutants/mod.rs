@@ -23,6 +23,7 @@ use hunt::{Effort, Found};
 pub(crate) use list::Mutant;
 use planted::PlantedCopy;
 pub(crate) use planted::elsewhere;
+pub(crate) use planted::is_planted;
 
 /// Mutants that are searched for if none is named.
 const ROTATING: usize = 5;
@@ -54,7 +55,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     }
     let chosen = chosen(arguments, &all)?;
     crate::seeds::hush();
-    if planted::is_planted() {
+    if is_planted() {
         for mutant in chosen {
             println!("{}", serde_json::json!(hunt::search(mutant, arguments.effort)?));
         }

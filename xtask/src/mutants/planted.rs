@@ -24,7 +24,7 @@ const PROFILE: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
 const COPIED: [&str; 5] = ["Cargo.toml", "Cargo.lock", "crates", "tests", "xtask"];
 
 /// Whether this process is the planted binary.
-pub(super) fn is_planted() -> bool {
+pub(crate) fn is_planted() -> bool {
     env!("CARGO_PKG_NAME") == PACKAGE
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn elsewhere(mutant: &str) -> Result<Option<End>> {
     Mutant::named(&mutants, mutant)?;
     let task: Vec<String> = std::env::args().skip(1).collect();
     let planted = PlantedCopy::copy(&mutants)?;
-    planted.build(task.first().is_some_and(|task| task == "flips"))?;
+    planted.build(task.first().is_some_and(|task| task == "flips" || task == "etcd"))?;
     let code = planted.command(mutant).args(task).status()?.code().unwrap_or(1);
     Ok(Some(End::Code(u8::try_from(code).unwrap_or(1).into())))
 }

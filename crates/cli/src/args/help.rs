@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Tasks and messages", &["tasks", "queue", "topic"]),
     ("Resources of any kind", &["list", "holders", "exists", "delete", "resume"]),
     ("Running a server", &["serve", "config"]),
-    ("Operating a cluster", &["doctor", "status", "session", "member", "backup", "restore", "log"]),
+    ("Operating a cluster", &["doctor", "status", "session", "member", "backup", "restore", "log", "etcd"]),
     ("Security", &["permit", "cert"]),
 ];
 

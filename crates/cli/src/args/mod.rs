@@ -4,6 +4,7 @@ mod access;
 mod coordination;
 mod data;
 mod doctor;
+mod etcd;
 mod help;
 mod list;
 mod log;
@@ -24,8 +25,8 @@ use clap::{Args, CommandFactory, Parser};
 
 use self::values::{addresses, duration};
 pub(crate) use self::{
-    access::*, coordination::*, data::*, doctor::*, list::*, log::*, member::*, revocation::*, serve::*,
-    session::*, shards::*, tasks::*, txn::*,
+    access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,
+    serve::*, session::*, shards::*, tasks::*, txn::*,
 };
 
 const EXAMPLES: &str = "\
@@ -74,6 +75,9 @@ Exits with 0 only if every check held.")]
     /// Checks the settings of a server
     #[command(subcommand)]
     Config(Config),
+    /// Copies an etcd into the key space that etcd's clients use
+    #[command(subcommand)]
+    Etcd(Etcd),
     /// Reads, writes or watches a map
     #[command(subcommand)]
     Map(Map),

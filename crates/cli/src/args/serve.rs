@@ -7,7 +7,9 @@ use atomix::{Limit, MemberKind};
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction, Args, Subcommand};
 
-use super::values::{address, addresses, duration, http_address, kind, limit, range, size};
+use super::values::{
+    address, addresses, command_size, duration, etcd_address, http_address, kind, limit, range, size,
+};
 
 /// Kinds of members that a server can join as.
 const KINDS: [MemberKind; 3] = [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
@@ -102,6 +104,11 @@ pub(crate) struct Settings {
     /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) snapshot_log_bytes: Option<u64>,
+    /// Longest command that this server accepts as leader, from 1MiB to 1664KiB [default: 1MiB, and 1664KiB
+    /// with
+    /// --etcd-listen]
+    #[arg(long, value_name = "BYTES", value_parser = command_size)]
+    pub(crate) max_command_bytes: Option<usize>,
     /// Address for /metrics, /live and /ready, over HTTP without authentication
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) admin: Option<String>,
@@ -117,6 +124,20 @@ pub(crate) struct Settings {
     /// [default: info]
     #[arg(long, value_name = "FILTER")]
     pub(crate) log: Option<String>,
+    /// Address for etcd's clients, in a build with the feature etcd. With TLS, they need certificates of the
+    /// cluster
+    #[arg(long, value_name = "HOST:PORT", value_parser = etcd_address, help_heading = "etcd's API")]
+    pub(crate) etcd_listen: Option<String>,
+    /// Address that etcd's clients find in the list of members [default: --etcd-listen, with the advertised
+    /// host for 0.0.0.0]
+    #[arg(long, value_name = "HOST:PORT", value_parser = etcd_address, help_heading = "etcd's API")]
+    pub(crate) etcd_advertise: Option<String>,
+    /// Memory of etcd's keys and their history above which puts are refused [default: 2GiB]
+    #[arg(long, value_name = "BYTES", value_parser = size, help_heading = "etcd's API")]
+    pub(crate) etcd_quota: Option<u64>,
+    /// Compact the history of etcd's keys when it is older than this [default: only clients compact]
+    #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = "etcd's API")]
+    pub(crate) etcd_retention: Option<Duration>,
     /// Use TLS for all connections, and trust the CA certificates in this file
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) tls_ca: Option<PathBuf>,

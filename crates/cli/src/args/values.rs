@@ -93,6 +93,26 @@ pub(super) fn server_name(text: &str) -> Result<String, String> {
     text.trim().parse().map(|id: u64| id.to_string()).or_else(|_| address(text).map_err(neither))
 }
 
+/// Parses an address for etcd's clients. etcd's own flags take URLs.
+pub(super) fn etcd_address(text: &str) -> Result<String, String> {
+    if text.contains("://") {
+        return Err(
+            "it is a URL: write an address such as 127.0.0.1:2379; --tls-cert decides about HTTPS".into()
+        );
+    }
+    address(text)
+}
+
+/// Reads the size of the longest command.
+pub(super) fn command_size(text: &str) -> Result<usize, String> {
+    use atomix::resource::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
+    let bytes = usize::try_from(size(text)?).ok();
+    let bytes = bytes.filter(|bytes| (COMMAND_BYTES_MIN..=COMMAND_BYTES_MAX).contains(bytes));
+    bytes.ok_or_else(|| {
+        format!("choose from {}MiB to {}KiB", COMMAND_BYTES_MIN >> 20, COMMAND_BYTES_MAX >> 10)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

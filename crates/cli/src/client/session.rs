@@ -5,7 +5,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use atomix::resource::ResourceHandle;
-use atomix::{Atomix, SessionEnd};
+use atomix::{Atomix, AtomixBuilder, SessionEnd};
 
 use crate::args::{At, Cluster};
 use crate::exit::{Failure, Result, denial};
@@ -90,13 +90,21 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
 
 /// Connects to a cluster. A client that recovers opens a new session when its session has ended.
 pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recovers: bool) -> Result<Atomix> {
-    let builder = Atomix::builder()
+    let builder = builder(cluster, session_timeout)?;
+    connect_with(if recovers { builder.recover() } else { builder }, cluster).await
+}
+
+/// Returns the settings of a command's client.
+pub(crate) fn builder(cluster: &Cluster, session_timeout: Duration) -> Result<AtomixBuilder> {
+    Ok(Atomix::builder()
         .transport(cluster.identity.transport()?)
         .connect_timeout(cluster.timeout)
         .operation_timeout(cluster.timeout)
         .label(cluster.label.as_deref().unwrap_or_default().to_string_lossy())
-        .session_timeout(session_timeout);
-    let builder = if recovers { builder.recover() } else { builder };
+        .session_timeout(session_timeout))
+}
+
+pub(crate) async fn connect_with(builder: AtomixBuilder, cluster: &Cluster) -> Result<Atomix> {
     let atomix =
         builder.connect(cluster.cluster.iter().map(String::as_str)).await.map_err(denial::of_any_client)?;
     if cluster.identity.tls()?.is_some() {

@@ -52,6 +52,7 @@ fn changes(command: &Command) -> bool {
         Command::Barrier(barrier) => !matches!(barrier, Barrier::Status(_)),
         Command::Ids(_)
         | Command::Txn(_)
+        | Command::Etcd(_)
         | Command::Delete { .. }
         | Command::Revoke(_)
         | Command::Resume(_)

@@ -92,7 +92,7 @@ fn serve_http(
         Some(listener) => listener,
         None => TcpListener::bind(HTTP).or_else(|_| TcpListener::bind("127.0.0.1:0"))?,
     };
-    http::check_exposure(&listener, false)?;
+    http::check_exposure(&listener, "the HTTP API", false)?;
     let hosts = args.http.iter().chain(&args.http_host).map(String::as_str);
     let gateway = hosts.fold(gateway, GatewayBuilder::host).build();
     let http = Http::start(listener, None, health)?;

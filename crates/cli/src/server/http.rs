@@ -14,6 +14,7 @@ use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
+use tokio::runtime::Runtime;
 use tower_service::Service;
 
 use crate::client::credentials;
@@ -88,20 +89,26 @@ pub(crate) fn bind(address: &str) -> Result<TcpListener> {
         .map_err(|error| failure!("can't listen at {address}: {error}; choose another --http"))
 }
 
-/// Warns or refuses if other machines can use the API of a cluster without TLS.
-pub(crate) fn check_exposure(listener: &TcpListener, requires_auth: bool) -> Result {
+/// Warns or refuses if other machines can use an API of a cluster without TLS.
+pub(crate) fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) -> Result {
     let address = listener.local_addr()?;
     if address.ip().to_canonical().is_loopback() {
         return Ok(());
     }
     let problem = format!(
-        "this server serves the HTTP API at {address} for a cluster without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
+        "this server serves {api} at {address} for a cluster without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
     );
     if requires_auth {
         return Err(failure!(Usage, "authentication is required, but {problem}"));
     }
     tracing::warn!(target: LOG_TARGET, "{problem}");
     Ok(())
+}
+
+/// Starts the threads of one listener.
+pub(crate) fn request_threads(name: &str) -> Result<&'static Runtime> {
+    let processors = thread::available_parallelism().map_or(1, NonZero::get);
+    Ok(threads(name, (processors / 2).clamp(1, THREADS))?)
 }
 
 impl Http {
@@ -113,8 +120,7 @@ impl Http {
         let site: &Site = Box::leak(Box::new(Site { health: health.clone(), api: OnceLock::new() }));
         let builder = PROBES.into_iter().fold(Server::builder(listener), |builder, path| builder.probe(path));
         let builder = certificates.into_iter().fold(builder, |builder, own| builder.https(own.https.clone()));
-        let processors = thread::available_parallelism().map_or(1, NonZero::get);
-        let _entered = threads("atomix-http", (processors / 2).clamp(1, THREADS))?.enter();
+        let _entered = request_threads("atomix-http")?.enter();
         let server = builder.start(Router::new().fallback(answer).with_state(site))?;
         let most_connections = ConnectionLimits::default().usable_connections();
         tracing::info!(target: LOG_TARGET, url = %server.url(), most_connections, "serving the HTTP API and the dashboard");

@@ -8,14 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::resource::Registry;
+use atomix::resource::limits::COMMAND_BYTES_MAX;
 use atomix::tls::TlsFiles;
 use atomix::{Address, Error, Replica, ReplicaBuilder, parse_addresses};
 use atomix_http::server::ConnectionLimits;
 use atomix_http::{Gateway, GatewayBuilder, Limits};
+use futures_util::future::OptionFuture;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::lookup_host;
 
 use crate::args::Settings;
+use crate::etcd;
 use crate::exit::Result;
 use crate::process::signals::{self, ENDINGS, Signals};
 use crate::server::admin::{Admin, Health};
@@ -45,11 +48,8 @@ pub(crate) async fn run(
     let _admin = args.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
     let (http, certificates) = start_http(&args, tls.clone(), https, &health)?.unzip();
     let certificates = certificates.flatten();
-    let advertised = args.advertise.as_ref().unwrap_or(&listen);
-    if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-        tracing::warn!(target: LOG_TARGET, "other machines can't reach this server at {advertised}: use --advertise with its address"
-        );
-    }
+    let etcd = etcd::Listener::bind(&args, has_tls)?;
+    warn_of_wildcard(args.advertise.as_ref().unwrap_or(&listen));
     let builder = store(Replica::builder(listen).registry(register), &data_dir)?;
     let builder = set(builder, tls, ReplicaBuilder::tls);
     let builder = configure(set(builder, token, ReplicaBuilder::token), &args);
@@ -64,6 +64,7 @@ pub(crate) async fn run(
         let gateway = gateway(&replica, &args);
         http.open(gateway.clone(), gateway.router());
     }
+    let etcd = etcd.map(|listener| listener.serve(&replica, &args)).transpose()?;
     health.watch([&replica]);
     let mut endings = Signals::to(ENDINGS)?;
     tracing::info!(target: LOG_TARGET, listen = %replica.address(), data = %data_dir.display(), "serving");
@@ -93,9 +94,7 @@ pub(crate) async fn run(
         result
     };
     tracing::info!(target: LOG_TARGET, "stopping");
-    if let Some(http) = http {
-        http.stop().await;
-    }
+    tokio::join!(OptionFuture::from(http.map(Http::stop)), OptionFuture::from(etcd.map(|etcd| etcd.stop())));
     Ok(tokio::time::timeout(SHUTDOWN, replica.shutdown()).await.unwrap_or_else(|_| {
         tracing::warn!(target: LOG_TARGET, "the server did not stop in {} s: it ends without a hand-over", SHUTDOWN.as_secs());
         result
@@ -112,7 +111,7 @@ fn start_http(
     let Some(address) = &args.http else { return Ok(None) };
     let listener = http::bind(address)?;
     if tls.is_none() {
-        http::check_exposure(&listener, args.require_auth)?;
+        http::check_exposure(&listener, "the HTTP API", args.require_auth)?;
     }
     // A program with its own recorder serves its metrics itself.
     _ = health.record();
@@ -129,6 +128,12 @@ fn gateway(replica: &Replica, args: &Settings) -> Gateway {
     let builder = Gateway::builder(&replica.atomix()).limits(limits);
     let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
     hosts.map(String::as_str).fold(builder, GatewayBuilder::host).build()
+}
+
+fn warn_of_wildcard(advertised: &str) {
+    if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
+        tracing::warn!(target: LOG_TARGET, "other machines can't reach this server at {advertised}: use --advertise with its address");
+    }
 }
 
 /// Warns if `bootstrap` lists a server under two names. The servers would wait for the second one for ever.
@@ -152,6 +157,8 @@ fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {
     let builder = set(builder, args.reader_session_timeout, ReplicaBuilder::reader_session_timeout);
     let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
     let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
+    let for_etcd = args.etcd_listen.is_some().then_some(COMMAND_BYTES_MAX);
+    let builder = set(builder, args.max_command_bytes.or(for_etcd), ReplicaBuilder::command_bytes);
     let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
     let builder = set(builder, args.priority, ReplicaBuilder::priority);
     let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());

@@ -49,10 +49,11 @@ impl Layers {
         let tls = self.tls(&settings, own)?;
         // The server decides about a host name when it listens.
         let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
-        let open = [("listen", &settings.listen), ("http", &settings.http)]
-            .into_iter()
-            .filter_map(|(name, address)| Some((name, address.as_ref()?)))
-            .find(|(_, address)| tls.is_none() && address.parse().is_ok_and(is_exposed));
+        let open =
+            [("listen", &settings.listen), ("http", &settings.http), ("etcd-listen", &settings.etcd_listen)]
+                .into_iter()
+                .filter_map(|(name, address)| Some((name, address.as_ref()?)))
+                .find(|(_, address)| tls.is_none() && address.parse().is_ok_and(is_exposed));
         if let Some((name, address)) = open.filter(|_| settings.require_auth) {
             let advice = format!("set {}, or listen on loopback", TLS.join(", "));
             let problem = format!("authentication is required, but {address} has no TLS: {advice}");
@@ -60,6 +61,7 @@ impl Layers {
         }
         let is_open = open.is_some();
         let https = self.http(&settings)?;
+        self.check_etcd(&settings)?;
         if settings.admin == settings.listen && !listen.ends_with(":0") {
             let problem = "the addresses are the same: give `admin` another port";
             return Err(self.refuse(&["admin", "listen"], problem));
@@ -109,6 +111,36 @@ impl Layers {
                 Ok(_) => Ok(Some((certificate.clone(), key.clone()))),
                 Err(error) => Err(self.refuse(&HTTPS, &error.to_string())),
             },
+        }
+    }
+
+    fn check_etcd(&self, settings: &Settings) -> Result {
+        let Some(address) = &settings.etcd_listen else {
+            let dependent = ["etcd-advertise", "etcd-quota", "etcd-retention"];
+            let is_needed = dependent.iter().any(|name| self.given.contains_key(name));
+            return if is_needed { Err(self.missing("etcd-listen", &dependent)) } else { Ok(()) };
+        };
+        if !cfg!(feature = "etcd") {
+            return Err(self.refuse(&["etcd-listen"], crate::etcd::ABSENT));
+        }
+        for (name, other) in
+            [("listen", &settings.listen), ("admin", &settings.admin), ("http", &settings.http)]
+        {
+            if other.as_ref() == Some(address) && !address.ends_with(":0") {
+                let problem = "the addresses are the same: give `etcd-listen` another port";
+                return Err(self.refuse(&["etcd-listen", name], problem));
+            }
+        }
+        // In etcd, zero turns these off.
+        let zeros = [
+            ("etcd-quota", settings.etcd_quota == Some(0)),
+            ("etcd-retention", settings.etcd_retention == Some(Duration::ZERO)),
+        ];
+        match zeros.into_iter().find(|(_, is_zero)| *is_zero) {
+            Some((name, _)) => {
+                Err(self.refuse(&[name], "it is zero: raise it, or remove it for the default"))
+            }
+            None => Ok(()),
         }
     }
 

@@ -75,6 +75,8 @@ impl Options {
                 .map(|(n, path)| System::new(Kind::Atomix, &format!("Atomix {n}"), path))
                 .collect(),
         };
+        let server = System::atomix(self.atomix.last())?.program;
+        systems.push(System::new(Kind::Gateway, "gateway", &server));
         systems.push(System::new(Kind::Etcd, "etcd", &self.etcd));
         systems.push(System::new(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
         systems.push(System::new(Kind::Floor, "floor", &std::env::current_exe()?));
@@ -106,9 +108,13 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
                 #[cfg(feature = "others")]
                 Kind::Etcd => round.run_with_operations::<client::etcd::Etcd>().await,
                 #[cfg(feature = "others")]
+                Kind::Gateway => round.run::<client::etcd::Etcd>().await,
+                #[cfg(feature = "others")]
                 Kind::ZooKeeper => round.run::<client::zookeeper::ZooKeeper>().await,
                 #[cfg(not(feature = "others"))]
-                Kind::Etcd | Kind::ZooKeeper => unreachable!("a system without a client has no column"),
+                Kind::Gateway | Kind::Etcd | Kind::ZooKeeper => {
+                    unreachable!("a system without a client has no column")
+                }
             }
         }
     }

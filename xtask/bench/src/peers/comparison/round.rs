@@ -70,6 +70,7 @@ impl<'a> Round<'a> {
             Kind::Floor => row.has_floor(),
             // Its `multi` can't compare values.
             Kind::ZooKeeper => row != Row::Txn,
+            Kind::Gateway => !matches!(row, Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd),
             Kind::Atomix | Kind::Etcd => true,
         };
         offered && self.number <= rounds && self.options.wants(row)
@@ -117,7 +118,7 @@ impl<'a> Round<'a> {
     async fn load<C: Client>(&mut self, shared: &mut Option<Cluster<'a>>, row: Row) -> Result<()> {
         let workers = match row {
             Row::Write256 | Row::Slow256 | Row::Read => 256,
-            Row::Write64 | Row::Txn => 64,
+            Row::Write64 | Row::Read64 | Row::Txn => 64,
             Row::Lock => 8,
             _ => 1,
         };
@@ -138,7 +139,7 @@ impl<'a> Round<'a> {
                 Row::Watch => load.fan_out::<C>(&all[..self.serving()], WATCHERS).await,
                 Row::Topic => load.fan_out::<C>(&all, SUBSCRIBERS).await,
                 Row::Txn => load.transactions(&at_leader().await?).await,
-                Row::Read => load.reads(&at_leader().await?).await,
+                Row::Read64 | Row::Read => load.reads(&at_leader().await?).await,
                 _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
             }
         };

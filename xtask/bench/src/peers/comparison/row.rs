@@ -12,6 +12,7 @@ pub(super) enum Row {
     Write64,
     Write256,
     Txn,
+    Read64,
     Read,
     Lock,
     Watch,
@@ -49,6 +50,7 @@ impl Row {
             Row::ServersTime => "processor time per write, 256 outstanding, all servers, µs",
             Row::MachineTime => "processor time per write, 256 outstanding, whole machine, µs",
             Row::Txn => "transactions of two conditions and two writes, 64 outstanding, /s",
+            Row::Read64 => "linearizable reads, 64 outstanding, /s",
             Row::Read => "linearizable reads, 256 outstanding, /s",
             Row::Lock => "lock cycles, 8 on one lock, /s",
             Row::Watch => "write to the last of 1,000 watchers, p50 ms",
@@ -71,7 +73,10 @@ impl Row {
 
     /// Whether the figure is operations per second.
     pub(super) fn is_rate(self) -> bool {
-        matches!(self, Row::Write64 | Row::Write256 | Row::Slow256 | Row::Txn | Row::Read | Row::Lock)
+        matches!(
+            self,
+            Row::Write64 | Row::Write256 | Row::Slow256 | Row::Txn | Row::Read64 | Row::Read | Row::Lock
+        )
     }
 
     /// Whether the floor can run this load. It only writes, reads and watches.

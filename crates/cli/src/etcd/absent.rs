@@ -1,0 +1,30 @@
+//! What stands for etcd's API in a build without it.
+
+use atomix::{Registry, Replica};
+
+use super::ABSENT;
+use crate::args::{Etcd, Settings};
+use crate::exit::{Result, failure};
+
+pub(crate) fn register(registry: Registry) -> Registry {
+    registry
+}
+
+pub(crate) async fn run(Etcd::Import(_): Etcd) -> Result {
+    Err(failure!(Usage, "{ABSENT}"))
+}
+
+/// No such listener exists, because the check of the settings refuses `--etcd-listen`.
+pub(crate) enum Listener {}
+
+impl Listener {
+    pub(crate) fn bind(_: &Settings, _has_tls: bool) -> Result<Option<Self>> {
+        Ok(None)
+    }
+
+    pub(crate) fn serve(self, _: &Replica, _: &Settings) -> Result<Self> {
+        match self {}
+    }
+
+    pub(crate) async fn stop(self) {}
+}

@@ -1,0 +1,74 @@
+//! `atomix etcd import`.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use atomix_etcd::{COMMAND_BYTES, Import, ImportError, Progress};
+
+use crate::args::{Etcd, EtcdImport};
+use crate::client::session;
+use crate::exit::{Failure, Result, failure, note, say};
+use crate::server::serve::set;
+
+/// Shortest time between two lines of progress.
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {
+    let import = configure(&args)?;
+    let builder = session::builder(&args.cluster, session::TIMEOUT)?.command_bytes(COMMAND_BYTES);
+    let atomix = session::connect_with(builder, &args.cluster).await?;
+    let mut last: Option<Instant> = None;
+    let report = |Progress { keys, all_keys, bytes, .. }| {
+        if keys == all_keys || last.is_none_or(|at| at.elapsed() >= PAUSE) {
+            last = Some(Instant::now());
+            note(&format!("copied {keys} of {all_keys} keys, {} MiB", bytes >> 20));
+        }
+    };
+    let imported = import.run(&atomix, report).await;
+    session::close(&atomix, args.cluster.timeout).await;
+    let imported = imported.map_err(explain)?;
+    say!(
+        "imported {} keys and {} leases from revision {}; the key space continues at revision {}",
+        imported.keys,
+        imported.leases,
+        imported.source_revision,
+        imported.revision
+    );
+    Ok(())
+}
+
+fn configure(args: &EtcdImport) -> Result<Import> {
+    let mut import = set(Import::from_etcd(&args.source), args.quota, Import::quota);
+    if let Some(ca) = &args.source_ca {
+        import = import.ca(read(ca)?.as_bytes());
+    }
+    if let Some((certificate, key)) = args.source_cert.as_ref().zip(args.source_key.as_ref()) {
+        import = import.identity(read(certificate)?.as_bytes(), read(key)?.as_bytes());
+    }
+    if let Some((user, password)) = args.source_user.as_ref().zip(args.source_password_file.as_ref()) {
+        import = import.user(user, read(password)?.trim_end_matches(['\r', '\n']));
+    }
+    Ok(if args.despite_changes { import.despite_changes() } else { import })
+}
+
+/// Returns the text of a file, without a byte order mark.
+fn read(file: &Path) -> Result<String> {
+    let text = std::fs::read_to_string(file).map_err(|error| {
+        failure!(Usage, "can't read {}: {error}; name a text file in UTF-8", file.display())
+    })?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn explain(error: ImportError) -> Failure {
+    match error {
+        ImportError::Cluster(error) => error.into(),
+        ImportError::Settings(_) => {
+            failure!(Usage, "{error}; see --source-ca, --source-cert and --source-key")
+        }
+        ImportError::Source(_) => {
+            failure!(Unreachable, "{error}; check its address, and the options --source-*")
+        }
+        ImportError::Changed { .. } => failure!("{error}, or add --despite-changes"),
+        _ => failure!("{error}"),
+    }
+}

@@ -1,0 +1,40 @@
+//! The address for etcd's clients. It has threads of its own, so it never delays consensus.
+
+use std::net::TcpListener;
+
+use atomix::Replica;
+use atomix_etcd::{Gateway, GatewayBuilder};
+
+use crate::args::Settings;
+use crate::exit::{Result, failure};
+use crate::server::http::{check_exposure, request_threads};
+use crate::server::serve::set;
+
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::etcd";
+
+/// The address of `--etcd-listen`. It is taken before the recovery, so that a conflict shows at once.
+pub(crate) struct Listener(TcpListener);
+
+impl Listener {
+    pub(crate) fn bind(args: &Settings, has_tls: bool) -> Result<Option<Self>> {
+        let Some(address) = &args.etcd_listen else { return Ok(None) };
+        let listener = TcpListener::bind(address)
+            .map_err(|error| failure!("can't listen at {address}: {error}; choose another --etcd-listen"))?;
+        if !has_tls {
+            check_exposure(&listener, "etcd's API", args.require_auth)?;
+        }
+        Ok(Some(Listener(listener)))
+    }
+
+    pub(crate) fn serve(self, replica: &Replica, args: &Settings) -> Result<Gateway> {
+        let builder =
+            set(Gateway::builder(replica), args.etcd_advertise.as_deref(), GatewayBuilder::advertise);
+        let builder = set(builder, args.etcd_quota, GatewayBuilder::quota);
+        let builder = set(builder, args.etcd_retention, GatewayBuilder::retention);
+        let _entered = request_threads("atomix-etcd")?.enter();
+        let gateway = builder.start(self.0)?;
+        tracing::info!(target: LOG_TARGET, url = %gateway.url(), "serving etcd's API");
+        Ok(gateway)
+    }
+}

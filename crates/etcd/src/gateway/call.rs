@@ -1,0 +1,84 @@
+//! One call of a caller.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tonic::Status;
+
+use super::callers::Caller;
+use super::room::Outlet;
+use super::{Result, Shared, refusals};
+use crate::wire::messages::Header;
+
+/// Time between two checks of a call that lasts.
+const CHECK: Duration = Duration::from_millis(500);
+/// Time without a leader that ends such a call, if it needs one. It is about three election timeouts.
+const LEADERLESS: Duration = Duration::from_millis(1_500);
+
+/// What a handler works with. Clones are the same call.
+#[derive(Clone)]
+pub(super) struct Call(Arc<Parts>);
+
+pub(super) struct Parts {
+    pub(super) shared: Arc<Shared>,
+    pub(super) caller: Arc<Caller>,
+    pub(super) outlet: Outlet,
+    /// Whether the caller would rather use another server than one without a leader.
+    needs_leader: bool,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Deref for Call {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.0
+    }
+}
+
+impl Call {
+    pub(super) fn begin(shared: Arc<Shared>, caller: Arc<Caller>, needs_leader: bool) -> Result<Call> {
+        if needs_leader && shared.cluster.leaderless_for().is_some() {
+            return Err(refusals::no_leader());
+        }
+        let place = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
+        let outlet = Outlet::new(shared.room.clone());
+        Ok(Call(Arc::new(Parts { shared, caller, outlet, needs_leader, _place: place })))
+    }
+
+    pub(super) fn header(&self, revision: i64) -> Option<Header> {
+        Some(self.shared.cluster.header(revision))
+    }
+
+    /// Returns when a stream or a wait must end: the gateway stops, the caller has lost its right, or the
+    /// server has lost its leader.
+    pub(super) async fn ended(self) -> Status {
+        let mut is_stopping = self.shared.is_stopping.clone();
+        let checks = async {
+            loop {
+                sleep(CHECK).await;
+                if self.needs_leader
+                    && self.shared.cluster.leaderless_for().is_some_and(|time| time >= LEADERLESS)
+                {
+                    return refusals::no_leader();
+                }
+                if let Some(denial) = self.caller.admit().await.err().filter(refusals::is_denial) {
+                    return denial;
+                }
+            }
+        };
+        tokio::select! {
+            _ = is_stopping.wait_for(|is_stopping| *is_stopping) => refusals::stopped(),
+            reason = checks => reason,
+        }
+    }
+}
+
+/// Runs long work on a thread of its own, so that other calls go on.
+pub(super) async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    spawn_blocking(work).await.map_err(|error| refusals::own(tonic::Code::Internal, error))
+}

@@ -1,0 +1,169 @@
+//! What the gateway tells about its server and the cluster.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use atomix::{MemberKind, Status};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::Code;
+
+use super::call::Call;
+use super::forms::Form;
+use super::local::Local;
+use super::{Result, Shared, refusals};
+use crate::wire::messages::{
+    AlarmMember, AlarmRequest, AlarmResponse, Empty, Header, HeaderOnly, Member, MemberListResponse,
+    StatusResponse,
+};
+
+/// The release of etcd whose behaviour the gateway has. Clients parse it, and choose features by it.
+const VERSION: &str = "3.5.30";
+const CLUSTER_VERSION: &str = "3.5.0";
+const ACTIVATE: i32 = 1;
+const NOSPACE: i32 = 1;
+
+pub(super) struct Cluster {
+    pub(super) statuses: watch::Receiver<Status>,
+    /// Since when the server has known no leader.
+    leaderless: Mutex<Option<Instant>>,
+}
+
+impl Cluster {
+    pub(super) fn new(statuses: watch::Receiver<Status>) -> Self {
+        Cluster { statuses, leaderless: Mutex::default() }
+    }
+
+    pub(super) fn header(&self, revision: i64) -> Header {
+        let status = self.statuses.borrow();
+        Header {
+            cluster_id: status.cluster.map_or(0, |cluster| cluster.0 as u64),
+            member_id: status.server.map_or(0, |server| server.0),
+            revision,
+            raft_term: status.term.0,
+        }
+    }
+
+    /// Returns for how long the server has known no leader. `None` if it knows one.
+    pub(super) fn leaderless_for(&self) -> Option<Duration> {
+        self.leaderless.lock().map(|since| since.elapsed())
+    }
+
+    /// Follows the server's status until the server stops.
+    pub(super) async fn follow(&self, local: &Local) {
+        let mut statuses = self.statuses.clone();
+        loop {
+            self.observe(&statuses.borrow_and_update(), local);
+            if statuses.changed().await.is_err() {
+                self.leaderless.lock().get_or_insert_with(Instant::now);
+                return;
+            }
+        }
+    }
+
+    fn observe(&self, status: &Status, local: &Local) {
+        // A server whose disk hangs or has failed applies nothing more, so its watches would be silent.
+        let follows = status.leader.is_some()
+            && !status.disk_hangs()
+            && !["failed", "removed"].contains(&&*status.role);
+        local.has_leader.store(follows, Ordering::Relaxed);
+        let mut leaderless = self.leaderless.lock();
+        *leaderless = if follows { None } else { leaderless.or(Some(Instant::now())) };
+        // A new leader knows what is committed only after its own first entry.
+        let knows_commits = status.role != "leader" || status.commit_index == status.last_index;
+        if follows && knows_commits && (status.is_serving() || status.full) {
+            local.note_caught_up(status.commit_index);
+        }
+    }
+}
+
+pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse> {
+    let view = call.caller.present().await?;
+    let status = call.shared.cluster.statuses.borrow().clone();
+    let header = call.shared.cluster.header(view.revision);
+    let no_leader = status.leader.is_none().then(|| refusals::no_leader().message().to_owned());
+    let no_space = view
+        .check_room(call.shared.quota)
+        .err()
+        .map(|_| format!("memberID:{} alarm:NOSPACE ", header.member_id));
+    Ok(StatusResponse {
+        header: Some(header),
+        version: VERSION.into(),
+        db_size: view.bytes().cast_signed(),
+        db_size_in_use: view.bytes().cast_signed(),
+        leader: status.leader.map_or(0, |leader| leader.0),
+        raft_index: status.commit_index.max(view.index()).0,
+        raft_term: status.term.0,
+        raft_applied_index: view.index().0,
+        errors: no_leader.into_iter().chain(no_space).collect(),
+        is_learner: !status.votes,
+    })
+}
+
+pub(super) async fn members(call: Call, _: Empty) -> Result<MemberListResponse> {
+    let view = call.caller.present().await?;
+    let member = |member: &atomix::Member| Member {
+        id: member.id.0,
+        name: format!("atomix-{}", member.id.0),
+        peer_urls: vec![format!("atomix://{}", member.peer_address)],
+        client_urls: view.gateways.get(&member.id.0).cloned().into_iter().collect(),
+        is_learner: !matches!(member.kind, MemberKind::Voter | MemberKind::Leaving),
+    };
+    let members = call.shared.cluster.statuses.borrow().members.iter().map(member).collect();
+    Ok(MemberListResponse { header: call.header(0), members })
+}
+
+/// Lists the alarm of a store above its quota. It ends by itself, so there is nothing to disarm.
+pub(super) async fn alarms(call: Call, request: AlarmRequest) -> Result<AlarmResponse> {
+    if request.action == ACTIVATE {
+        return Err(refusals::own(
+            Code::Unimplemented,
+            "alarms can't be raised by hand: lower `--etcd-quota` instead",
+        ));
+    }
+    let view = call.caller.latest().await?;
+    let header = call.shared.cluster.header(view.revision);
+    let is_listed = request.action == 0 && view.check_room(call.shared.quota).is_err();
+    let alarm = is_listed.then_some(AlarmMember { member_id: header.member_id, alarm: NOSPACE });
+    Ok(AlarmResponse { header: Some(header), alarms: alarm.into_iter().collect() })
+}
+
+/// Answers a call whose reply has only defaults: there is nothing to defragment, and passwords are off.
+pub(super) async fn nothing(call: Call, _: Empty) -> Result<HeaderOnly> {
+    Ok(HeaderOnly { header: call.header(call.caller.present().await?.revision) })
+}
+
+/// After this error, clients go on without a token.
+pub(super) async fn authenticate(_: Call, _: Empty) -> Result<Empty> {
+    Err(refusals::known(Code::FailedPrecondition, "authentication is not enabled"))
+}
+
+pub(super) fn version() -> Response {
+    Form::Json.respond(json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION }).to_string().into())
+}
+
+/// Answers a probe. It needs no certificate, and tells no more than whether reads and writes work.
+pub(super) async fn health(shared: &Shared, query: Option<&str>) -> Response {
+    let has = |option| query.unwrap_or_default().split('&').any(|given| given == option);
+    let view = match shared.cluster.leaderless_for() {
+        _ if has("serializable=true") => shared.local.present().await,
+        Some(_) => Err(refusals::no_leader()),
+        None => shared.callers.own.latest().await,
+    };
+    let reason = match view {
+        Err(_) if shared.cluster.leaderless_for().is_some() => "RAFT NO LEADER".into(),
+        Err(error) => format!("RANGE ERROR:{}", error.message()),
+        Ok(view) if view.check_open().is_err() => "IMPORT NOT FINISHED".into(),
+        Ok(view) if view.check_room(shared.quota).is_err() && !has("exclude=NOSPACE") => {
+            "ALARM NOSPACE".into()
+        }
+        Ok(_) => String::new(),
+    };
+    let status = if reason.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let body = json!({ "health": reason.is_empty().to_string(), "reason": reason });
+    (status, Form::Json.respond(body.to_string().into())).into_response()
+}

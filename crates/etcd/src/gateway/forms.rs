@@ -1,0 +1,183 @@
+//! The two forms of a call, gRPC and JSON: how messages and errors look in each.
+
+use std::pin::pin;
+
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use http_body::Frame;
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use tonic::codec::{BufferSettings, EncodeBody, Streaming};
+use tonic::{Code, Status};
+use tonic_prost::{ProstDecoder, ProstEncoder};
+
+use super::{Result, refusals};
+use crate::wire::json::Json;
+
+/// Bytes before each message of gRPC.
+const PREFIX: usize = 5;
+/// First size of the buffer for requests. Each open stream has one.
+const BUFFER: usize = 256;
+
+/// A message in both encodings.
+pub(super) trait Message: prost::Message + Json + Default + 'static {}
+
+impl<M: prost::Message + Json + Default + 'static> Message for M {}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Grpc,
+    Json,
+}
+
+impl Form {
+    /// Reads the only message of a request.
+    pub(super) fn decode<M: Message>(self, body: Bytes) -> Result<M> {
+        match self {
+            Form::Grpc => {
+                let mut messages = grpc_messages(body.len(), usize::MAX, Body::from(body));
+                // The whole body is there, so only a missing message leaves no result.
+                let first = messages.next().now_or_never().flatten();
+                first.unwrap_or_else(|| Err(refusals::own(Code::Internal, "the request has no message")))
+            }
+            Form::Json if body.trim_ascii().is_empty() => Ok(M::default()),
+            Form::Json => from_json(serde_json::from_slice(without_mark(&body)).map_err(not_json)?),
+        }
+    }
+
+    /// Reads the messages of a stream as they arrive. Each has at most `most` bytes.
+    pub(super) fn decode_all<M: Message>(self, body: Body, most: usize) -> BoxStream<'static, Result<M>> {
+        if self == Form::Grpc {
+            let too_large = |status: Status| {
+                if status.code() == Code::OutOfRange { refusals::too_large() } else { status }
+            };
+            return grpc_messages(BUFFER, most, body).map_err(too_large).boxed();
+        }
+        let next = move |(mut parts, mut text): (axum::body::BodyDataStream, Vec<u8>)| async move {
+            loop {
+                let start = text.len() - without_mark(&text).len();
+                let mut values = serde_json::Deserializer::from_slice(&text[start..]).into_iter();
+                let incomplete = match values.next() {
+                    Some(Ok(value)) => {
+                        text = text.split_off(start + values.byte_offset());
+                        return Ok(Some((from_json(value)?, (parts, text))));
+                    }
+                    Some(Err(error)) if !error.is_eof() => return Err(not_json(error)),
+                    incomplete => incomplete,
+                };
+                if text.len() > most {
+                    return Err(refusals::too_large());
+                }
+                match (parts.next().await, incomplete) {
+                    (Some(part), _) => {
+                        text.extend(part.map_err(|error| Status::cancelled(error.to_string()))?)
+                    }
+                    (None, Some(Err(error))) => return Err(not_json(error)),
+                    (None, _) => return Ok(None),
+                }
+            }
+        };
+        stream::try_unfold((body.into_data_stream(), Vec::new()), next).boxed()
+    }
+
+    /// Encodes a reply. `length` is its length in protobuf.
+    pub(super) fn encode<M: Message>(self, reply: M, length: usize, is_streamed: bool) -> Bytes {
+        if self == Form::Grpc {
+            // An encoder keeps its largest buffer. So each reply has its own, and an idle stream has none.
+            let encoder = ProstEncoder::new(BufferSettings::new(PREFIX + length, 0));
+            let mut body = pin!(EncodeBody::new_client(encoder, stream::iter([Ok(reply)]), None, None));
+            let frame = body.frame().now_or_never().flatten().and_then(|frame| frame.ok()?.into_data().ok());
+            return frame.expect("a reply that has its room fits into a message");
+        }
+        let (open, close): (&[u8], &[u8]) = if is_streamed { (b"{\"result\":", b"}\n") } else { (b"", b"") };
+        let mut text = open.to_vec();
+        reply.write(&mut text, &[]);
+        text.extend_from_slice(close);
+        text.into()
+    }
+
+    /// Returns the last frame of a response that has begun.
+    pub(super) fn end(self, outcome: Result<()>) -> Option<Frame<Bytes>> {
+        match (self, outcome) {
+            (Form::Grpc, outcome) => {
+                let mut trailers = HeaderMap::new();
+                // It fails only for details, and these errors have none.
+                _ = outcome.err().unwrap_or_else(|| Status::ok("")).add_header(&mut trailers);
+                Some(Frame::trailers(trailers))
+            }
+            (Form::Json, Ok(())) => None,
+            (Form::Json, Err(error)) => Some(Frame::data(format!("{}\n", streamed_error(&error)).into())),
+        }
+    }
+
+    pub(super) fn respond(self, body: Body) -> Response {
+        let kind = if self == Form::Grpc { "application/grpc" } else { "application/json" };
+        ([(CONTENT_TYPE, HeaderValue::from_static(kind))], body).into_response()
+    }
+
+    /// Returns the response to a call that has failed before its first reply.
+    pub(super) fn refuse(self, error: Status, is_streamed: bool) -> Response {
+        metrics::counter!(super::upkeep::ERRORS, "code" => format!("{:?}", error.code())).increment(1);
+        if self == Form::Grpc {
+            return error.into_http();
+        }
+        let body = if is_streamed {
+            streamed_error(&error)
+        } else {
+            json!({ "error": error.message(), "code": error.code() as i32, "message": error.message() })
+        };
+        (http_status(error.code()), self.respond(body.to_string().into())).into_response()
+    }
+}
+
+fn grpc_messages<M: Message>(buffer: usize, most: usize, body: Body) -> Streaming<M> {
+    Streaming::new_request(
+        ProstDecoder::new(BufferSettings::new(buffer, 0)),
+        body,
+        None,
+        Some(most.min(4 << 20)),
+    )
+}
+
+/// Skips the byte order mark that some editors put before a file.
+fn without_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+}
+
+fn not_json(error: serde_json::Error) -> Status {
+    refusals::own(Code::InvalidArgument, format!("the request is not JSON, or is nested too deep: {error}"))
+}
+
+fn from_json<M: Message>(value: Value) -> Result<M> {
+    M::read(value, &[])
+        .map_err(|problem| refusals::own(Code::InvalidArgument, format!("the request {problem}")))
+}
+
+fn streamed_error(error: &Status) -> Value {
+    let status = http_status(error.code());
+    json!({ "error": {
+        "grpc_code": error.code() as i32,
+        "http_code": status.as_u16(),
+        "message": error.message(),
+        "http_status": status.canonical_reason(),
+    } })
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Cancelled | Code::DeadlineExceeded => StatusCode::REQUEST_TIMEOUT,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}

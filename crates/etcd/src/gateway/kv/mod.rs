@@ -1,0 +1,140 @@
+//! The calls about keys. Each is a transaction of the store.
+
+mod replies;
+mod steps;
+
+use tonic::Code;
+
+pub(super) use self::replies::key_value;
+pub(super) use self::steps::span;
+use super::call::{Call, in_background};
+use super::local::View;
+use super::{Result, refusals, room};
+use crate::store::op::{Compact, Done, Output, Refusal, Remove, Write};
+use crate::store::txn::{Detail, Step, Txn};
+use crate::store::{Budget, Finished};
+use crate::wire::messages::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HeaderOnly, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
+
+/// Most keys that a read visits on the thread of its connection.
+const SHORT: Budget = Budget(2_000);
+/// Most keys that the reads of one request visit.
+const LONG: Budget = Budget(32_000_000);
+
+pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse> {
+    let is_serializable = request.serializable;
+    let read = steps::read(request)?;
+    let detail = read.detail;
+    let (revision, page) = only(run(&call, &Txn::of(Step::Read(read)), is_serializable).await?);
+    Ok(replies::range(call.header(revision), page, detail))
+}
+
+pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse> {
+    let (revision, page) = only(run(&call, &Txn::of(Step::Put(steps::put(request)?)), false).await?);
+    Ok(replies::put(call.header(revision), page))
+}
+
+pub(super) async fn delete(call: Call, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
+    let (revision, page) = only(run(&call, &Txn::of(Step::Delete(steps::delete(request)?)), false).await?);
+    Ok(replies::delete(call.header(revision), page))
+}
+
+pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse> {
+    let (txn, is_serializable) = steps::txn(request)?;
+    let finished = run(&call, &txn, is_serializable).await?;
+    Ok(replies::txn(call.header(finished.revision), &txn, finished))
+}
+
+pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderOnly> {
+    let (_, revision) =
+        call.caller.command(&Compact { revision: request.revision, quota: call.shared.quota }).await?;
+    call.shared.written.notify_one();
+    Ok(HeaderOnly { header: call.header(revision?) })
+}
+
+fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
+    finished.pages.pop().unwrap_or_default()
+}
+
+/// Runs a transaction, and reserves the room for its reply.
+pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result<Finished> {
+    txn.check()?;
+    if txn.only_reads() {
+        let view = if is_serializable { call.caller.present().await? } else { call.caller.latest().await? };
+        return match view.read(txn, SHORT) {
+            Err(Refusal::TooManyKeys) => {
+                let copy = txn.clone();
+                scan(call, txn, view, move |view| view.read(&copy, LONG)).await
+            }
+            finished => {
+                drop(view);
+                with_room(call, txn, finished?).await
+            }
+        };
+    }
+    let (index, done) = if txn.has_puts() {
+        call.caller.command(&Write { txn: txn.clone(), quota: call.shared.quota }).await?
+    } else {
+        call.caller.command(&Remove { txn: txn.clone() }).await?
+    };
+    call.shared.written.notify_one();
+    let done = done?;
+    let finished = match complete(done) {
+        Ok(finished) => with_room(call, txn, finished).await,
+        Err(done) => {
+            async {
+                scan(call, txn, call.shared.local.at_least(index).await?, |view| view.finish(done, LONG))
+                    .await
+            }
+            .await
+        }
+    };
+    // The usual codes would tell the client that nothing was done.
+    finished.map_err(|error| {
+        refusals::own(
+            Code::Unknown,
+            format!("the write was done, but its reply is lost: {}", error.message()),
+        )
+    })
+}
+
+/// Returns the results of a command, or the command's reply if it has deferred a read.
+fn complete(done: Done) -> std::result::Result<Finished, Done> {
+    if done.outputs.iter().any(|(_, output)| matches!(output, Output::Deferred(..))) {
+        return Err(done);
+    }
+    let pages = done.outputs.into_iter().filter_map(|(revision, output)| match output {
+        Output::Ready(page) => Some((revision, page)),
+        Output::Deferred(..) => None,
+    });
+    Ok(Finished { revision: done.revision, decisions: done.decisions, pages: pages.collect() })
+}
+
+/// Does a long read. It keeps its turn until its reply has room, so that few results wait in memory.
+async fn scan(
+    call: &Call,
+    txn: &Txn,
+    view: View,
+    read: impl FnOnce(&View) -> std::result::Result<Finished, Refusal> + Send + 'static,
+) -> Result<Finished> {
+    let turn = call.shared.scans.clone().acquire_owned().await;
+    // The thread goes on if the caller leaves, so it holds the turn.
+    let (finished, _turn) = in_background(move || (read(&view), turn)).await?;
+    match finished {
+        Err(Refusal::TooManyKeys) => {
+            let text = format!("a request may read {} keys: use smaller ranges", LONG.0);
+            Err(refusals::own(Code::ResourceExhausted, text))
+        }
+        finished => with_room(call, txn, finished?).await,
+    }
+}
+
+async fn with_room(call: &Call, txn: &Txn, finished: Finished) -> Result<Finished> {
+    let only_keys = txn.steps().all(|step| matches!(step, Step::Read(read) if read.detail != Detail::Values));
+    let entries = || finished.pages.iter().flat_map(|(_, page)| &page.entries);
+    let bytes = entries().map(|entry| if only_keys { entry.key.len() } else { entry.bytes() }).sum();
+    call.outlet.reserve(room::size_of(entries().count(), bytes)).await?;
+    Ok(finished)
+}

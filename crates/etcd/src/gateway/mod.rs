@@ -1,0 +1,217 @@
+//! The gateway. It sends writes to the leader as commands, and answers reads and watches from its server's
+//! own copy of the store.
+
+mod call;
+mod callers;
+mod cluster;
+mod forms;
+mod kv;
+mod leases;
+mod local;
+mod recipes;
+mod refusals;
+mod requests;
+mod room;
+mod routes;
+mod upkeep;
+mod watch;
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use atomix::guests::Reception;
+use atomix::{Address, AtomixBuilder, LocalReader, Replica, Status};
+use atomix_http::server::{ConnectionLimits, Https, Server};
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinSet;
+
+use self::callers::Callers;
+pub(crate) use self::callers::StoreHandle;
+use self::cluster::Cluster;
+use self::local::Local;
+use self::room::Room;
+use self::watch::Hub;
+use crate::QUOTA;
+
+/// Most calls and streams at a time.
+const CALLS: usize = 65_536;
+/// Most bytes of requests that are arriving, or that wait for their answer.
+const REQUEST_ROOM: usize = 256 << 20;
+/// Most long reads at a time. Each takes a thread.
+const SCANS: usize = 2;
+
+type Result<T> = std::result::Result<T, tonic::Status>;
+
+/// What all calls share.
+struct Shared {
+    quota: u64,
+    cluster: Cluster,
+    local: Local,
+    callers: Callers,
+    hub: Hub,
+    /// Memory for large replies.
+    room: Arc<Room>,
+    calls: Arc<Semaphore>,
+    request_room: Arc<Semaphore>,
+    scans: Arc<Semaphore>,
+    /// Signals each finished write.
+    written: Notify,
+    is_stopping: tokio::sync::watch::Receiver<bool>,
+}
+
+/// A server for etcd's clients, beside a [`Replica`]. Dropping it begins a graceful stop.
+///
+/// If the replica has TLS, the gateway shows its certificate, and callers need one of the cluster. The
+/// cluster's rules at [`PATH`](crate::PATH) apply to each caller. The [crate's page](crate) has an example.
+#[must_use = "the gateway stops when it is dropped"]
+pub struct Gateway {
+    server: Server,
+    /// Dropping it ends all streams.
+    is_stopping: tokio::sync::watch::Sender<bool>,
+    _tasks: JoinSet<()>,
+}
+
+impl Gateway {
+    /// Returns a builder for a gateway at this replica.
+    pub fn builder(replica: &Replica) -> GatewayBuilder {
+        GatewayBuilder {
+            reception: Reception::from(&replica.atomix()),
+            own: replica.client_builder(),
+            reader: replica.local_reader(),
+            statuses: replica.statuses(),
+            advertised: None,
+            quota: QUOTA,
+            retention: None,
+            reply_bytes: 512 << 20,
+            limits: ConnectionLimits::default(),
+        }
+    }
+
+    /// Returns the address at which the gateway listens.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.server.address()
+    }
+
+    /// Returns the scheme and that address, such as `http://127.0.0.1:2379`.
+    #[must_use]
+    pub fn url(&self) -> String {
+        self.server.url()
+    }
+
+    /// Ends all streams, so that their clients move to other servers. Returns when the calls in flight have
+    /// their answers. The replica must still run for that.
+    pub async fn stop(self) {
+        self.is_stopping.send_replace(true);
+        self.server.stop().await;
+    }
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gateway").field("address", &self.address()).finish_non_exhaustive()
+    }
+}
+
+/// Settings of a [`Gateway`].
+///
+/// ```
+/// # fn example(replica: &atomix::Replica) {
+/// let hour = std::time::Duration::from_secs(3_600);
+/// let builder = atomix_etcd::Gateway::builder(replica).advertise("one.example.org:2379").retention(hour);
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use]
+pub struct GatewayBuilder {
+    reception: Reception,
+    own: (AtomixBuilder, Vec<Address>),
+    reader: LocalReader,
+    statuses: tokio::sync::watch::Receiver<Status>,
+    advertised: Option<String>,
+    quota: u64,
+    retention: Option<Duration>,
+    reply_bytes: usize,
+    limits: ConnectionLimits,
+}
+
+impl GatewayBuilder {
+    /// Sets the host and port that the list of members shows to clients. The default is the listener's
+    /// address. If that is a wildcard, the host is the one of the replica.
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.advertised = Some(address.into());
+        self
+    }
+
+    /// Sets the memory of keys and history above which puts are refused, 2 GiB by default.
+    pub fn quota(mut self, bytes: u64) -> Self {
+        self.quota = bytes;
+        self
+    }
+
+    /// Compacts the history that is older than this time. By default only clients compact.
+    pub fn retention(mut self, time: Duration) -> Self {
+        self.retention = Some(time);
+        self
+    }
+
+    /// Sets the memory for all large replies together, 512 MiB by default. Further ones wait, and a larger
+    /// one is refused.
+    pub fn reply_bytes(mut self, bytes: usize) -> Self {
+        self.reply_bytes = bytes;
+        self
+    }
+
+    /// Sets the limits of connections.
+    pub fn limits(mut self, limits: ConnectionLimits) -> Self {
+        self.limits = limits;
+        self
+    }
+
+    /// Starts to serve on the current runtime. Calls wait until the replica has caught up.
+    ///
+    /// # Errors
+    /// If the listener or the replica's certificate can't be used.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime with I/O and timers.
+    pub fn start(self, listener: TcpListener) -> io::Result<Gateway> {
+        let https = self.reception.tls().map(Https::new).transpose().map_err(io::Error::other)?;
+        let address = match self.advertised {
+            Some(address) => address,
+            None => reachable(listener.local_addr()?, &self.statuses.borrow().client_address),
+        };
+        let url = format!("{}://{address}", if https.is_some() { "https" } else { "http" });
+        let is_stopping = tokio::sync::watch::Sender::new(false);
+        let local = Local::new(self.reader);
+        let shared = Arc::new(Shared {
+            quota: self.quota,
+            cluster: Cluster::new(self.statuses),
+            callers: Callers::new(self.reception, self.own, local.clone()),
+            local,
+            hub: Hub::default(),
+            room: Arc::new(Room::new(self.reply_bytes)),
+            calls: Arc::new(Semaphore::new(CALLS)),
+            request_room: Arc::new(Semaphore::new(REQUEST_ROOM)),
+            scans: Arc::new(Semaphore::new(SCANS)),
+            written: Notify::new(),
+            is_stopping: is_stopping.subscribe(),
+        });
+        let mut server = Server::builder(listener).http2().name("etcd").limits(self.limits);
+        if let Some(https) = https {
+            server = server.https(https);
+        }
+        let server = server.start(routes::router(shared.clone()))?;
+        Ok(Gateway { server, is_stopping, _tasks: upkeep::start(&shared, url, self.retention) })
+    }
+}
+
+/// Returns the address of a listener as other machines reach it.
+fn reachable(listener: SocketAddr, replica: &Address) -> String {
+    match replica.as_str().rsplit_once(':') {
+        Some((host, _)) if listener.ip().is_unspecified() => format!("{host}:{}", listener.port()),
+        _ => listener.to_string(),
+    }
+}

@@ -1,0 +1,197 @@
+//! Takes a request to its handler, and the replies back. All of it needs bounded memory.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt as _};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::call::{Call, in_background};
+use super::forms::{Form, Message};
+use super::room::SMALL;
+use super::{Result, refusals};
+
+/// Longest request in protobuf, as in etcd.
+const REQUEST_BYTES: usize = 1_536 << 10;
+/// Longest body of such a request in JSON.
+const JSON_BYTES: usize = 4 << 20;
+/// Longest request on a stream. Such requests have keys, but no values.
+const STREAMED_BYTES: usize = 64 << 10;
+/// Longest time in which the body of a request must arrive.
+const ARRIVAL: Duration = Duration::from_secs(30);
+/// Length from which a reply is encoded on a thread of its own.
+const LONG: usize = 4 << 20;
+
+/// The requests of a stream.
+pub(super) type Requests<M> = BoxStream<'static, Result<M>>;
+
+/// A call whose body is not read yet.
+pub(super) struct Arrival {
+    pub(super) call: Call,
+    pub(super) form: Form,
+    pub(super) body: Body,
+}
+
+impl Arrival {
+    /// Answers a call with one request and one reply.
+    pub(super) async fn unary<Q: Message, R: Message, F: Future<Output = Result<R>>>(
+        self,
+        handler: impl FnOnce(Call, Q) -> F,
+    ) -> Response {
+        let Arrival { call, form, body } = self;
+        let answered = async {
+            let (request, _room) = receive(&call, form, body).await?;
+            send(&call, form, handler(call.clone(), request).await?, false).await
+        };
+        match answered.await {
+            Ok(Some(small)) if form == Form::Json => form.respond(small.into()),
+            Ok(Some(small)) => {
+                let small = Bytes::from_owner(Unsent { bytes: small, _call: call });
+                let frames = [Frame::data(small)].into_iter().chain(form.end(Ok(())));
+                form.respond(Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)))))
+            }
+            Ok(None) => respond(call, form, None, stream::empty().boxed()),
+            Err(error) => form.refuse(error, false),
+        }
+    }
+
+    /// As [`Arrival::unary`], for a handler that may wait without a limit.
+    pub(super) async fn waiting<Q: Message, R: Message, F: Future<Output = Result<R>>>(
+        self,
+        handler: impl FnOnce(Call, Q) -> F,
+    ) -> Response {
+        self.unary(|call, request| async move {
+            tokio::select! {
+                answer = handler(call.clone(), request) => answer,
+                reason = call.ended() => Err(reason),
+            }
+        })
+        .await
+    }
+
+    /// Answers a call with a stream of replies.
+    pub(super) async fn streaming<Q: Message, R: Message, S: Stream<Item = Result<R>> + Send + 'static>(
+        self,
+        handler: impl FnOnce(Call, Requests<Q>) -> S,
+    ) -> Response {
+        let Arrival { call, form, body } = self;
+        if let Err(denial) = call.caller.admit().await {
+            return form.refuse(denial, true);
+        }
+        let sender = call.clone();
+        let replies = handler(call.clone(), form.decode_all(body, STREAMED_BYTES)).then(move |reply| {
+            let call = sender.clone();
+            async move { send(&call, form, reply?, true).await }
+        });
+        let mut replies = until(replies.boxed(), call.clone());
+        // JSON has no trailers, so its status tells whether the first request was accepted.
+        let first = if form == Form::Json { replies.next().await } else { None };
+        match first.transpose() {
+            Ok(first) => respond(call, form, first.flatten(), replies),
+            Err(error) => form.refuse(error, true),
+        }
+    }
+}
+
+/// A reply in the buffers of a connection. Its call counts until it has left them.
+struct Unsent {
+    bytes: Bytes,
+    _call: Call,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Encoded replies. A large one is `None`, and waits in the call's outlet.
+type Replies = BoxStream<'static, Result<Option<Bytes>>>;
+
+/// Ends the replies with an error when the call must end.
+fn until(replies: Replies, call: Call) -> Replies {
+    let next = |(mut replies, mut ended): (Replies, BoxFuture<'static, Status>)| async move {
+        let reply = tokio::select! {
+            biased;
+            reason = &mut ended => Err(reason),
+            reply = replies.next() => reply.transpose(),
+        };
+        Ok(reply?.map(|reply| (reply, (replies, ended))))
+    };
+    stream::try_unfold((replies, Box::pin(call.ended()) as _), next).fuse().boxed()
+}
+
+/// Reads the only request of a call. Its room is in use until the returned permit is dropped.
+async fn receive<Q: Message>(
+    call: &Call,
+    form: Form,
+    body: Body,
+) -> Result<(Q, Option<OwnedSemaphorePermit>)> {
+    let (body, room) = timeout(ARRIVAL, collect(call, form, body)).await.map_err(|_| {
+        refusals::own(Code::DeadlineExceeded, format!("the request did not arrive within {ARRIVAL:?}"))
+    })??;
+    let request: Q = form.decode(body)?;
+    if request.encoded_len() > REQUEST_BYTES { Err(refusals::too_large()) } else { Ok((request, room)) }
+}
+
+async fn collect(call: &Call, form: Form, body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
+    let most = if form == Form::Json { JSON_BYTES } else { REQUEST_BYTES + SMALL };
+    let mut parts = body.into_data_stream();
+    let mut whole = Vec::new();
+    let mut room: Option<OwnedSemaphorePermit> = None;
+    while let Some(part) = parts.next().await {
+        let part = part.map_err(|error| Status::cancelled(error.to_string()))?;
+        if whole.len() + part.len() > most {
+            return Err(refusals::too_large());
+        }
+        // A small request needs no room, so that keep-alives and reads pass while large writes are refused.
+        if whole.len() + part.len() > 1 << 10 {
+            let more = call.shared.request_room.clone().try_acquire_many_owned(part.len() as u32);
+            let more = more.map_err(|_| refusals::too_many_requests())?;
+            match &mut room {
+                Some(room) => room.merge(more),
+                None => room = Some(more),
+            }
+        }
+        whole.extend_from_slice(&part);
+    }
+    Ok((whole.into(), room))
+}
+
+/// Encodes a reply once it has room. Returns it if it is small.
+async fn send<R: Message>(call: &Call, form: Form, reply: R, is_streamed: bool) -> Result<Option<Bytes>> {
+    let length = reply.encoded_len();
+    call.outlet.reserve(length).await?;
+    let encode = move || form.encode(reply, length, is_streamed);
+    Ok(call.outlet.load(if length < LONG { encode() } else { in_background(encode).await? }))
+}
+
+/// Returns a response that takes the next reply only when the connection has taken the last one.
+fn respond(call: Call, form: Form, first: Option<Bytes>, replies: Replies) -> Response {
+    let next = move |going: Option<(Call, Replies)>| async move {
+        let (call, mut replies) = going?;
+        loop {
+            // After a part of a message, only a reset can end the response.
+            if let Some(part) = call.outlet.next() {
+                let going = part.is_ok().then_some((call, replies));
+                return Some((part.map(Frame::data), going));
+            }
+            match replies.next().await.transpose() {
+                Ok(Some(Some(small))) => return Some((Ok(Frame::data(small)), Some((call, replies)))),
+                Ok(Some(None)) => {}
+                end => return Some((Ok(form.end(end.map(drop))?), None)),
+            }
+        }
+    };
+    let frames =
+        stream::iter(first.map(Frame::data).map(Ok)).chain(stream::unfold(Some((call, replies)), next));
+    form.respond(Body::new(StreamBody::new(frames)))
+}

@@ -1,0 +1,153 @@
+//! Memory for large replies. A caller that does not read gives way to those that do.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::{Result, refusals};
+
+/// Longest reply that needs no room. The limit of calls bounds the memory of those.
+pub(super) const SMALL: usize = 8 << 10;
+/// Most bytes of a large reply that a connection gets at a time.
+const PART: usize = 32 << 10;
+/// Time without progress after which a reply loses its room, if another one needs it.
+const STALL: Duration = Duration::from_secs(5);
+/// About the memory that a key of a reply needs beside its bytes.
+const ENTRY_OVERHEAD: usize = 160;
+
+/// Returns about the memory of a reply with so many entries, and so many bytes in them.
+pub(super) fn size_of(entries: usize, bytes: usize) -> usize {
+    entries * ENTRY_OVERHEAD + bytes + bytes / 3
+}
+
+pub(super) struct Room {
+    /// Counts KiB.
+    free: Arc<Semaphore>,
+    pub(super) bytes: usize,
+    /// The replies that have had room.
+    parcels: Mutex<Vec<Weak<Mutex<Parcel>>>>,
+}
+
+/// A large reply on its way.
+struct Parcel {
+    rest: Bytes,
+    /// `None` after the reply has lost its room.
+    permit: Option<OwnedSemaphorePermit>,
+    moved: Instant,
+}
+
+impl Room {
+    pub(super) fn new(bytes: usize) -> Self {
+        let bytes = bytes.min(u32::MAX as usize);
+        Room { free: Arc::new(Semaphore::new(bytes.div_ceil(1_024))), bytes, parcels: Mutex::default() }
+    }
+
+    fn evict_stalled(&self) {
+        for parcel in self.parcels.lock().iter().filter_map(Weak::upgrade) {
+            let mut parcel = parcel.lock();
+            if !parcel.rest.is_empty() && parcel.moved.elapsed() >= STALL {
+                parcel.rest = Bytes::new();
+                parcel.permit = None;
+                metrics::counter!(super::upkeep::STALLED).increment(1);
+            }
+        }
+    }
+}
+
+/// The way of one call's replies, one after the other.
+pub(super) struct Outlet {
+    room: Arc<Room>,
+    parcel: Mutex<Option<Arc<Mutex<Parcel>>>>,
+}
+
+impl Outlet {
+    pub(super) fn new(room: Arc<Room>) -> Self {
+        Outlet { room, parcel: Mutex::default() }
+    }
+
+    /// Waits for room for the next reply, unless that is small or has its room.
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<()> {
+        if bytes <= SMALL || self.parcel.lock().is_some() {
+            return Ok(());
+        }
+        if bytes > self.room.bytes {
+            let (needed, most) = (bytes.div_ceil(1 << 20), self.room.bytes >> 20);
+            let text = format!(
+                "the reply needs {needed} MiB, and the limit is {most} MiB: read in pages, with a limit"
+            );
+            return Err(refusals::own(Code::ResourceExhausted, text));
+        }
+        let evicting = async {
+            loop {
+                sleep(STALL / 5).await;
+                self.room.evict_stalled();
+            }
+        };
+        let permit = tokio::select! {
+            biased;
+            permit = self.room.free.clone().acquire_many_owned(bytes.div_ceil(1_024) as u32) => permit,
+            never = evicting => never,
+        };
+        let parcel =
+            Arc::new(Mutex::new(Parcel { rest: Bytes::new(), permit: permit.ok(), moved: Instant::now() }));
+        let mut parcels = self.room.parcels.lock();
+        if parcels.len() == parcels.capacity() {
+            parcels.retain(|parcel| parcel.strong_count() > 0);
+        }
+        parcels.push(Arc::downgrade(&parcel));
+        *self.parcel.lock() = Some(parcel);
+        Ok(())
+    }
+
+    /// Takes an encoded reply. Returns it if it is small. Otherwise [`Outlet::next`] has its parts.
+    pub(super) fn load(&self, reply: Bytes) -> Option<Bytes> {
+        let Some(parcel) = &*self.parcel.lock() else { return Some(reply) };
+        let mut parcel = parcel.lock();
+        parcel.rest = reply;
+        parcel.moved = Instant::now();
+        None
+    }
+
+    /// Returns the next part of a large reply, or an error if the reply has lost its room.
+    pub(super) fn next(&self) -> Option<Result<Bytes>> {
+        let mut slot = self.parcel.lock();
+        let mut parcel = slot.as_ref()?.lock();
+        if parcel.permit.is_none() {
+            return Some(Err(refusals::own(Code::Unavailable, "the caller has not read its reply")));
+        }
+        // A copy, so that the buffers of a stalled connection don't keep the whole reply alive.
+        let part = Bytes::copy_from_slice(&parcel.rest[..parcel.rest.len().min(PART)]);
+        parcel.rest.advance(part.len());
+        parcel.moved = Instant::now();
+        let is_last = parcel.rest.is_empty();
+        drop(parcel);
+        slot.take_if(|_| is_last);
+        Some(Ok(part)).filter(|part| part.as_ref().is_ok_and(|part| !part.is_empty()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_that_is_not_read_gives_way() {
+        let room = Arc::new(Room::new(4 * PART));
+        let [stalled, reading] = [(); 2].map(|()| Outlet::new(room.clone()));
+        let reply = Bytes::from(vec![7; 3 * PART]);
+        stalled.reserve(reply.len()).await.unwrap();
+        assert_eq!(stalled.load(reply.clone()), None);
+        assert_eq!(stalled.next().unwrap().unwrap().len(), PART);
+
+        reading.reserve(reply.len()).await.unwrap();
+        assert_eq!(stalled.next().unwrap().unwrap_err().code(), Code::Unavailable);
+        reading.load(reply.clone());
+        assert_eq!(std::iter::from_fn(|| reading.next()).flat_map(Result::unwrap).collect::<Bytes>(), reply);
+        assert_eq!(reading.reserve(5 * PART).await.unwrap_err().code(), Code::ResourceExhausted);
+    }
+}

@@ -1,0 +1,139 @@
+//! Finds the handler of a request, and refuses what the gateway leaves out.
+
+use std::sync::Arc;
+
+use atomix::resource::text::brief;
+use atomix_http::Peer;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::{CONTENT_TYPE, ORIGIN};
+use axum::http::{HeaderMap, Method};
+use axum::response::Response;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tonic::{Code, Status};
+
+use super::call::Call;
+use super::forms::Form;
+use super::requests::Arrival;
+use super::{Result, Shared, cluster, kv, leases, recipes, refusals, watch};
+
+type Handler = fn(Arrival) -> BoxFuture<'static, Response>;
+
+/// Each call with its method in gRPC, and its path in JSON below the version.
+const CALLS: &[(&str, &str, Handler)] = &[
+    ("/etcdserverpb.KV/Range", "kv/range", |it| it.unary(kv::range).boxed()),
+    ("/etcdserverpb.KV/Put", "kv/put", |it| it.unary(kv::put).boxed()),
+    ("/etcdserverpb.KV/Txn", "kv/txn", |it| it.unary(kv::txn).boxed()),
+    ("/etcdserverpb.KV/DeleteRange", "kv/deleterange", |it| it.unary(kv::delete).boxed()),
+    ("/etcdserverpb.KV/Compact", "kv/compaction", |it| it.unary(kv::compact).boxed()),
+    ("/etcdserverpb.Watch/Watch", "watch", |it| it.streaming(watch::serve).boxed()),
+    ("/etcdserverpb.Lease/LeaseGrant", "lease/grant", |it| it.unary(leases::grant).boxed()),
+    ("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", |it| it.unary(leases::revoke).boxed()),
+    ("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", |it| it.streaming(leases::keep_alive).boxed()),
+    ("/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", |it| it.unary(leases::inspect).boxed()),
+    ("/etcdserverpb.Lease/LeaseLeases", "lease/leases", |it| it.unary(leases::list).boxed()),
+    ("/v3lockpb.Lock/Lock", "lock/lock", |it| it.waiting(recipes::lock).boxed()),
+    ("/v3lockpb.Lock/Unlock", "lock/unlock", |it| it.unary(recipes::unlock).boxed()),
+    ("/v3electionpb.Election/Campaign", "election/campaign", |it| it.waiting(recipes::campaign).boxed()),
+    ("/v3electionpb.Election/Proclaim", "election/proclaim", |it| it.unary(recipes::proclaim).boxed()),
+    ("/v3electionpb.Election/Leader", "election/leader", |it| it.unary(recipes::leader).boxed()),
+    ("/v3electionpb.Election/Observe", "election/observe", |it| it.streaming(recipes::observe).boxed()),
+    ("/v3electionpb.Election/Resign", "election/resign", |it| it.unary(recipes::resign).boxed()),
+    ("/etcdserverpb.Cluster/MemberList", "cluster/member/list", |it| it.unary(cluster::members).boxed()),
+    ("/etcdserverpb.Maintenance/Status", "maintenance/status", |it| it.unary(cluster::status).boxed()),
+    ("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", |it| it.unary(cluster::alarms).boxed()),
+    ("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", |it| {
+        it.unary(cluster::nothing).boxed()
+    }),
+    ("/etcdserverpb.Auth/AuthStatus", "auth/status", |it| it.unary(cluster::nothing).boxed()),
+    ("/etcdserverpb.Auth/Authenticate", "auth/authenticate", |it| it.unary(cluster::authenticate).boxed()),
+];
+
+/// The beginnings of the calls that are left out, in both forms, with what to use instead.
+const LEFT_OUT: &[(&str, &str, &str)] = &[
+    ("/etcdserverpb.Cluster/", "cluster/member/", "use `atomix member`"),
+    ("/etcdserverpb.Auth/", "auth/", "use client certificates and `atomix permit`"),
+    ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "read in pages"),
+    ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "use `atomix backup`"),
+    ("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `atomix member`"),
+    ("/etcdserverpb.Maintenance/Hash", "maintenance/hash", "use `atomix doctor`"),
+    ("/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", "follow the manual's page on upgrades"),
+];
+
+pub(super) fn router(shared: Arc<Shared>) -> Router {
+    Router::new().fallback(answer).with_state(shared)
+}
+
+async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response {
+    let (head, body) = request.into_parts();
+    let is_grpc =
+        head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+    let form = if is_grpc { Form::Grpc } else { Form::Json };
+    match head.uri.path() {
+        "/version" => return cluster::version(),
+        "/livez" => return Response::new("ok\n".into()),
+        "/health" | "/readyz" | "/readyz/linearizable_read" => {
+            return cluster::health(&shared, head.uri.query()).await;
+        }
+        _ => {}
+    }
+    let routed = || {
+        let handler = find(form, head.uri.path())?;
+        check(&head.method, &head.headers)?;
+        let caller = shared.callers.of(head.extensions.get().unwrap_or(&Peer::default()))?;
+        let is_set = |name| head.headers.get(name).is_some_and(|value| value == "true");
+        let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
+        Ok::<_, Status>((handler, Call::begin(shared, caller, needs_leader)?))
+    };
+    match routed() {
+        Ok((handler, call)) => handler(Arrival { call, form, body }).await,
+        Err(error) => form.refuse(error, false),
+    }
+}
+
+fn find(form: Form, path: &str) -> Result<Handler> {
+    let name = match form {
+        Form::Grpc => path,
+        Form::Json => {
+            let name = ["/v3/", "/v3beta/"]
+                .iter()
+                .find_map(|version| path.strip_prefix(version))
+                .unwrap_or_default();
+            // Older clients have the calls about leases below `kv`.
+            name.strip_prefix("kv/").filter(|name| name.starts_with("lease/")).unwrap_or(name)
+        }
+    };
+    let in_form = |method, json| if form == Form::Grpc { method } else { json };
+    if let Some((.., handler)) = CALLS.iter().find(|(method, json, _)| in_form(*method, *json) == name) {
+        return Ok(*handler);
+    }
+    let path = brief(path);
+    Err(match LEFT_OUT.iter().find(|(method, json, _)| name.starts_with(in_form(*method, *json))) {
+        Some((.., remedy)) => refusals::own(Code::Unimplemented, format!("{path} is not offered: {remedy}")),
+        None => {
+            let code = if form == Form::Grpc { Code::Unimplemented } else { Code::NotFound };
+            refusals::own(code, format!("{path} is no call of etcd's v3 API"))
+        }
+    })
+}
+
+fn check(method: &Method, headers: &HeaderMap) -> Result<()> {
+    if method != Method::POST {
+        return Err(refusals::own(Code::Unimplemented, "all calls use the method POST"));
+    }
+    // A browser would give any page its network and its certificates. It sends this header with each POST.
+    if headers.contains_key(ORIGIN) {
+        return Err(refusals::own(
+            Code::PermissionDenied,
+            "web pages can't use this API: call it from a server",
+        ));
+    }
+    if headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
+        return Err(refusals::own(
+            Code::Unimplemented,
+            "requests can't be compressed: turn that off in the client",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,152 @@
+//! The tasks that run for as long as the gateway does.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use metrics::{describe_counter, describe_gauge, gauge};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::local::View;
+use super::{Result, Shared};
+use crate::store::op::{Announce, Compact};
+
+pub(super) const ERRORS: &str = "atomix_etcd_errors_total";
+pub(super) const STALLED: &str = "atomix_etcd_stalled_replies_total";
+const REVISION: &str = "atomix_etcd_revision";
+const BYTES: &str = "atomix_etcd_bytes";
+const QUOTA: &str = "atomix_etcd_quota_bytes";
+const WATCHES: &str = "atomix_etcd_watches";
+
+/// Time between two rounds of metrics and checks.
+const ROUND: Duration = Duration::from_secs(1);
+/// Pause after a write from which no further one is expected.
+const QUIET: Duration = Duration::from_millis(1);
+/// Most compactions within one retention time.
+const COMPACTIONS: u32 = 10;
+
+pub(super) fn start(shared: &Arc<Shared>, url: String, retention: Option<Duration>) -> JoinSet<()> {
+    describe_counter!(ERRORS, "Calls of etcd's clients that were refused, or have failed.");
+    describe_counter!(STALLED, "Large replies that were dropped because their client did not read them.");
+    describe_gauge!(REVISION, "Revision of etcd's key space at this server.");
+    describe_gauge!(BYTES, "Memory of etcd's keys, history and leases.");
+    describe_gauge!(QUOTA, "Memory above which puts of etcd's clients are refused.");
+    describe_gauge!(WATCHES, "Watches of etcd's clients at this server.");
+    let mut tasks = JoinSet::new();
+    tasks.spawn(follow_status(shared.clone()));
+    tasks.spawn(feed_watches(shared.clone()));
+    tasks.spawn(spread_commits(shared.clone()));
+    tasks.spawn(announce(shared.clone(), url));
+    tasks.spawn(observe(shared.clone()));
+    if let Some(retention) = retention {
+        tasks.spawn(compact(shared.clone(), retention));
+    }
+    tasks
+}
+
+async fn follow_status(shared: Arc<Shared>) {
+    shared.cluster.follow(&shared.local).await;
+}
+
+async fn feed_watches(shared: Arc<Shared>) {
+    shared.hub.follow(&shared.local).await;
+}
+
+/// A follower learns of a commit with the leader's next message. After the last write of a burst, that would
+/// be a heartbeat, and watches at followers would wait for it. A linearizable read makes the leader send one
+/// now.
+async fn spread_commits(shared: Arc<Shared>) {
+    loop {
+        shared.written.notified().await;
+        sleep(QUIET).await;
+        while shared.written.notified().now_or_never().is_some() {
+            sleep(QUIET).await;
+        }
+        // This server may lag, and the next burst must not wait for it.
+        _ = timeout(ROUND / 20, shared.callers.own.latest()).await;
+    }
+}
+
+/// Keeps the gateway's URL in the store. That also creates the store, which a reader may not do.
+async fn announce(shared: Arc<Shared>, url: String) {
+    let mut failures = 0_u64;
+    loop {
+        match announce_once(&shared, &url).await {
+            Ok(()) => failures = 0,
+            Err(error) => {
+                failures += 1;
+                if failures % 60 == 3 && shared.cluster.leaderless_for().is_none() {
+                    warn!("can't open etcd's key space: {}", error.message());
+                }
+            }
+        }
+        sleep(ROUND).await;
+    }
+}
+
+async fn announce_once(shared: &Shared, url: &str) -> Result<()> {
+    let gateways = shared.local.present().await?.gateways.clone();
+    let status = shared.cluster.statuses.borrow().clone();
+    let Some(server) = status.server.map(|server| server.0) else { return Ok(()) };
+    if gateways.get(&server).is_none_or(|known| known != url) {
+        let members = status.members.iter().map(|member| member.id.0).collect();
+        shared.callers.own.command(&Announce { server, url: url.into(), members }).await?;
+        shared.written.notify_one();
+    }
+    Ok(())
+}
+
+/// Publishes the metrics, and warns of a store above its quota.
+async fn observe(shared: Arc<Shared>) {
+    let mut was_full = false;
+    while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
+        let is_full = view.check_room(shared.quota).is_err();
+        if is_full && !was_full {
+            let remedy = "compact it, delete keys, or raise the quota";
+            warn!(
+                bytes = view.bytes(),
+                quota = shared.quota,
+                "etcd's key space is full, so puts are refused: {remedy}"
+            );
+        } else if was_full && !is_full {
+            info!("etcd's key space has room again");
+        }
+        was_full = is_full;
+        publish(&shared, view);
+        shared.callers.close_idle();
+        sleep(ROUND).await;
+    }
+}
+
+fn publish(shared: &Shared, view: View) {
+    gauge!(REVISION).set(view.revision as f64);
+    gauge!(BYTES).set(view.bytes() as f64);
+    gauge!(QUOTA).set(shared.quota as f64);
+    gauge!(WATCHES).set(shared.hub.watches() as f64);
+}
+
+/// Compacts to the revision that the store had `retention` ago. All gateways may do so: the store refuses the
+/// later ones.
+async fn compact(shared: Arc<Shared>, retention: Duration) {
+    let mut samples = VecDeque::new();
+    let mut resource = None;
+    loop {
+        if let Ok(view) = shared.local.present().await {
+            if std::mem::replace(&mut resource, view.resource()) != resource {
+                samples.clear();
+            }
+            samples.push_back((Instant::now(), view.revision));
+            let old = samples.iter().take_while(|(at, _)| at.elapsed() >= retention).count();
+            let goal = samples.drain(..old).next_back().filter(|(_, revision)| *revision > view.compacted);
+            drop(view);
+            if let Some((_, revision)) = goal {
+                // After a failure, the next round compacts further.
+                _ = shared.callers.own.command(&Compact { revision, quota: shared.quota }).await;
+            }
+        }
+        sleep((retention / COMPACTIONS).max(ROUND / 10)).await;
+    }
+}

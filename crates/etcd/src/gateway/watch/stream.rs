@@ -1,0 +1,314 @@
+//! The watches of one stream. It searches for events only when its connection has room for them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::OptionFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep_until};
+
+use super::Subscriber;
+use crate::gateway::call::Call;
+use crate::gateway::local::View;
+use crate::gateway::requests::Requests;
+use crate::gateway::{Result, kv, room};
+use crate::store::Change;
+use crate::store::txn::Span;
+use crate::wire::messages::{DELETE, Event, PUT, WatchCreateRequest, WatchRequest, WatchResponse};
+
+/// The id in a response that concerns no single watch.
+const NO_WATCH: i64 = -1;
+/// Memory of the events after which one search ends, at the end of a revision.
+const SEARCH_BYTES: usize = 256 << 10;
+/// The same limit in examined changes.
+const SEARCH_CHANGES: usize = 4_096;
+/// Memory of the events in one fragment of a revision.
+const FRAGMENT_BYTES: usize = 1 << 20;
+/// Time without events after which a watch gets its progress, if it has asked for that.
+const PROGRESS: Duration = Duration::from_secs(5);
+/// Time after which a request for progress is examined again, while a watch has not reached its start.
+const RETRY: Duration = Duration::from_millis(50);
+
+pub(in crate::gateway) fn serve(
+    call: Call,
+    requests: Requests<WatchRequest>,
+) -> impl futures_util::Stream<Item = Result<WatchResponse>> {
+    let stream = Stream {
+        subscriber: Subscriber::new(call.shared.clone()),
+        call,
+        requests: Some(requests),
+        watches: BTreeMap::new(),
+        behind: BTreeMap::new(),
+        turn: 0,
+        ready: VecDeque::new(),
+        next_id: 0,
+        owes_progress: false,
+        next_report: None,
+    };
+    stream::try_unfold(stream, async |mut stream| Ok(stream.next().await?.map(|response| (response, stream))))
+}
+
+struct Watch {
+    span: Span,
+    /// The revision that the client has named, or zero.
+    start: i64,
+    /// The types of events that it leaves out.
+    skips_puts: bool,
+    skips_deletions: bool,
+    has_previous: bool,
+    allows_fragments: bool,
+    reports_progress: bool,
+    /// Whether it has had no event since the last report.
+    is_quiet: bool,
+}
+
+impl Watch {
+    fn wants(&self, change: &Change) -> bool {
+        let is_skipped = if change.entry.is_deletion() { self.skips_deletions } else { self.skips_puts };
+        !is_skipped && self.span.contains(&change.entry.key)
+    }
+}
+
+/// A response whose events still share their memory with the store.
+struct Ready {
+    response: WatchResponse,
+    changes: Vec<Change>,
+}
+
+struct Stream {
+    call: Call,
+    /// `None` after the client has closed its half. Its watches go on.
+    requests: Option<Requests<WatchRequest>>,
+    subscriber: Subscriber,
+    watches: BTreeMap<i64, Watch>,
+    /// For each watch that may have unsent events: the revision from which it must search.
+    behind: BTreeMap<i64, i64>,
+    /// The id from which the next search takes watches, so that a busy one can't starve the others.
+    turn: i64,
+    ready: VecDeque<Ready>,
+    next_id: i64,
+    owes_progress: bool,
+    next_report: Option<Instant>,
+}
+
+impl Stream {
+    async fn next(&mut self) -> Result<Option<WatchResponse>> {
+        loop {
+            if let Some(Ready { response, changes }) = self.ready.pop_front() {
+                self.call.outlet.reserve(changes.iter().map(size_of).sum()).await?;
+                return Ok(Some(WatchResponse { events: changes.iter().map(event).collect(), ..response }));
+            }
+            if let Some(request) = self.requests.as_mut().and_then(|requests| requests.next().now_or_never())
+            {
+                self.on_request(request).await?;
+            }
+            self.search()?;
+            if !self.ready.is_empty() {
+                continue;
+            }
+            if !self.behind.is_empty() {
+                yield_now().await;
+                continue;
+            }
+            if self.requests.is_none() && self.watches.is_empty() {
+                return Ok(None);
+            }
+            let due = if self.owes_progress { Some(Instant::now() + RETRY) } else { self.next_report };
+            let request = tokio::select! {
+                Some(request) = OptionFuture::from(self.requests.as_mut().map(|requests| requests.next())) => request,
+                () = self.subscriber.woken() => continue,
+                Some(()) = OptionFuture::from(due.map(sleep_until)) => continue,
+            };
+            self.on_request(request).await?;
+        }
+    }
+
+    async fn on_request(&mut self, request: Option<Result<WatchRequest>>) -> Result<()> {
+        match request.transpose()? {
+            None => self.requests = None,
+            Some(WatchRequest { create_request: Some(request), .. }) => {
+                let view = self.call.caller.present().await?;
+                view.check_open()?;
+                self.create(request, view);
+            }
+            Some(WatchRequest { cancel_request: Some(request), .. })
+                if self.watches.contains_key(&request.watch_id) =>
+            {
+                self.remove(request.watch_id);
+                let revision = self.call.shared.local.reach(atomix::Index::ZERO).await?.revision;
+                self.push(WatchResponse { canceled: true, ..self.response(request.watch_id, revision) });
+            }
+            Some(request) => self.owes_progress |= request.progress_request.is_some(),
+        }
+        Ok(())
+    }
+
+    fn response(&self, watch_id: i64, revision: i64) -> WatchResponse {
+        WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
+    }
+
+    fn push(&mut self, response: WatchResponse) {
+        self.ready.push_back(Ready { response, changes: Vec::new() });
+    }
+
+    fn create(&mut self, request: WatchCreateRequest, view: View) {
+        let created = WatchResponse { created: true, ..self.response(NO_WATCH, view.revision) };
+        let refused =
+            |reason: &str| WatchResponse { canceled: true, cancel_reason: reason.into(), ..created.clone() };
+        // Copies, because a part would keep the buffer of all requests alive.
+        let key = Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
+        let span = kv::span(key, Bytes::copy_from_slice(&request.range_end));
+        let mut id = request.watch_id;
+        if request.start_revision < 0 {
+            return self.push(refused("etcdserver: mvcc: required revision has been compacted"));
+        } else if span.is_empty() {
+            return self.push(refused("mvcc: watcher range is empty"));
+        } else if id == 0 {
+            id = (self.next_id..).find(|id| !self.watches.contains_key(id)).unwrap_or_default();
+            self.next_id = id + 1;
+        } else if id == NO_WATCH || self.watches.contains_key(&id) {
+            return self.push(refused("mvcc: duplicate watch ID provided on the WatchStream"));
+        }
+        let start = if request.start_revision == 0 { view.revision + 1 } else { request.start_revision };
+        if start < view.compacted {
+            self.push(WatchResponse { watch_id: id, ..created });
+            return self.cancel_as_compacted(id, &view);
+        }
+        if let Err(limit) = self.subscriber.add(id, span.clone(), start, view) {
+            return self.push(refused(limit.message()));
+        }
+        let watch = Watch {
+            span,
+            start: request.start_revision,
+            skips_puts: request.filters.contains(&PUT),
+            skips_deletions: request.filters.contains(&DELETE),
+            has_previous: request.prev_kv,
+            allows_fragments: request.fragment,
+            reports_progress: request.progress_notify,
+            is_quiet: true,
+        };
+        if watch.reports_progress {
+            self.next_report.get_or_insert_with(|| Instant::now() + PROGRESS);
+        }
+        self.watches.insert(id, watch);
+        self.push(WatchResponse { watch_id: id, ..created });
+    }
+
+    fn remove(&mut self, id: i64) {
+        self.subscriber.remove(id);
+        self.watches.remove(&id);
+        self.behind.remove(&id);
+    }
+
+    /// The header has no revision. A client could take one for progress, and skip the lost events.
+    fn cancel_as_compacted(&mut self, id: i64, view: &View) {
+        self.remove(id);
+        self.push(WatchResponse { canceled: true, compact_revision: view.compacted, ..self.response(id, 0) });
+    }
+
+    /// Does a bounded part of the search for events. If it finds all, it adds the progress that is due.
+    fn search(&mut self) -> Result<()> {
+        let Some((view, woken)) = self.subscriber.take()? else {
+            self.owes_progress = false;
+            self.next_report = None;
+            return Ok(());
+        };
+        for (id, from) in woken {
+            self.behind.entry(id).or_insert(from);
+        }
+        let mut spent = Spent::default();
+        while !spent.is_exhausted() {
+            let next = self.behind.range(self.turn..).chain(&self.behind).next();
+            let Some((&id, &from)) = next else { break };
+            self.turn = id.wrapping_add(1);
+            self.behind.remove(&id);
+            self.search_for(id, from, &view, &mut spent);
+        }
+        if self.behind.is_empty() {
+            self.report_progress(view.revision);
+        }
+        Ok(())
+    }
+
+    fn search_for(&mut self, id: i64, from: i64, view: &View, spent: &mut Spent) {
+        if from < view.kept_from {
+            return self.cancel_as_compacted(id, view);
+        }
+        let Some(watch) = self.watches.get_mut(&id) else { return };
+        let mut through = view.revision;
+        let mut last = from;
+        let mut found = Vec::new();
+        for change in view.keys.changes(&watch.span, from) {
+            if change.entry.modified > last && spent.is_exhausted() {
+                through = change.entry.modified - 1;
+                self.behind.insert(id, change.entry.modified);
+                break;
+            }
+            last = change.entry.modified;
+            spent.changes += 1;
+            if watch.wants(change) {
+                let previous = change.previous.clone().filter(|_| watch.has_previous);
+                let change = Change { entry: change.entry.clone(), previous };
+                spent.bytes += size_of(&change);
+                found.push(change);
+            }
+        }
+        watch.is_quiet &= found.is_empty();
+        let most = if watch.allows_fragments { FRAGMENT_BYTES } else { usize::MAX };
+        while !found.is_empty() {
+            let sums = found.iter().scan(0, |sum, change| {
+                *sum += size_of(change);
+                Some(*sum)
+            });
+            let rest = found.split_off(sums.take_while(|sum| *sum <= most).count().max(1));
+            // Some clients continue after the revision in the header, so it promises no more than was sent.
+            let response = WatchResponse { fragment: !rest.is_empty(), ..self.response(id, through) };
+            self.ready.push_back(Ready { response, changes: std::mem::replace(&mut found, rest) });
+        }
+    }
+
+    /// Progress promises that all events up to its revision were sent. It never lies below a watch's start.
+    fn report_progress(&mut self, revision: i64) {
+        if self.owes_progress && self.watches.values().all(|watch| watch.start <= revision) {
+            self.owes_progress = false;
+            self.push(self.response(NO_WATCH, revision));
+        }
+        if self.next_report.is_none_or(|due| due > Instant::now()) {
+            return;
+        }
+        self.next_report = Some(Instant::now() + PROGRESS);
+        let is_due = |watch: &mut Watch| {
+            std::mem::replace(&mut watch.is_quiet, true) && watch.reports_progress && watch.start <= revision
+        };
+        let due =
+            Vec::from_iter(self.watches.iter_mut().filter_map(|(id, watch)| is_due(watch).then_some(*id)));
+        due.into_iter().for_each(|id| self.push(self.response(id, revision)));
+    }
+}
+
+/// What one search has used.
+#[derive(Default)]
+struct Spent {
+    bytes: usize,
+    changes: usize,
+}
+
+impl Spent {
+    fn is_exhausted(&self) -> bool {
+        self.bytes >= SEARCH_BYTES || self.changes >= SEARCH_CHANGES
+    }
+}
+
+fn size_of(change: &Change) -> usize {
+    room::size_of(2, change.entry.bytes() + change.previous.as_ref().map_or(0, |previous| previous.bytes()))
+}
+
+fn event(change: &Change) -> Event {
+    Event {
+        kind: if change.entry.is_deletion() { DELETE } else { PUT },
+        kv: Some(kv::key_value(&change.entry)),
+        prev_kv: change.previous.as_deref().map(kv::key_value),
+    }
+}

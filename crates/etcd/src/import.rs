@@ -1,0 +1,391 @@
+//! Copies a running etcd into an empty key space.
+
+use std::collections::BTreeSet;
+use std::error::Error as _;
+use std::time::Duration;
+use std::{fmt, mem};
+
+use atomix::resource::{Apply, Handle, Operation};
+use atomix::{Atomix, NotDone, ResourceError};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use thiserror::Error;
+use tokio::time::timeout;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use tonic::{Code, Status};
+
+use crate::gateway::StoreHandle;
+use crate::store::op::{self, BeginImport, FinishImport, Refusal};
+use crate::store::txn::{Entry, NO_LEASE, Record};
+use crate::store::{MOST_KEYS, Store};
+use crate::wire::client::Client;
+use crate::wire::messages::{
+    AuthenticateRequest, AuthenticateResponse, DELETE, Empty, Event, KeyValue, LeaseLeasesResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, WatchCreateRequest,
+    WatchRequest, WatchResponse,
+};
+use crate::{PATH, QUOTA};
+
+/// Most keys in a page of the source. The first page is small, and the pages then grow while their values
+/// are.
+const PAGE_KEYS: usize = 8_192;
+const PAGE_BYTES: usize = 16 << 20;
+/// Most keys and most bytes in one command, unless it has a single key.
+const BATCH_KEYS: usize = 2_000;
+const BATCH_BYTES: usize = 512 << 10;
+/// Longest wait for the connection to the source, and for each of its answers.
+const CONNECT_TIME: Duration = Duration::from_secs(5);
+const ANSWER_TIME: Duration = Duration::from_secs(120);
+
+/// The copy of an etcd into a cluster whose key space is empty.
+///
+/// It copies all keys at one revision, each with its revisions, version and lease. Each lease gets its whole
+/// time again when the copy is complete. The history is not copied, so watchers read all keys again.
+///
+/// The gateways refuse clients until the copy is complete. After a failure, run the import again.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let builder = atomix::Atomix::builder().command_bytes(atomix_etcd::COMMAND_BYTES);
+/// let atomix = builder.connect("127.0.0.1:8701").await?;
+/// let import = atomix_etcd::Import::from_etcd("127.0.0.1:2379");
+/// let imported = import.run(&atomix, |progress| println!("{} keys", progress.keys)).await?;
+/// println!("the revision is {}", imported.revision);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+#[must_use]
+pub struct Import {
+    source: String,
+    tls: Option<ClientTlsConfig>,
+    user: Option<AuthenticateRequest>,
+    quota: u64,
+    allows_changes: bool,
+}
+
+/// How far an [`Import`] is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Keys that are copied.
+    pub keys: u64,
+    /// Keys of the source.
+    pub all_keys: u64,
+    /// Bytes of the copied keys and values.
+    pub bytes: u64,
+}
+
+/// The result of an [`Import`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Imported {
+    /// Number of keys.
+    pub keys: u64,
+    /// Number of leases.
+    pub leases: u64,
+    /// The revision of the source that was copied.
+    pub source_revision: i64,
+    /// The revision at which the key space continues. It is above all revisions of the source.
+    pub revision: i64,
+}
+
+/// Why an [`Import`] has failed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ImportError {
+    /// The address or the certificates of the source can't be used.
+    #[error("{0}")]
+    Settings(String),
+    /// The source can't be reached, or has refused.
+    #[error("can't read etcd: {0}")]
+    Source(String),
+    /// Clients have written to the source during the copy.
+    #[error(
+        "clients have changed etcd during the copy, from revision {copied} to {present}: stop them, and import again"
+    )]
+    Changed {
+        /// The revision that was copied.
+        copied: i64,
+        /// The source's revision at the end.
+        present: i64,
+    },
+    /// The key space has refused the copy.
+    #[error("{0}")]
+    Refused(String),
+    /// The cluster has failed to answer.
+    #[error(transparent)]
+    Cluster(#[from] atomix::Error),
+}
+
+impl Import {
+    /// Returns an import from the etcd at `source`, which is `HOST:PORT` or a URL. Of a list, it uses the
+    /// first.
+    pub fn from_etcd(source: impl Into<String>) -> Self {
+        Import { source: source.into(), tls: None, user: None, quota: QUOTA, allows_changes: false }
+    }
+
+    /// Connects to the source with TLS, and trusts these CA certificates in PEM.
+    pub fn ca(mut self, pem: &[u8]) -> Self {
+        self.tls = Some(self.tls.unwrap_or_default().ca_certificate(Certificate::from_pem(pem)));
+        self
+    }
+
+    /// Shows this certificate to the source. Both arguments are in PEM.
+    pub fn identity(mut self, certificate: &[u8], key: &[u8]) -> Self {
+        self.tls = Some(self.tls.unwrap_or_default().identity(Identity::from_pem(certificate, key)));
+        self
+    }
+
+    /// Authenticates as a user of the source, who must be allowed to read all keys.
+    pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
+        self.user = Some(AuthenticateRequest { name: name.into(), password: password.into() });
+        self
+    }
+
+    /// Sets the quota of the gateways, 2 GiB by default. A larger source is refused.
+    pub fn quota(mut self, bytes: u64) -> Self {
+        self.quota = bytes;
+        self
+    }
+
+    /// Completes the copy also if clients have written to the source meanwhile. The copy lacks their writes.
+    pub fn despite_changes(mut self) -> Self {
+        self.allows_changes = true;
+        self
+    }
+
+    /// Copies the source. Calls `report` after each page. For values above 1 MiB, `atomix` needs
+    /// [`COMMAND_BYTES`](crate::COMMAND_BYTES).
+    ///
+    /// # Errors
+    /// If the source can't be read or has changed, the key space is not empty, or the cluster fails.
+    pub async fn run(
+        self,
+        atomix: &Atomix,
+        mut report: impl FnMut(Progress),
+    ) -> Result<Imported, ImportError> {
+        let source = self.connect().await?;
+        let (revision, all_keys) = count(&source).await?;
+        // Without their holders, leases soon end. So they are read first.
+        let leases = read_leases(&source).await?;
+        let StoreHandle(store) = atomix.get(PATH).await?;
+        let import = command(&store, &BeginImport {}).await?;
+        let mut target = Target { store, import, quota: self.quota, leases: BTreeSet::new() };
+        for leases in leases.chunks(BATCH_KEYS) {
+            target.send(leases.to_vec(), Vec::new()).await?;
+        }
+        let mut progress = Progress { all_keys, ..Progress::default() };
+        report(progress);
+        let mut request = RangeRequest { limit: 16, revision, ..all_from(b"\0") };
+        while progress.keys < all_keys {
+            let page: RangeResponse = source.call(RANGE, request.clone()).await.map_err(unreadable)?;
+            let last = page
+                .kvs
+                .last()
+                .ok_or_else(|| ImportError::Source("it has fewer keys than it counted".into()))?;
+            let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+            request.key = [&last.key[..], b"\0"].concat().into();
+            request.limit = (PAGE_BYTES * page.kvs.len() / bytes.max(1))
+                .clamp(1, PAGE_KEYS.min(4 * page.kvs.len())) as i64;
+            progress.keys += page.kvs.len() as u64;
+            progress.bytes += bytes as u64;
+            target.add(page.kvs).await?;
+            report(progress);
+        }
+        let (present, _) = count(&source).await?;
+        if present != revision
+            && !self.allows_changes
+            && !only_leases_ended(&source, revision + 1, present).await.map_err(unreadable)?
+        {
+            return Err(ImportError::Changed { copied: revision, present });
+        }
+        let continues = command(&target.store, &FinishImport { import, revision: present }).await?;
+        Ok(Imported {
+            keys: all_keys,
+            leases: target.leases.len() as u64,
+            source_revision: revision,
+            revision: continues,
+        })
+    }
+
+    async fn connect(&self) -> Result<Client, ImportError> {
+        let source = self.source.split(',').next().unwrap_or_default().trim().trim_end_matches('/');
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        let url = match source.split_once("://") {
+            None => format!("{scheme}://{source}"),
+            Some((given, _)) if given == scheme => source.to_owned(),
+            Some(("https", _)) => {
+                return Err(ImportError::Settings(format!("{source} needs the certificate of its CA")));
+            }
+            Some(_) => return Err(ImportError::Settings(format!("{source} must begin with {scheme}://"))),
+        };
+        let unusable = |error| ImportError::Settings(format!("can't use {source}: {}", with_causes(&error)));
+        let mut endpoint =
+            Endpoint::from_shared(url).map_err(unusable)?.connect_timeout(CONNECT_TIME).timeout(ANSWER_TIME);
+        if let Some(tls) = self.tls.clone() {
+            endpoint = endpoint.tls_config(tls).map_err(unusable)?;
+        }
+        let channel = endpoint.connect().await;
+        let client = Client::new(
+            channel.map_err(|error| ImportError::Source(format!("{source}: {}", with_causes(&error))))?,
+        );
+        let Some(user) = self.user.clone() else { return Ok(client) };
+        let AuthenticateResponse { token, .. } =
+            client.call("/etcdserverpb.Auth/Authenticate", user).await.map_err(unreadable)?;
+        Ok(client
+            .with("token", token.parse().map_err(|_| ImportError::Source("its token is not text".into()))?))
+    }
+}
+
+impl fmt::Debug for Import {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Import").field("source", &self.source).finish_non_exhaustive()
+    }
+}
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
+
+fn all_from(key: &'static [u8]) -> RangeRequest {
+    RangeRequest {
+        key: Bytes::from_static(key),
+        range_end: Bytes::from_static(b"\0"),
+        ..RangeRequest::default()
+    }
+}
+
+/// Returns the source's present revision, and its number of keys.
+async fn count(source: &Client) -> Result<(i64, u64), ImportError> {
+    let request = RangeRequest { count_only: true, ..all_from(b"\0") };
+    let response: RangeResponse = source.call(RANGE, request).await.map_err(unreadable)?;
+    Ok((response.header.map_or(0, |header| header.revision), response.count.unsigned_abs()))
+}
+
+/// Returns the id and the granted seconds of each lease.
+async fn read_leases(source: &Client) -> Result<Vec<(i64, i64)>, ImportError> {
+    let list: LeaseLeasesResponse =
+        source.call("/etcdserverpb.Lease/LeaseLeases", Empty {}).await.map_err(unreadable)?;
+    let ids = Vec::from_iter(list.leases.iter().map(|lease| lease.id));
+    let reports = stream::iter(ids).map(|id| inspect(source, id)).buffered(64);
+    reports.map_ok(|report| (report.id, report.granted_ttl)).try_collect().await
+}
+
+async fn inspect(source: &Client, id: i64) -> Result<LeaseTimeToLiveResponse, ImportError> {
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    source.call("/etcdserverpb.Lease/LeaseTimeToLive", request).await.map_err(unreadable)
+}
+
+/// Returns whether all changes in these revisions are the ends of leases.
+async fn only_leases_ended(source: &Client, first: i64, last: i64) -> Result<bool, Status> {
+    let list: LeaseLeasesResponse = source.call("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?;
+    let alive = BTreeSet::from_iter(list.leases.iter().map(|lease| lease.id).chain([NO_LEASE]));
+    let create = WatchCreateRequest {
+        range_end: "\0".into(),
+        start_revision: first,
+        prev_kv: true,
+        ..Default::default()
+    };
+    let request = WatchRequest { create_request: Some(create), ..Default::default() };
+    let mut responses =
+        source.stream::<WatchResponse>("/etcdserverpb.Watch/Watch", stream::iter([request])).await?;
+    let has_expired = |event: &Event| {
+        event.kind == DELETE && event.prev_kv.as_ref().is_some_and(|kv| !alive.contains(&kv.lease))
+    };
+    while let Ok(response) = timeout(CONNECT_TIME, responses.message()).await {
+        let Some(response) = response?.filter(|response| !response.canceled) else { break };
+        if !response.events.iter().all(has_expired) {
+            break;
+        }
+        if response
+            .events
+            .last()
+            .and_then(|event| event.kv.as_ref())
+            .is_some_and(|kv| kv.mod_revision >= last)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn unreadable(status: Status) -> ImportError {
+    let remedy = match status.code() {
+        Code::OutOfRange => ": stop the clients and the automatic compaction of etcd, and import again",
+        _ => "",
+    };
+    let cause = status.source().map_or_else(|| status.message().to_owned(), with_causes);
+    ImportError::Source(format!("{cause}{remedy}"))
+}
+
+/// Returns an error with its innermost cause. The outer ones say only "transport error".
+fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let innermost = std::iter::successors(error.source(), |&cause| cause.source()).last();
+    innermost.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+}
+
+/// The key space during an import.
+struct Target {
+    store: Handle<Store>,
+    import: u64,
+    quota: u64,
+    leases: BTreeSet<i64>,
+}
+
+impl Target {
+    async fn add(&mut self, page: Vec<KeyValue>) -> Result<(), ImportError> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        for KeyValue { key, value, create_revision: created, mod_revision: modified, version, lease } in page
+        {
+            let entry = Entry::from(Record { key, value, created, modified, version, lease });
+            if !batch.is_empty() && (batch.len() == BATCH_KEYS || bytes + entry.bytes() > BATCH_BYTES) {
+                self.send(Vec::new(), mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+            bytes += entry.bytes();
+            batch.push(entry);
+        }
+        self.send(Vec::new(), batch).await
+    }
+
+    async fn send(&mut self, mut leases: Vec<(i64, i64)>, entries: Vec<Entry>) -> Result<(), ImportError> {
+        self.leases.extend(leases.iter().map(|(id, _)| *id));
+        for id in entries.iter().map(|entry| entry.lease).filter(|id| *id != NO_LEASE) {
+            // A lease that has ended since the copied revision gets the shortest time.
+            leases.extend(self.leases.insert(id).then_some((id, 0)));
+        }
+        command(&self.store, &op::Import { import: self.import, leases, entries, quota: self.quota }).await
+    }
+}
+
+async fn command<T, O: Operation<Reply = Result<T, Refusal>>>(
+    store: &Handle<Store>,
+    command: &O,
+) -> Result<T, ImportError>
+where
+    Store: Apply<O>,
+    Result<T, Refusal>: serde::de::DeserializeOwned,
+{
+    let problem = match store.command(command).await {
+        Ok((_, Ok(reply))) => return Ok(reply),
+        Ok((_, Err(Refusal::NotEmpty))) => {
+            format!(
+                "clients have used this cluster's key space: to replace it, first run `atomix delete {PATH} --force`"
+            )
+        }
+        Ok((_, Err(Refusal::ImportReplaced))) => "another import has begun since: let that one finish".into(),
+        Ok((_, Err(Refusal::NoSpace))) => {
+            "the keys exceed the quota: raise it for the servers and the import".into()
+        }
+        Ok((_, Err(Refusal::LeaseFull))) => {
+            format!("a lease has more than {MOST_KEYS} keys: spread them over several")
+        }
+        Ok((_, Err(refusal))) => format!("the source has sent what no etcd has: {refusal:?}"),
+        Err(ResourceError::NotDone(NotDone::TooLarge)) => {
+            "a value is too large: values of up to 1.5 MiB need `--max-command-bytes 1664KiB` at all servers"
+                .into()
+        }
+        Err(error) => return Err(ImportError::Cluster(error.into())),
+    };
+    Err(ImportError::Refused(problem))
+}

@@ -1,0 +1,92 @@
+//! The refusals of a transaction that do not depend on the state.
+
+use bytes::Bytes;
+
+use super::op::Refusal;
+use super::txn::{Span, Step, Txn};
+
+/// Most conditions, and most steps of a branch. A nested block gets what its parent leaves.
+const BLOCK_STEPS: usize = 128;
+/// Most conditions and steps of all blocks together.
+const ALL_STEPS: usize = 8_192;
+/// Most blocks inside each other.
+const DEPTH: usize = 32;
+
+/// The keys that some steps may put, and the spans that they may delete. Each has the number of its step.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: Vec<(&'a Bytes, usize)>,
+    deletions: Vec<(&'a Span, usize)>,
+}
+
+impl Txn {
+    /// Checks the form, the limits, and that no run can change a key twice.
+    pub(crate) fn check(&self) -> Result<(), Refusal> {
+        let mut next = 0;
+        self.check_block(&mut next, BLOCK_STEPS, DEPTH)?;
+        if next < self.blocks.len() {
+            return Err(Refusal::Malformed);
+        }
+        let conditions: usize = self.blocks.iter().map(|block| block.conditions.len()).sum();
+        if conditions + self.steps().count() > ALL_STEPS {
+            return Err(Refusal::TooManySteps);
+        }
+        if self.steps().nth(1).is_some() {
+            self.writes_of(&self.blocks[0].success)?;
+            self.writes_of(&self.blocks[0].failure)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the block with the number `next`, and the blocks inside it.
+    fn check_block(&self, next: &mut usize, most: usize, depth: usize) -> Result<(), Refusal> {
+        let block = self.blocks.get(*next).ok_or(Refusal::Malformed)?;
+        *next += 1;
+        let width = block.conditions.len().max(block.success.len()).max(block.failure.len());
+        if width > most || depth == 0 {
+            return Err(Refusal::TooManySteps);
+        }
+        let has_key = |key: &Bytes| if key.is_empty() { Err(Refusal::NoKey) } else { Ok(()) };
+        block.conditions.iter().try_for_each(|condition| has_key(condition.span.start()))?;
+        block.success.iter().chain(&block.failure).try_for_each(|step| match step {
+            Step::Read(read) => has_key(read.span.start()),
+            Step::Put(put) => has_key(&put.key),
+            Step::Delete(delete) => has_key(delete.span.start()),
+            Step::Nested(number) if *number as usize == *next => {
+                self.check_block(next, most - width, depth - 1)
+            }
+            Step::Nested(_) => Err(Refusal::Malformed),
+        })
+    }
+
+    /// Returns the writes of a branch. The two branches of a nested block exclude each other, so they count
+    /// as one step.
+    fn writes_of<'a>(&'a self, branch: &'a [Step]) -> Result<Writes<'a>, Refusal> {
+        let mut all = Writes::default();
+        for (number, step) in branch.iter().enumerate() {
+            match step {
+                Step::Read(_) => {}
+                Step::Put(put) => all.puts.push((&put.key, number)),
+                Step::Delete(delete) => all.deletions.push((&delete.span, number)),
+                Step::Nested(block) => {
+                    let block = &self.blocks[*block as usize];
+                    for inner in [self.writes_of(&block.success)?, self.writes_of(&block.failure)?] {
+                        all.puts.extend(inner.puts.into_iter().map(|(key, _)| (key, number)));
+                        all.deletions.extend(inner.deletions.into_iter().map(|(span, _)| (span, number)));
+                    }
+                }
+            }
+        }
+        all.puts.sort_unstable();
+        all.puts.dedup();
+        let is_put_twice = all.puts.windows(2).any(|pair| pair[0].0 == pair[1].0);
+        let deletes_a_put = |(span, number): &(&Span, usize)| {
+            let from = &all.puts[all.puts.partition_point(|(key, _)| *key < span.start())..];
+            from[..from.partition_point(|(key, _)| span.contains(key))].iter().any(|(_, put)| put != number)
+        };
+        if is_put_twice || all.deletions.iter().any(deletes_a_put) {
+            return Err(Refusal::DuplicateKey);
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,247 @@
+//! Runs a transaction: first all decisions and refusals, then all steps.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::MOST_KEYS;
+use super::keys::Position;
+use super::op::{Done, Output, Refusal};
+use super::state::Store;
+use super::txn::{
+    Condition, Detail, NO_LEASE, Operand, Page, Put, Read, Record, Relation, Span, Step, Txn, weight,
+};
+
+/// Most keys that the reads of one command visit, and most bytes of their results. Further reads are
+/// deferred.
+const REPLY_KEYS: usize = 1_000;
+const REPLY_BYTES: usize = 256 << 10;
+
+/// Number of keys that a call may still visit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Budget(pub(crate) usize);
+
+impl Budget {
+    fn spend(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.0 = self.0.checked_sub(weight(bytes)).ok_or(Refusal::TooManyKeys)?;
+        Ok(())
+    }
+}
+
+/// A transaction with all its results. The fields are those of [`Done`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finished {
+    pub(crate) revision: i64,
+    pub(crate) decisions: Vec<bool>,
+    pub(crate) pages: Vec<(i64, Page)>,
+}
+
+/// What a transaction will do.
+#[derive(Default)]
+struct Plan<'a> {
+    decisions: Vec<bool>,
+    /// Reads, puts and deletions.
+    steps: Vec<&'a Step>,
+}
+
+impl Store {
+    /// Runs a transaction that may write.
+    pub(super) fn write(&mut self, txn: &Txn, quota: u64) -> Result<Done, Refusal> {
+        txn.check()?;
+        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget(MOST_KEYS))?;
+        let mut next = Position::after(self.revision);
+        let mut room = (REPLY_KEYS, REPLY_BYTES);
+        let mut outputs = Vec::with_capacity(steps.len());
+        for step in steps {
+            let mut previous = |span| self.output(&Read::of(span, Detail::Values), next, &mut room);
+            let output = match step {
+                Step::Read(read) => self.output(read, read.revision.map_or(next, Position::after), &mut room),
+                Step::Put(put) => {
+                    let output = put.returns_previous.then(|| previous(Span::Key(put.key.clone())));
+                    self.put(put, &mut next);
+                    output.unwrap_or(Output::Ready(Page::default()))
+                }
+                Step::Delete(delete) => {
+                    let output = delete.returns_previous.then(|| previous(delete.span.clone()));
+                    let keys = Vec::from_iter(self.keys.present(&delete.span).map(|entry| entry.key.clone()));
+                    let count = keys.len() as u64;
+                    self.delete(keys, &mut next);
+                    output.unwrap_or(Output::Ready(Page { count, ..Page::default() }))
+                }
+                Step::Nested(_) => continue,
+            };
+            outputs.push((self.revision, output));
+        }
+        Ok(Done { revision: self.revision, decisions, outputs })
+    }
+
+    /// Runs a checked transaction that only reads. Beyond the budget, it is refused with `TooManyKeys`.
+    pub(crate) fn read(&self, txn: &Txn, mut budget: Budget) -> Result<Finished, Refusal> {
+        let Plan { decisions, steps } = self.plan(txn, u64::MAX, &mut budget)?;
+        let pages = steps.into_iter().map(|step| {
+            let Step::Read(read) = step else { return Err(Refusal::Malformed) };
+            let moment = Position::after(read.revision.unwrap_or(self.revision));
+            Ok((self.revision, self.keys.read(read, moment, &mut budget.0).ok_or(Refusal::TooManyKeys)?))
+        });
+        Ok(Finished { revision: self.revision, decisions, pages: pages.collect::<Result<_, _>>()? })
+    }
+
+    /// Does the reads that a command has deferred. This copy must contain the command. Fails if the results
+    /// have more than `most` entries.
+    pub(crate) fn finish(&self, done: Done, mut most: Budget) -> Result<Finished, Refusal> {
+        let pages = done.outputs.into_iter().map(|(revision, output)| match output {
+            Output::Ready(page) => Ok((revision, page)),
+            Output::Deferred(_, moment) if moment.revision < self.kept_from => Err(Refusal::Compacted),
+            Output::Deferred(read, moment) => {
+                Ok((revision, self.keys.read(&read, moment, &mut most.0).ok_or(Refusal::TooManyKeys)?))
+            }
+        });
+        Ok(Finished {
+            revision: done.revision,
+            decisions: done.decisions,
+            pages: pages.collect::<Result<_, _>>()?,
+        })
+    }
+
+    fn plan<'a>(&self, txn: &'a Txn, quota: u64, budget: &mut Budget) -> Result<Plan<'a>, Refusal> {
+        self.check_open()?;
+        let mut plan = Plan::default();
+        self.choose(txn, 0, &mut plan, budget)?;
+        let mut attached = BTreeMap::new();
+        for step in &plan.steps {
+            match step {
+                Step::Put(put) => {
+                    budget.spend(put.key.len())?;
+                    self.check_room(quota)?;
+                    self.check_put(put, &mut attached)?;
+                }
+                Step::Delete(delete) => {
+                    self.keys.present(&delete.span).try_for_each(|entry| budget.spend(entry.key.len()))?
+                }
+                Step::Read(_) | Step::Nested(_) => {}
+            }
+        }
+        for step in &plan.steps {
+            if let Step::Read(Read { revision: Some(revision), .. }) = step {
+                self.check_readable(*revision)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Adds a block to the plan. All conditions see the state before the transaction.
+    fn choose<'a>(
+        &self,
+        txn: &'a Txn,
+        block: u32,
+        plan: &mut Plan<'a>,
+        budget: &mut Budget,
+    ) -> Result<(), Refusal> {
+        let block = &txn.blocks[block as usize];
+        let mut holds = true;
+        for condition in &block.conditions {
+            holds = holds && self.holds(condition, budget)?;
+        }
+        plan.decisions.push(holds);
+        for step in if holds { &block.success } else { &block.failure } {
+            match step {
+                Step::Nested(inner) => self.choose(txn, *inner, plan, budget)?,
+                step => plan.steps.push(step),
+            }
+        }
+        Ok(())
+    }
+
+    fn holds(&self, condition: &Condition, budget: &mut Budget) -> Result<bool, Refusal> {
+        let mut entries = self.keys.present(&condition.span).peekable();
+        if entries.peek().is_none() {
+            return Ok(
+                !matches!(condition.operand, Operand::Value(_)) && condition.holds_for(&Record::default())
+            );
+        }
+        let compared = if let Operand::Value(value) = &condition.operand { value.len() } else { 0 };
+        for entry in entries {
+            budget.spend(entry.key.len() + compared.min(entry.value.len()))?;
+            if !condition.holds_for(entry) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// `attached` counts the keys that earlier puts of the plan add to each lease.
+    fn check_put(&self, put: &Put, attached: &mut BTreeMap<i64, usize>) -> Result<(), Refusal> {
+        if let Some(id) = put.lease.filter(|id| *id != NO_LEASE) {
+            let lease = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?;
+            let added = attached.entry(id).or_default();
+            *added += if lease.keys.contains(&put.key) { 0 } else { weight(put.key.len()) };
+            if lease.weight + *added > MOST_KEYS {
+                return Err(Refusal::LeaseFull);
+            }
+        }
+        let keeps_a_part = put.value.is_none() || put.lease.is_none();
+        if keeps_a_part && self.keys.get(&put.key).is_none() {
+            return Err(Refusal::KeyNotFound);
+        }
+        Ok(())
+    }
+
+    /// Reads within the room of a reply, in keys and bytes, or defers the read.
+    fn output(&self, read: &Read, moment: Position, (keys, bytes): &mut (usize, usize)) -> Output {
+        if let Some(page) = self.keys.read(read, moment, keys)
+            && let Some(left) = bytes.checked_sub(page.entries.iter().map(|entry| entry.bytes()).sum())
+        {
+            *bytes = left;
+            return Output::Ready(page);
+        }
+        Output::Deferred(read.clone(), moment)
+    }
+
+    fn put(&mut self, put: &Put, next: &mut Position) {
+        let new = Record { key: put.key.clone(), created: next.revision, ..Record::default() };
+        let old = self.keys.get(&put.key).map_or(&new, |entry| &**entry);
+        let record = Record {
+            key: old.key.clone(),
+            value: put.value.as_ref().unwrap_or(&old.value).clone(),
+            created: old.created,
+            modified: next.revision,
+            version: old.version.saturating_add(1),
+            lease: put.lease.unwrap_or(old.lease),
+        };
+        self.change(record, next);
+    }
+
+    /// Deletes keys that exist.
+    pub(super) fn delete(&mut self, keys: impl IntoIterator<Item = Bytes>, next: &mut Position) {
+        for key in keys {
+            self.change(Record { key, modified: next.revision, ..Record::default() }, next);
+        }
+    }
+
+    fn change(&mut self, record: Record, next: &mut Position) {
+        let lease = record.lease;
+        let key = record.key.clone();
+        let former = self.keys.record(next.step, record.into()).map_or(NO_LEASE, |previous| previous.lease);
+        self.move_key(key, former, lease);
+        self.revision = next.revision;
+        next.step += 1;
+    }
+}
+
+impl Condition {
+    fn holds_for(&self, record: &Record) -> bool {
+        let order = match &self.operand {
+            Operand::Version(version) => record.version.cmp(version),
+            Operand::Created(revision) => record.created.cmp(revision),
+            Operand::Modified(revision) => record.modified.cmp(revision),
+            Operand::Value(value) => record.value.cmp(value),
+            Operand::Lease(lease) => record.lease.cmp(lease),
+        };
+        match self.relation {
+            Relation::Equal => order.is_eq(),
+            Relation::Greater => order.is_gt(),
+            Relation::Less => order.is_lt(),
+            Relation::NotEqual => order.is_ne(),
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The present keys and their history.
+
+use std::cmp::Ordering;
+use std::iter;
+use std::ops::Bound;
+
+use atomix::resource::{OrdMap, OrdSet};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::txn::{Detail, Entry, Field, Page, Read, Record, Span, weight};
+
+/// The place of a change in the history. As a moment, it lies just before that change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub(crate) revision: i64,
+    /// Number of earlier changes in this revision.
+    pub(crate) step: u32,
+}
+
+impl Position {
+    pub(crate) const FIRST: Position = Position { revision: i64::MIN, step: 0 };
+    const LAST: Position = Position { revision: i64::MAX, step: u32::MAX };
+
+    /// Returns the moment before all changes of a revision.
+    pub(crate) fn before(revision: i64) -> Position {
+        Position { revision, step: 0 }
+    }
+
+    /// Returns the moment after all changes of a revision.
+    pub(crate) fn after(revision: i64) -> Position {
+        Position::before(revision.saturating_add(1))
+    }
+}
+
+/// A put or a deletion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) entry: Entry,
+    pub(crate) previous: Option<Entry>,
+}
+
+/// The number of entries in memory, and the bytes of their keys and values. A shared entry counts once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Keys {
+    live: OrdMap<Bytes, Entry>,
+    history: OrdMap<Position, Change>,
+    /// Invariant: derived from `history`.
+    by_key: OrdSet<(Bytes, Position)>,
+    usage: Usage,
+}
+
+impl Keys {
+    pub(crate) fn get(&self, key: &Bytes) -> Option<&Entry> {
+        self.live.get(key)
+    }
+
+    /// Returns the present entries of a span, in the order of their keys.
+    pub(crate) fn present<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = &'a Entry> {
+        self.live.range::<_, Bytes>(span.bounds()).map(|(_, entry)| entry)
+    }
+
+    /// Returns the number of present keys.
+    pub(crate) fn len(&self) -> usize {
+        self.live.len()
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    /// Adds a key that has no history. Returns `false`, and changes nothing, if the key exists.
+    pub(crate) fn adopt(&mut self, entry: Entry) -> bool {
+        if self.live.contains_key(&entry.key) {
+            return false;
+        }
+        self.count(&entry);
+        self.live.insert(entry.key.clone(), entry);
+        true
+    }
+
+    /// Applies a put or a deletion, which follows all earlier ones. Returns the entry that it replaces.
+    pub(crate) fn record(&mut self, step: u32, entry: Entry) -> Option<Entry> {
+        let key = entry.key.clone();
+        let position = Position { revision: entry.modified, step };
+        let previous = if entry.is_deletion() {
+            self.live.remove(&key)
+        } else {
+            self.live.insert(key.clone(), entry.clone())
+        };
+        self.count(&entry);
+        self.by_key.insert((key, position));
+        self.history.insert(position, Change { entry, previous: previous.clone() });
+        previous
+    }
+
+    fn count(&mut self, entry: &Entry) {
+        self.usage.entries += 1;
+        self.usage.bytes += entry.bytes();
+    }
+
+    /// Removes up to `most` changes before a revision. Returns whether none is left.
+    pub(crate) fn prune(&mut self, revision: i64, mut most: usize) -> bool {
+        while most > 0 {
+            let first = self.history.get_min().map(|(position, _)| *position);
+            let Some(position) = first.filter(|position| position.revision < revision) else { return true };
+            let Some(Change { entry, previous }) = self.history.remove(&position) else { return true };
+            most = most.saturating_sub(weight(entry.key.len()));
+            self.by_key.remove(&(entry.key.clone(), position));
+            for freed in previous.iter().chain(entry.is_deletion().then_some(&entry)) {
+                self.usage.entries -= 1;
+                self.usage.bytes -= freed.bytes();
+            }
+        }
+        false
+    }
+
+    /// Returns the number of changes, and all of them in order.
+    pub(crate) fn history(&self) -> (usize, impl Iterator<Item = (&Position, &Change)>) {
+        (self.history.len(), self.history.iter())
+    }
+
+    /// Returns the changes from a revision on, in order. They include all changes of `span`, and maybe
+    /// others.
+    pub(crate) fn changes<'a>(&'a self, span: &Span, from: i64) -> Box<dyn Iterator<Item = &'a Change> + 'a> {
+        let from = Position::before(from);
+        let Span::Key(key) = span else {
+            return Box::new(self.history.range(from..).map(|(_, change)| change));
+        };
+        let positions = self.by_key.range((key.clone(), from)..=(key.clone(), Position::LAST));
+        Box::new(positions.filter_map(|(_, position)| self.history.get(position)))
+    }
+
+    /// Returns the entries of a span at a moment, in the order of their keys. An error is a key that
+    /// existed only at other times, so that the caller can limit its work.
+    pub(crate) fn at<'a>(
+        &'a self,
+        span: &'a Span,
+        moment: Position,
+    ) -> impl Iterator<Item = Result<&'a Entry, &'a Bytes>> {
+        let changed_from = move |from: Bound<(Bytes, Position)>| {
+            let first = self.by_key.range((from, Bound::Unbounded)).next();
+            first.map(|(key, _)| key).filter(|key| span.contains(key))
+        };
+        let is_past = self.history.get_max().is_some_and(|(last, _)| *last >= moment);
+        let start = || Bound::Included((span.start().clone(), Position::FIRST));
+        let mut changed = if is_past { changed_from(start()) } else { None };
+        let mut present = self.present(span).peekable();
+        iter::from_fn(move || {
+            let is_next = |key: &&Bytes| present.peek().is_none_or(|entry| **key <= entry.key);
+            let Some(key) = changed.filter(is_next) else { return present.next().map(Ok) };
+            let now = present.next_if(|entry| entry.key == key);
+            changed = changed_from(Bound::Excluded((key.clone(), Position::LAST)));
+            // The first later change has what the key was at that moment.
+            let later = self.by_key.range((key.clone(), moment)..=(key.clone(), Position::LAST)).next();
+            let later = later.and_then(|(_, position)| self.history.get(position));
+            Some(later.map_or(now, |change| change.previous.as_ref()).ok_or(key))
+        })
+    }
+
+    /// Reads at a moment. Returns `None` if that visits more keys than `visits`, which it lowers.
+    pub(crate) fn read(&self, read: &Read, moment: Position, visits: &mut usize) -> Option<Page> {
+        let limit = read.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+        let is_in_order = read.sort_by == Field::Key && !read.is_descending;
+        let kept = match read.detail {
+            Detail::Count => 0,
+            _ if is_in_order => limit.saturating_add(1),
+            _ => usize::MAX,
+        };
+        let is_within = |(least, greatest), revision| least <= revision && revision <= greatest;
+        let mut count = 0;
+        let mut found = Vec::new();
+        for entry in self.at(&read.span, moment) {
+            let compared =
+                |entry: &Entry| if read.sort_by == Field::Value { entry.bytes() } else { entry.key.len() };
+            *visits = visits.checked_sub(weight(entry.map_or_else(|key| key.len(), compared)))?;
+            let Ok(entry) = entry else { continue };
+            count += 1;
+            if found.len() < kept
+                && is_within(read.created, entry.created)
+                && is_within(read.modified, entry.modified)
+            {
+                found.push(entry);
+            }
+        }
+        if !is_in_order {
+            // The sort is stable, so equal entries stay in the order of their keys.
+            found.sort_by(|a, b| {
+                let order = compare(read.sort_by, a, b);
+                if read.is_descending { order.reverse() } else { order }
+            });
+        }
+        let has_more = found.len() > limit;
+        Some(Page { entries: found.into_iter().take(limit).cloned().collect(), count, has_more })
+    }
+}
+
+fn compare(field: Field, a: &Record, b: &Record) -> Ordering {
+    match field {
+        Field::Key => a.key.cmp(&b.key),
+        Field::Version => a.version.cmp(&b.version),
+        Field::Created => a.created.cmp(&b.created),
+        Field::Modified => a.modified.cmp(&b.modified),
+        Field::Value => a.value.cmp(&b.value),
+    }
+}

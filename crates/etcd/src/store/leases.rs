@@ -1,0 +1,148 @@
+//! Leases. They are no sessions, because a lease must outlive the gateway that granted it.
+
+use std::time::Duration;
+
+use atomix::resource::{Apply, CommandContext, Context, OrdSet};
+use bytes::Bytes;
+
+use super::keys::Position;
+use super::op::{Grant, Inspect, KeepAlive, LeaseReport, Refusal, Revoke};
+use super::state::{Due, Store};
+use super::txn::{NO_LEASE, weight};
+
+/// Shortest and longest lifetime in seconds. A shorter one is raised.
+const SHORTEST: i64 = 2;
+const LONGEST: i64 = 9_000_000_000;
+/// An odd number that spreads log indexes over all ids. So chosen ids rarely meet those that clients choose.
+const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lease {
+    pub(super) seconds: i64,
+    /// Invariant: derived from the present keys.
+    pub(crate) keys: OrdSet<Bytes>,
+    /// The sum of their weights.
+    pub(super) weight: usize,
+}
+
+impl Lease {
+    pub(super) fn new(seconds: i64) -> Self {
+        Lease { seconds, keys: OrdSet::new(), weight: 0 }
+    }
+
+    fn lifetime(&self) -> Duration {
+        Duration::from_secs(self.seconds.unsigned_abs())
+    }
+}
+
+impl Store {
+    pub(super) fn add_lease(&mut self, cx: &mut Context<'_>, id: i64, seconds: i64) {
+        let lease = Lease::new(seconds.clamp(SHORTEST, LONGEST));
+        self.due.set(cx, Due::Lease(id), lease.lifetime());
+        self.leases.insert(id, lease);
+    }
+
+    /// Moves a key from one lease to another. Either may be [`NO_LEASE`].
+    pub(super) fn move_key(&mut self, key: Bytes, from: i64, to: i64) {
+        if from == to {
+            return;
+        }
+        if let Some(lease) = self.leases.get_mut(&from) {
+            lease.weight -= weight(key.len());
+            lease.keys.remove(&key);
+        }
+        if let Some(lease) = self.leases.get_mut(&to) {
+            lease.weight += weight(key.len());
+            lease.keys.insert(key);
+        }
+    }
+
+    /// Handles the deadline of a lease. Returns the weight of the deleted keys.
+    pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
+        let Some(lease) = self.leases.get(&id) else { return 0 };
+        let left = self.left_since_import(cx, lease);
+        if left.is_zero() {
+            return self.end_lease(id);
+        }
+        self.due.set(cx, Due::Lease(id), left);
+        0
+    }
+
+    /// Returns the time that a lease has left because its holder could not renew it during the import.
+    fn left_since_import(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
+        let opened = if self.import.is_some() { cx.time() } else { self.opened };
+        lease.lifetime().saturating_sub(Duration::from_millis(cx.time().0.saturating_sub(opened.0)))
+    }
+
+    /// Deletes a lease, and its keys in one revision. Returns their weight.
+    fn end_lease(&mut self, id: i64) -> usize {
+        let Some(lease) = self.leases.remove(&id) else { return 0 };
+        self.delete(lease.keys.iter().cloned(), &mut Position::after(self.revision));
+        lease.weight
+    }
+
+    fn report(&self, cx: &Context<'_>, id: i64) -> LeaseReport {
+        let seconds = self.leases.get(&id).map(|lease| {
+            let left = self.due.remaining(&Due::Lease(id), cx.time()).unwrap_or_default();
+            (lease.seconds, left.max(self.left_since_import(cx, lease)).as_secs().cast_signed())
+        });
+        LeaseReport { revision: self.revision, id, seconds }
+    }
+}
+
+impl Apply<Grant> for Store {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, grant: Grant) -> Result<LeaseReport, Refusal> {
+        let Grant { mut id, seconds, quota } = grant;
+        self.check_open()?;
+        self.check_room(quota)?;
+        if seconds > LONGEST {
+            return Err(Refusal::LeaseTooLong);
+        }
+        if self.leases.contains_key(&id) {
+            return Err(Refusal::LeaseExists);
+        }
+        let mut choice = cx.index().0.wrapping_mul(SPREAD);
+        while id == NO_LEASE || self.leases.contains_key(&id) {
+            id = choice.cast_signed() & i64::MAX;
+            choice = choice.wrapping_add(1);
+        }
+        self.add_lease(cx, id, seconds);
+        Ok(self.report(cx, id))
+    }
+}
+
+impl Apply<Revoke> for Store {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Revoke { id }: Revoke) -> Result<i64, Refusal> {
+        self.check_open()?;
+        if !self.due.clear(cx, &Due::Lease(id)) {
+            return Err(Refusal::LeaseNotFound);
+        }
+        self.end_lease(id);
+        Ok(self.revision)
+    }
+}
+
+impl Apply<KeepAlive> for Store {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        KeepAlive { id }: KeepAlive,
+    ) -> Result<LeaseReport, Refusal> {
+        self.check_open()?;
+        if let Some(lease) = self.leases.get(&id) {
+            self.due.set(cx, Due::Lease(id), lease.lifetime());
+        }
+        Ok(self.report(cx, id))
+    }
+}
+
+impl Apply<Inspect> for Store {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Inspect { id }: Inspect,
+    ) -> Result<LeaseReport, Refusal> {
+        self.check_open()?;
+        Ok(self.report(cx, id))
+    }
+}

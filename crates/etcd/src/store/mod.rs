@@ -1,0 +1,33 @@
+//! The key space as one resource: keys with revisions, their history, transactions and leases.
+//!
+//! It knows neither HTTP nor protobuf. Its operations have their own types, so a new field of etcd's API
+//! never changes a released command. `docs/internals/etcd.md` has the design.
+//!
+//! - An empty store has revision 1. A command that changes keys adds exactly 1.
+//! - A transaction finds all its refusals before it changes anything.
+//! - One command touches at most [`MOST_KEYS`] keys, so that it can't cause an election.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod check;
+mod execution;
+mod import;
+mod keys;
+mod leases;
+pub(crate) mod op;
+mod snapshot;
+mod state;
+#[cfg(test)]
+mod tests;
+pub(crate) mod txn;
+
+pub(crate) use self::execution::{Budget, Finished};
+pub(crate) use self::keys::{Change, Position};
+pub(crate) use self::state::Store;
+
+/// The path of the resource. Rules give rights to etcd's clients at this path.
+pub const PATH: &str = "/.atomix/etcd";
+
+/// Most keys that one command compares, puts and deletes. A lease has at most so many. Each further KiB
+/// that a key or a compared value has counts as another key.
+pub(crate) const MOST_KEYS: usize = 25_000;

@@ -1,0 +1,315 @@
+//! The store against a naive model, its formats, its limits, and simulated faults.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::resource::{Apply, Handle, Operation, Resource as _, Session, Sharing};
+use atomix::{Consistency, Registry};
+use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::sim;
+use bytes::Bytes;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::op::*;
+use super::txn::*;
+use super::{Budget, MOST_KEYS, PATH, Position, Store};
+use crate::gateway::StoreHandle;
+use crate::register;
+
+const NO_QUOTA: u64 = u64::MAX;
+
+fn put(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: i64) -> Step {
+    Step::Put(Put { key: key.into(), value: Some(value.into()), lease: Some(lease), returns_previous: false })
+}
+
+fn delete(span: Span) -> Step {
+    Step::Delete(Delete { span, returns_previous: true })
+}
+
+fn all() -> Span {
+    Span::From(Bytes::from_static(b"\0"))
+}
+
+fn steps(success: Vec<Step>) -> Txn {
+    Txn { blocks: vec![Block { success, ..Block::default() }] }
+}
+
+/// Returns a random put or deletion. `below` returns a number below its argument.
+fn random_step(below: &mut dyn FnMut(u64) -> u64) -> Step {
+    let mut key = || Bytes::from(vec![b'a' + below(6) as u8]);
+    let (first, second) = (key(), key());
+    match below(8) {
+        0 => delete(Span::Key(first)),
+        1 => delete(Span::Between(first, second)),
+        _ => put(first, second, NO_LEASE),
+    }
+}
+
+fn write_and_read(store: &Store) -> Store {
+    let bytes = postcard::to_allocvec(store).unwrap();
+    Store::restore(Store::VERSION, &bytes.into()).unwrap()
+}
+
+#[test]
+fn each_kept_revision_reads_as_in_a_model_also_after_a_snapshot() {
+    for seed in 0..20 {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut store = Store::default();
+        // The whole key space at each revision.
+        let mut model = vec![BTreeMap::<Bytes, Record>::new(); 2];
+        for _ in 0..60 {
+            let txn = steps(
+                (0..random.random_range(1..4))
+                    .map(|_| random_step(&mut |bound| random.random_range(0..bound)))
+                    .collect(),
+            );
+            if store.write(&txn, NO_QUOTA).is_ok() {
+                let (mut next, modified) = (model[model.len() - 1].clone(), model.len() as i64);
+                for step in txn.steps() {
+                    if let Step::Put(Put { key, value: Some(value), .. }) = step {
+                        let (created, version) =
+                            next.get(key).map_or((modified, 1), |old| (old.created, old.version + 1));
+                        let (key, value) = (key.clone(), value.clone());
+                        next.insert(
+                            key.clone(),
+                            Record { key, value, created, modified, version, lease: NO_LEASE },
+                        );
+                    } else if let Step::Delete(delete) = step {
+                        next.retain(|key, _| !delete.span.contains(key));
+                    }
+                }
+                model.extend((next != model[model.len() - 1]).then_some(next));
+            }
+            if random.random_bool(0.2) {
+                store.kept_from = random.random_range(store.kept_from.max(1)..=store.revision);
+                store.keys.prune(store.kept_from, random.random_range(0..9));
+            }
+            assert_eq!(store.revision, model.len() as i64 - 1, "seed {seed}");
+            assert_eq!(write_and_read(&store), store, "seed {seed}");
+            for revision in store.kept_from.max(1)..=store.revision {
+                let span = all();
+                let found = store.keys.at(&span, Position::after(revision)).flatten().map(|entry| &**entry);
+                assert!(found.eq(model[revision as usize].values()), "seed {seed}, revision {revision}");
+            }
+        }
+    }
+}
+
+#[test]
+fn golden_bytes() {
+    let mut store = Store::default();
+    let txn = steps(vec![put("a", "1", NO_LEASE), delete(Span::Between("b".into(), "c".into()))]);
+    let done = store.write(&txn, NO_QUOTA).unwrap();
+    store.write(&steps(vec![delete(Span::Key("a".into()))]), NO_QUOTA).unwrap();
+    assert_eq!(
+        postcard::to_allocvec(&Write { txn, quota: 7 }).unwrap(),
+        [1, 0, 2, 1, 1, b'a', 1, 1, b'1', 1, 0, 0, 2, 1, 1, b'b', 1, b'c', 1, 0, 7]
+    );
+    assert_eq!(postcard::to_allocvec(&done).unwrap(), [4, 1, 1, 2, 4, 0, 0, 0, 0, 4, 0, 0, 0, 0]);
+    let (head, changes) =
+        ([6, 1, 1, 0, 0, 0, 0, 0, 0, 0], [0, 2, 0, 1, b'a', 1, b'1', 4, 4, 2, 0, 0, 1, b'a', 0, 0, 6, 0, 0]);
+    assert_eq!(postcard::to_allocvec(&store).unwrap(), [&head[..], &changes].concat());
+}
+
+#[test]
+fn a_transaction_without_a_tree_is_refused() {
+    let nested = |number| Block { success: vec![Step::Nested(number)], ..Block::default() };
+    let chain = Vec::from_iter((1..100).map(nested).chain([Block::default()]));
+    for (blocks, refusal) in [
+        (vec![], Refusal::Malformed),
+        (vec![nested(0)], Refusal::Malformed),
+        (vec![nested(1)], Refusal::Malformed),
+        (vec![Block::default(); 2], Refusal::Malformed),
+        (chain, Refusal::TooManySteps),
+    ] {
+        assert_eq!(Store::default().write(&Txn { blocks }, NO_QUOTA), Err(refusal));
+    }
+}
+
+#[test]
+fn only_branches_that_exclude_each_other_may_write_one_key() {
+    let both = Block { success: vec![put("a", "1", 0)], failure: vec![delete(all())], ..Block::default() };
+    let around = |step| Txn {
+        blocks: vec![Block { success: vec![Step::Nested(1), step], ..Block::default() }, both.clone()],
+    };
+    assert_eq!(around(delete(Span::Key("b".into()))).check(), Ok(()));
+    for step in [put("a", "2", 0), put("z", "2", 0), delete(all())] {
+        assert_eq!(around(step).check(), Err(Refusal::DuplicateKey));
+    }
+}
+
+#[test]
+fn a_large_write_is_refused_whole_and_a_large_result_is_deferred() {
+    let mut store = Store::default();
+    let key = |number: usize| Bytes::from(format!("{number:06}"));
+    for number in 0..=MOST_KEYS {
+        store.keys.adopt(Record { key: key(number), version: 1, ..Record::default() }.into());
+    }
+    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA), Err(Refusal::TooManyKeys));
+    assert_eq!((store.revision, store.keys.len()), (1, MOST_KEYS + 1));
+
+    let read = || Step::Read(Read::of(all(), Detail::Count));
+    let done = store
+        .write(&steps(vec![read(), delete(Span::Between(key(0), key(2_000))), read()]), NO_QUOTA)
+        .unwrap();
+    assert!(done.outputs.iter().all(|(_, output)| matches!(output, Output::Deferred(..))));
+    store.write(&steps(vec![put(key(0), "later", 0)]), NO_QUOTA).unwrap();
+    let pages = store.finish(done, Budget(usize::MAX)).unwrap().pages;
+    let seen =
+        Vec::from_iter(pages.iter().map(|(revision, page)| (*revision, page.count, page.entries.len())));
+    assert_eq!(seen, [(1, 25_001, 0), (2, 2_000, 2_000), (2, 23_001, 0)]);
+}
+
+#[test]
+fn long_keys_and_compared_values_count_as_many_keys() {
+    let mut store = Store::default();
+    let long = Bytes::from(vec![b'a'; 1 << 20]);
+    for number in 1..=30 {
+        store.write(&steps(vec![put(long.slice(number..), long.clone(), 0)]), NO_QUOTA).unwrap();
+        store.write(&steps(vec![put(vec![b'b', number as u8], long.clone(), 0)]), NO_QUOTA).unwrap();
+    }
+    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA), Err(Refusal::TooManyKeys));
+    let span = Span::From("b".into());
+    let conditions =
+        vec![Condition { span: span.clone(), relation: Relation::Equal, operand: Operand::Value(long) }];
+    assert_eq!(
+        store.write(&Txn { blocks: vec![Block { conditions, ..Block::default() }] }, NO_QUOTA),
+        Err(Refusal::TooManyKeys)
+    );
+    let sorted = Step::Read(Read { sort_by: Field::Value, ..Read::of(span, Detail::Count) });
+    assert!(matches!(
+        store.write(&steps(vec![sorted]), NO_QUOTA).unwrap().outputs[..],
+        [(_, Output::Deferred(..))]
+    ));
+}
+
+/// A store behind a loop-back, which has a clock.
+struct Clocked {
+    cluster: Loopback,
+    store: Handle<Store>,
+}
+
+impl Clocked {
+    fn new() -> Self {
+        let cluster = Loopback::new(register(Registry::new()));
+        let session: Arc<dyn Session> = cluster.session();
+        Clocked { store: ready(Handle::open(&session, PATH, &(), Sharing::Shared)).unwrap(), cluster }
+    }
+
+    fn run<O: Operation>(&self, command: O) -> O::Reply
+    where
+        Store: Apply<O>,
+    {
+        let (_, reply) = ready(self.store.command(&command)).unwrap();
+        self.cluster.snapshot_and_restore(register(Registry::new()));
+        reply
+    }
+
+    fn write(&self, step: Step, quota: u64) -> Result<i64, Refusal> {
+        self.run(Write { txn: Txn::of(step), quota }).map(|done| done.revision)
+    }
+
+    fn seconds_left(&self, id: i64) -> Option<i64> {
+        self.run(Inspect { id }).unwrap().seconds.map(|(_, left)| left)
+    }
+
+    fn pass(&self, seconds: u64) {
+        self.cluster.advance(Duration::from_secs(seconds));
+    }
+}
+
+#[test]
+fn a_lease_deletes_the_keys_that_it_has_at_its_end_in_one_revision() {
+    let it = Clocked::new();
+    assert_eq!(it.run(Grant { id: 7, seconds: -1, quota: NO_QUOTA }).unwrap().seconds, Some((2, 2)));
+    for step in [put("a", "", 7), put("b", "", 7), put("c", "", 7), put("c", "", NO_LEASE)] {
+        it.write(step, NO_QUOTA).unwrap();
+    }
+    it.pass(1);
+    it.run(KeepAlive { id: 7 }).unwrap();
+    it.pass(1);
+    assert!(it.seconds_left(7).is_some());
+    it.pass(2);
+    assert_eq!(it.run(KeepAlive { id: 7 }), Ok(LeaseReport { revision: 6, id: 7, seconds: None }));
+    let left = it.run(Remove { txn: Txn::of(delete(all())) }).unwrap().outputs;
+    assert!(
+        matches!(&left[..], [(7, Output::Ready(page))] if page.entries.len() == 1 && page.entries[0].key == "c")
+    );
+}
+
+#[test]
+fn a_full_store_has_room_as_soon_as_it_is_compacted() {
+    let it = Clocked::new();
+    let large = || put("a", vec![0; 10_000], NO_LEASE);
+    let revision = (0..3).map(|_| it.write(large(), 25_000).unwrap()).max().unwrap();
+    assert_eq!(it.write(large(), 25_000), Err(Refusal::NoSpace));
+    assert_eq!(it.run(Compact { revision, quota: 25_000 }), Ok(revision));
+    assert_eq!(it.write(large(), 25_000), Ok(revision + 1));
+}
+
+#[test]
+fn an_import_hides_its_keys_and_keeps_its_leases_until_it_has_finished() {
+    let it = Clocked::new();
+    let entry = Entry::from(Record {
+        key: "a".into(),
+        created: 5,
+        modified: 8,
+        version: 2,
+        lease: 7,
+        ..Record::default()
+    });
+    let batch =
+        |import| Import { import, leases: vec![(7, 3)], entries: vec![entry.clone()], quota: NO_QUOTA };
+    let (first, import) = (it.run(BeginImport {}).unwrap(), it.run(BeginImport {}).unwrap());
+    assert_eq!(it.run(batch(first)), Err(Refusal::ImportReplaced));
+    it.run(batch(import)).unwrap();
+    assert_eq!(it.write(put("b", "", 0), NO_QUOTA), Err(Refusal::Importing));
+    it.pass(11);
+    assert_eq!(it.run(FinishImport { import, revision: 9 }), Ok(11));
+    assert_eq!(it.run(BeginImport {}), Err(Refusal::NotEmpty));
+    it.pass(2);
+    assert!(it.seconds_left(7).is_some());
+    it.pass(2);
+    assert_eq!(it.run(Inspect { id: 7 }), Ok(LeaseReport { revision: 12, id: 7, seconds: None }));
+}
+
+/// `ATOMIX_SEEDS=FIRST..END` runs other seeds.
+#[test]
+fn the_store_survives_simulated_faults() {
+    #[expect(clippy::disallowed_methods, reason = "it only chooses the seeds")]
+    let asked = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..12".into());
+    let (first, end) = asked.split_once("..").unwrap();
+    sim::check_resource(
+        first.parse().unwrap()..end.parse().unwrap(),
+        async |StoreHandle(store): &StoreHandle, random| {
+            let (id, quota) = (random.below(3) as i64 + 1, 20_000);
+            let txn = Txn::of(random_step(&mut |bound| random.below(bound)));
+            match random.below(16) {
+                0 => _ = store.command(&Remove { txn }).await,
+                1 => _ = store.command(&Compact { revision: random.below(60) as i64, quota }).await,
+                2 => _ = store.command(&Grant { id: id - 1, seconds: 2, quota }).await,
+                3 => _ = store.command(&Revoke { id }).await,
+                4 => _ = store.command(&KeepAlive { id }).await,
+                5 => _ = store.command(&Inspect { id }).await,
+                6 => {
+                    _ = store
+                        .command(&Announce { server: id as u64, url: "a".into(), members: vec![1, 2] })
+                        .await
+                }
+                7 => _ = store.query(&Barrier {}, Consistency::Linearizable).await,
+                8 | 9 => {
+                    let import =
+                        store.command(&BeginImport {}).await.map_or(0, |(_, begun)| begun.unwrap_or(0));
+                    let entries =
+                        vec![Record { key: "a".into(), version: 1, lease: id, ..Record::default() }.into()];
+                    _ = store.command(&Import { import, leases: vec![(id, 2)], entries, quota }).await;
+                    _ = store.command(&FinishImport { import, revision: 9 }).await;
+                }
+                10 => _ = store.command(&Write { txn: Txn::of(put("b", "", id)), quota }).await,
+                _ => _ = store.command(&Write { txn, quota }).await,
+            }
+        },
+    );
+}

@@ -1,0 +1,103 @@
+//! Keys that come from another cluster: by an import, or by a restore.
+
+use std::path::Path;
+
+use atomix::Atomix;
+
+use super::*;
+use crate::{COMMAND_BYTES, Import, ImportError};
+
+async fn server(directory: &Path) -> (Replica, Door) {
+    let builder = Replica::builder("127.0.0.1:0").data_dir(directory).registry(register);
+    let replica = builder.command_bytes(COMMAND_BYTES).bootstrap(["127.0.0.1:0"]).await.unwrap();
+    replica.ready().await.unwrap();
+    let door = Door::at(&replica);
+    (replica, door)
+}
+
+/// Checks that a watcher which has seen a revision of the old cluster must read all keys again.
+async fn assert_watch_ends(etcd: &Etcd, seen: i64) {
+    let mut watching = etcd.watch(seen + 1).await.unwrap();
+    assert!(watching.next().await.created);
+    assert!(watching.next().await.compact_revision > seen + 1);
+}
+
+#[tokio::test]
+async fn an_import_keeps_revisions_leases_and_large_values() {
+    let folder = tempfile::tempdir().unwrap();
+    let ((_from, source), (to, target)) =
+        (server(&folder.path().join("a")).await, server(&folder.path().join("b")).await);
+    source.etcd.grant(7).await;
+    source.etcd.put_with("leased", vec![1; 1_400_000], 7).await.unwrap();
+    for number in 0..40 {
+        source.etcd.put(&format!("{}", number % 30), "").await;
+    }
+    let import = Import::from_etcd(source.gateway.url());
+    let limited = Atomix::connect(to.address().clone()).await.unwrap();
+    assert!(
+        matches!(import.clone().run(&limited, drop).await, Err(ImportError::Refused(text)) if text.contains("1664KiB"))
+    );
+    assert!(target.etcd.all(false).await.unwrap_err().message().contains("import"));
+
+    let mut reports = Vec::new();
+    let imported = import.clone().run(&to.atomix(), |progress| reports.push(progress.keys)).await.unwrap();
+    assert_eq!(
+        (imported.keys, imported.leases, imported.source_revision, reports),
+        (31, 1, 42, vec![0, 16, 31])
+    );
+    assert_eq!(target.etcd.all(false).await.unwrap().kvs, source.etcd.all(false).await.unwrap().kvs);
+    assert_watch_ends(&target.etcd, 42).await;
+    target.etcd.0.call::<HeaderOnly>("/etcdserverpb.Lease/LeaseRevoke", LeaseId { id: 7 }).await.unwrap();
+    assert_eq!(target.etcd.all(false).await.unwrap().count, 30);
+    assert!(
+        matches!(import.run(&to.atomix(), drop).await, Err(ImportError::Refused(text)) if text.contains("--force"))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_tolerates_the_end_of_a_lease_but_no_write() {
+    for writes in [true, false] {
+        let (clusters, [source, target]) = {
+            let ((from, [source]), (to, [target])) = (start().await, start().await);
+            ([from, to], [source, target])
+        };
+        source.etcd.grant(7).await;
+        source.etcd.put_with("a", "old", 7).await.unwrap();
+        let meanwhile = async || {
+            if writes {
+                source.etcd.put("a", "new").await;
+            }
+            source
+                .etcd
+                .0
+                .call::<HeaderOnly>("/etcdserverpb.Lease/LeaseRevoke", LeaseId { id: 7 })
+                .await
+                .unwrap();
+        };
+        let report = |progress: crate::Progress| {
+            if progress.keys == 0 {
+                tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(meanwhile()));
+            }
+        };
+        let imported =
+            Import::from_etcd(source.gateway.url()).run(&clusters[1].client().await.unwrap(), report).await;
+        assert_eq!(matches!(imported, Err(ImportError::Changed { .. })), writes, "{imported:?}");
+        assert_eq!(target.etcd.all(false).await.is_ok(), !writes);
+    }
+}
+
+#[tokio::test]
+async fn after_a_restore_the_revision_is_above_all_that_were_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let (backup, restored) = (folder.path().join("backup"), folder.path().join("new"));
+    let (old, door) = server(&folder.path().join("old")).await;
+    door.etcd.put("a", "saved").await;
+    old.atomix().back_up(&backup).await.unwrap();
+    let lost = door.etcd.put("a", "lost").await;
+
+    atomix::restore(&backup, &restored, register).unwrap();
+    let (_new, door) = server(&restored).await;
+    let found = door.etcd.all(false).await.unwrap();
+    assert!(found.kvs[0].value == "saved" && revision(found.header) > lost);
+    assert_watch_ends(&door.etcd, lost).await;
+}

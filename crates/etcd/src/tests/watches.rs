@@ -1,0 +1,116 @@
+//! Order, progress and ends of watches.
+
+use tonic::Code;
+
+use super::*;
+
+fn revisions(response: &WatchResponse) -> Vec<i64> {
+    response.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect()
+}
+
+#[tokio::test]
+async fn progress_follows_all_events_of_a_watch_that_catches_up() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    for _ in 0..12 {
+        etcd.put("a", vec![0; 100_000]).await;
+    }
+    let mut watching = etcd.watch(2).await.unwrap();
+    watching.ask_for_progress();
+    assert!(watching.next().await.created);
+    let mut seen = Vec::new();
+    let progress = loop {
+        match watching.next().await {
+            progress if progress.events.is_empty() => break progress,
+            response => seen.extend(revisions(&response)),
+        }
+    };
+    assert_eq!(seen, Vec::from_iter(2..=13), "the events before the progress");
+    assert_eq!((progress.watch_id, revision(progress.header)), (-1, 13));
+}
+
+#[tokio::test]
+async fn each_change_in_a_range_wakes_its_watch() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let request = WatchCreateRequest { key: "b".into(), range_end: "d".into(), ..Default::default() };
+    let mut watching = etcd.watch_with(request).await.unwrap();
+    assert!(watching.next().await.created);
+    for (key, is_inside) in [("a", false), ("b", true), ("d", false), ("c", true)] {
+        let written = etcd.put(key, "").await;
+        let mut seen = Vec::new();
+        loop {
+            watching.ask_for_progress();
+            let response = watching.next().await;
+            seen.extend(revisions(&response));
+            if revision(response.header) == written {
+                break;
+            }
+        }
+        assert_eq!(seen, Vec::from_iter(is_inside.then_some(written)), "the event of {key}");
+    }
+}
+
+#[tokio::test]
+async fn progress_waits_for_the_start_of_a_watch() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let mut watching = etcd.watch(3).await.unwrap();
+    watching.ask_for_progress();
+    assert!(watching.next().await.created);
+    etcd.put("a", "").await;
+    etcd.put("a", "").await;
+    assert_eq!(revisions(&watching.next().await), [3]);
+    assert_eq!(revision(watching.next().await.header), 3);
+}
+
+#[tokio::test]
+async fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    etcd.put("a", "").await;
+    let delete = DeleteRangeRequest { key: "a".into(), ..Default::default() };
+    etcd.0.call::<DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", delete).await.unwrap();
+    etcd.0
+        .call::<HeaderOnly>("/etcdserverpb.KV/Compact", CompactionRequest { revision: 3, physical: true })
+        .await
+        .unwrap();
+    let (mut early, mut exact) = (etcd.watch(2).await.unwrap(), etcd.watch(3).await.unwrap());
+    assert!(early.next().await.created && exact.next().await.created);
+    let ended = early.next().await;
+    assert_eq!((ended.canceled, ended.compact_revision), (true, 3));
+    assert_eq!(exact.next().await.events[0].kind, DELETE);
+}
+
+#[tokio::test]
+async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    for key in ["a", "b", "c"] {
+        etcd.put(key, vec![0; 700_000]).await;
+    }
+    let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
+    let deleted: DeleteRangeResponse = etcd.0.call("/etcdserverpb.KV/DeleteRange", delete).await.unwrap();
+    assert_eq!(deleted.prev_kvs.len(), 3);
+    let mut watching = etcd.watch(i64::MAX).await.unwrap();
+    watching.next().await;
+    for (fragment, expected) in [(false, &[(3, false)][..]), (true, &[(1, true), (1, true), (1, false)])] {
+        let range_end = "\0".into();
+        watching.create(WatchCreateRequest {
+            range_end,
+            start_revision: 5,
+            prev_kv: true,
+            fragment,
+            ..Default::default()
+        });
+        assert!(watching.next().await.created);
+        for part in expected {
+            let response = watching.next().await;
+            assert_eq!((response.events.len(), response.fragment), *part);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stop_ends_streams_with_an_error_after_which_clients_move() {
+    let (_cluster, [Door { etcd, gateway }]) = start().await;
+    let mut watching = etcd.watch(0).await.unwrap();
+    watching.next().await;
+    let ((), ended) = tokio::join!(gateway.stop(), watching.try_next());
+    assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
+}
