@@ -101,3 +101,18 @@ async fn after_a_restore_the_revision_is_above_all_that_were_lost() {
     assert!(found.kvs[0].value == "saved" && revision(found.header) > lost);
     assert_watch_ends(&door.etcd, lost).await;
 }
+
+/// The setting that etcd's requests need also applies to other resources.
+#[tokio::test]
+async fn a_watch_of_a_map_gets_the_old_and_the_new_value_of_the_longest_commands() {
+    let folder = tempfile::tempdir().unwrap();
+    let (replica, _door) = server(folder.path()).await;
+    let map = replica.atomix().map::<u8, String>("/large").await.unwrap();
+    let mut changes = map.watch().await.unwrap();
+    for letter in ["a", "b"] {
+        map.put(&1, &letter.repeat(COMMAND_BYTES - 256)).await.unwrap();
+        timeout(PATIENCE, changes.next()).await.unwrap().unwrap();
+    }
+    assert!(map.put(&1, &"c".repeat(COMMAND_BYTES)).await.is_err());
+    assert!(map.get(&1).await.unwrap().unwrap().starts_with('b'));
+}
