@@ -292,11 +292,12 @@ impl SharedCore {
 
     /// Drops a query that still waits for its turn.
     fn withdraw(&self, query: u64) {
+        let now = self.clock.now();
         let mut inner = self.lock();
-        if inner.core.cancel_queued(query) {
+        if inner.core.cancel_queued(now, query) {
             inner.queries.remove(&query);
             drop(inner);
-            // The next query may have waited only for this one.
+            // The next query or result may have waited only for this one.
             self.wake.notify_one();
         }
     }

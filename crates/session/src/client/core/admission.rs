@@ -38,8 +38,12 @@ impl Core {
     }
 
     /// Drops a query whose caller is gone, unless it was sent. Returns whether it did.
-    pub(crate) fn cancel_queued(&mut self, query: u64) -> bool {
-        self.queries.cancel_queued(query)
+    pub(crate) fn cancel_queued(&mut self, now: LocalTime, query: u64) -> bool {
+        let is_queued = self.is_queued(query);
+        if is_queued {
+            self.drop_query(now, query);
+        }
+        is_queued
     }
 
     /// Refuses a call that the session can't take. With `is_sure_of_room`, the call needs none of the waiting

@@ -4,9 +4,9 @@
 //! reply fits no frame. If the client sent the same requests again each time, its session would never go on.
 //! So it sends them one by one, and gives up the reply to a request that still ends each link.
 
-use atomix_protocol::{LinkId, LocalTime, Sequence};
+use atomix_protocol::{Index, LinkId, LocalTime, Sequence};
 
-use super::{Core, Output};
+use super::Core;
 use crate::client::outcome::{NotDone, SessionError};
 
 /// Closings of a link with one request in flight, from which the client sends such requests one by one.
@@ -90,11 +90,11 @@ impl Core {
 
     /// Notes that the server has closed a link with queries in flight, and ends a query that has met
     /// `limit` closings.
-    pub(super) fn count_closing_of_queries(&mut self, link: LinkId, limit: u8) {
+    pub(super) fn count_closing_of_queries(&mut self, now: LocalTime, link: LinkId, limit: u8) {
         // The reply to a command may have been the cause.
         let is_only_cause = self.sole_command().is_none();
         if let Some(number) = self.queries.count_closing(link, is_only_cause, limit) {
-            self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::AnswerLost))));
+            self.end_query(now, number, Err(SessionError::NotDone(NotDone::AnswerLost)), Index::ZERO);
         }
     }
 }

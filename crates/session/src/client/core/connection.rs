@@ -102,11 +102,11 @@ impl Core {
                 }
                 let next = self.router.failed(now);
                 self.count_closing();
-                self.count_closing_of_queries(link, self.closings.limit());
+                self.count_closing_of_queries(now, link, self.closings.limit());
                 self.main_link_gone(now, next);
             }
             Some(LinkRole::Reader) => {
-                self.count_closing_of_queries(link, self.closings.limit());
+                self.count_closing_of_queries(now, link, self.closings.limit());
                 self.read_link_gone(now);
             }
             None => self.on_scout_input(now, &Input::Closed(link)),

@@ -122,21 +122,9 @@ impl Core {
                 }
                 self.seen = self.seen.max(index);
                 self.delivered = self.delivered.max(index);
-                self.release(now);
+                self.report_after_events(now);
             }
         }
-    }
-
-    /// Reports the answers and results that waited for events. Answers come first, because the results may
-    /// have higher indexes, below which no answer may be reported.
-    fn release(&mut self, now: LocalTime) {
-        let through = self.events.last();
-        for (number, outcome) in self.queries.release(through) {
-            self.report_answer(number, outcome);
-        }
-        let lowest = self.window.lowest_unanswered();
-        let endings = self.window.release(through);
-        self.conclude_from(now, lowest, endings);
     }
 
     /// Sends an acknowledgement if it can't wait for the next command or keep-alive. One frame acknowledges

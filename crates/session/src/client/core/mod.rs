@@ -20,6 +20,7 @@ mod queries;
 mod reach;
 mod relay;
 mod responses;
+mod results;
 mod router;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use std::time::Duration;
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{ClientRequest, Consistency, Leadership};
+use atomix_protocol::envelope::Envelope;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
@@ -39,11 +41,11 @@ use self::events::Sequencer;
 pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
-use self::queries::Queries;
+use self::queries::{Queries, Question};
 use self::relay::Scouts;
 use self::router::Router;
-use self::window::{Ending, Window};
-use crate::client::outcome::{NotDone, SessionError};
+use self::window::Window;
+use crate::client::outcome::NotDone;
 use crate::client::session::{SessionEnd, SessionState};
 
 /// The core of one client. It begins to open its session at once.
@@ -244,11 +246,23 @@ impl Core {
         deadline: Option<LocalTime>,
     ) -> Result<u64, NotDone> {
         self.check_call(&query, self.is_query_within_window())?;
+        let instance = Envelope::instance(&query);
+        let follows = self.window.last_submitted();
+        let completed = self.window.last_completed();
         let after_sequence = match consistency {
-            Consistency::Causal => self.window.last_completed(),
-            Consistency::Sequential | Consistency::Linearizable => self.window.last_submitted(),
+            // The answer is reported after the results of the instance's earlier commands, so it must not be
+            // older than these.
+            Consistency::Causal => {
+                let own = instance.and_then(|instance| self.window.unreported(Some(instance)));
+                own.map_or(completed, |(_, last)| last)
+            }
+            Consistency::Sequential | Consistency::Linearizable => follows,
         };
-        let number = self.queries.submit(query, consistency, after_sequence, deadline);
+        // A follower may learn of a commit a heartbeat later. The results behind the query would wait as long.
+        let leader_only = consistency == Consistency::Linearizable || after_sequence > completed;
+        let question =
+            Question { body: query, instance, consistency, follows, after_sequence, deadline, leader_only };
+        let number = self.queries.submit(question);
         self.advance(now);
         Ok(number)
     }
@@ -324,9 +338,9 @@ impl Core {
             self.dial_at,
             self.scout_deadline(),
             self.reader_at.filter(|_| self.wants_reader()),
-            self.window.next_deadline(),
+            self.window.first_deadline().map(|(at, _)| at),
             self.resend.due.map(|(at, _)| at),
-            self.queries.next_deadline(),
+            self.queries.first_deadline().map(|(at, _)| at),
             self.queries.next_send(|leader_only| main || (reader && !leader_only)),
             self.contacts.next_at(),
             self.next_probe(),
@@ -416,11 +430,7 @@ impl Core {
         }
         self.give_up_links(now);
         self.dial_links(now);
-        let endings = self.window.pass_deadlines(now);
-        self.conclude(endings);
-        for number in self.queries.pass_deadlines(now) {
-            self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::TimedOut))));
-        }
+        self.pass_deadlines(now);
         self.admit_calls(now);
         self.resend_commands(now);
         self.send_queries(now);
@@ -430,15 +440,6 @@ impl Core {
         }
         self.go_on_closing(now);
         self.report_state(now);
-    }
-
-    fn conclude(&mut self, endings: Vec<Ending>) {
-        for (sequence, result) in endings {
-            if let Ok(outcome) = &result {
-                self.delivered = self.delivered.max(outcome.index);
-            }
-            self.outputs.push(Output::Completed(sequence, result));
-        }
     }
 
     /// Reports a change of the session's state. It is suspended unless the main link leads to a leader that
@@ -486,11 +487,7 @@ impl Core {
 
     /// Ends the session, and every command and query with it.
     fn finish(&mut self, end: SessionEnd) {
-        let endings = self.window.abandon();
-        self.conclude(endings);
-        for number in self.queries.abandon() {
-            self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::SessionEnded))));
-        }
+        self.abandon_calls();
         for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.scouts.link.take()) {
             self.outputs.push(Output::Close(link.id));
         }

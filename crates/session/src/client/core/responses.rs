@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::closings::GIVE_UP_SOON;
 use super::connection::LinkRole;
 use super::link::LinkStage;
-use super::window::{self, Ending};
+use super::window;
 use super::{Core, Output};
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::SessionEnd;
@@ -39,16 +39,17 @@ impl Core {
                 LinkRole::Main,
                 true,
             ) => {
-                if let Some(number) = self.queries.answer(id, ticket) {
-                    self.outputs
-                        .push(Output::Answered(number, Err(SessionError::NotDone(NotDone::Forbidden))));
+                if let Some(number) = self.queries.sent_on(id, ticket) {
+                    self.end_query(now, number, Err(SessionError::NotDone(NotDone::Forbidden)), Index::ZERO);
                 }
             }
             (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
                 // The read server has redirected the query, or may have old rules. So only the leader can
                 // answer it.
                 let redirected = matches!(reason, NotAnswered::Redirect(_) | NotAnswered::Forbidden);
-                self.queries.retry(now, id, ticket, redirected && role == LinkRole::Reader);
+                if let Some(number) = self.queries.sent_on(id, ticket) {
+                    self.queries.retry(now, number, redirected && role == LinkRole::Reader);
+                }
             }
             (response, LinkRole::Reader, _) => self.on_reader_response(now, response),
             (ClientResponse::Opened(opened), _, false) => self.on_opened(now, &opened),
@@ -72,7 +73,7 @@ impl Core {
             (ClientResponse::Refused { detail }, _, _) => {
                 self.outputs.push(Output::Refused(brief(detail)));
                 // A server with a lower limit than this client's refuses a long query in this way.
-                self.count_closing_of_queries(id, GIVE_UP_SOON);
+                self.count_closing_of_queries(now, id, GIVE_UP_SOON);
                 self.leave(now, role);
             }
             (ClientResponse::Denied(denial), _, _) => {
@@ -173,34 +174,6 @@ impl Core {
         self.end_command(now, header.sequence, result, header.event_index);
     }
 
-    pub(super) fn end_command(
-        &mut self,
-        now: LocalTime,
-        sequence: Sequence,
-        result: Result<Outcome, SessionError>,
-        event: Index,
-    ) {
-        let lowest = self.window.lowest_unanswered();
-        let was_sole = self.sole_command() == Some(sequence);
-        let endings = self.window.answer(sequence, result, event);
-        self.conclude_from(now, lowest, endings);
-        if was_sole {
-            // The next command has waited for this answer.
-            self.send_commands(now, sequence.next(), self.window.last_submitted());
-        }
-    }
-
-    /// Reports results. `lowest` is the lowest unanswered sequence before them. A pending close waits longer
-    /// if it has advanced.
-    pub(super) fn conclude_from(&mut self, now: LocalTime, lowest: Sequence, endings: Vec<Ending>) {
-        if let Some(closing) = &mut self.closing
-            && self.window.lowest_unanswered() > lowest
-        {
-            closing.give_up = now + self.timeout;
-        }
-        self.conclude(endings);
-    }
-
     /// Handles a command that the server refused before logging it. The client sends a skip for its sequence,
     /// because no later command is applied before the sequence is consumed. An earlier copy of the command
     /// may be in the log, so only the reply to the skip shows the outcome.
@@ -263,24 +236,9 @@ impl Core {
         self.finish(end);
     }
 
-    /// Handles the answer to a query. An answer that is older than anything reported before is dropped, and
-    /// the query is sent again. An answer waits for the session's earlier events. The read link may be ahead
-    /// of the main link.
     fn on_answer(&mut self, now: LocalTime, link: LinkId, header: AnswerHeader, body: Bytes) {
-        if header.index < self.delivered {
-            return self.queries.retry(now, link, header.ticket, false);
+        if let Some(number) = self.queries.sent_on(link, header.ticket) {
+            self.end_query(now, number, Ok(Outcome { index: header.index, body }), header.event_index);
         }
-        let outcome = Outcome { index: header.index, body };
-        if header.event_index > self.events.last() {
-            self.queries.hold(link, header.ticket, header.event_index, outcome);
-        } else if let Some(number) = self.queries.answer(link, header.ticket) {
-            self.report_answer(number, outcome);
-        }
-    }
-
-    pub(super) fn report_answer(&mut self, number: u64, outcome: Outcome) {
-        self.seen = self.seen.max(outcome.index);
-        self.delivered = self.delivered.max(outcome.index);
-        self.outputs.push(Output::Answered(number, Ok(outcome)));
     }
 }

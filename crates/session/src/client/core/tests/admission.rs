@@ -125,10 +125,10 @@ fn s2_a_query_goes_behind_the_commands_that_it_must_see() {
     }
     let (withdrawn, kept) = (rig.read().unwrap(), rig.read().unwrap());
     assert_eq!(rig.tickets(), []);
-    assert!(rig.core.cancel_queued(withdrawn));
+    assert!(rig.core.cancel_queued(rig.now, withdrawn));
     rig.reply(1, 101, 0);
     assert_eq!(rig.tickets().len(), 1);
-    assert!(!rig.core.cancel_queued(kept), "it was sent");
+    assert!(!rig.core.cancel_queued(rig.now, kept), "it was sent");
     assert_eq!(rig.core.queries.queued_bytes() + rig.core.window.queued_bytes(), 0);
 }
 

@@ -1,6 +1,7 @@
 //! Tests the core with crafted frames, also in orders in which no correct server sends them.
 
 mod admission;
+mod order;
 mod time_limits;
 
 use atomix_protocol::client::{
@@ -390,8 +391,8 @@ fn e3_a_keep_alive_acknowledges_what_nobody_has_read_yet() {
 #[test]
 fn q2_a_reply_and_an_answer_ahead_of_their_events_wait_for_them() {
     let mut rig = Rig::with_reader();
-    let sequence = rig.submit(5);
     let number = rig.query();
+    let sequence = rig.submit(5);
     let ticket = ticket(&mut rig);
     rig.reply(sequence.0, 12, 12);
     rig.answer(READER, ticket, 14, 13);
@@ -412,7 +413,7 @@ fn q2_a_read_from_before_an_event_is_repeated() {
     rig.event(12, 0, &[5]);
     rig.answer(READER, first, 11, 0);
     let second = ticket(&mut rig);
-    rig.answer(READER, second, 12, 12);
+    rig.answer(MAIN, second, 12, 12);
     assert_eq!(rig.reported(), [format!("answer {number} at 12")]);
 }
 

@@ -16,7 +16,7 @@ use crate::client::outcome::{NotDone, Outcome, SessionError};
 pub(super) type Ending = (Sequence, Result<Outcome, SessionError>);
 
 /// Commands whose results are reported in order: those of one instance, or those without an instance.
-type Stream = Option<InstanceId>;
+pub(super) type Stream = Option<InstanceId>;
 
 /// After a burst, the window keeps memory for at most this many commands.
 const KEPT_CAPACITY: usize = 2_048;
@@ -177,8 +177,14 @@ impl Window {
         self.retries
     }
 
-    pub(super) fn next_deadline(&self) -> Option<LocalTime> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+    /// Returns the earliest deadline, and its command.
+    pub(super) fn first_deadline(&self) -> Option<(LocalTime, Sequence)> {
+        self.deadlines.first().copied()
+    }
+
+    /// Returns the first and the last command of a stream with unreported results.
+    pub(super) fn unreported(&self, stream: Stream) -> Option<(Sequence, Sequence)> {
+        self.streams.get(&stream).copied()
     }
 
     /// Returns the log entries of the unanswered commands in flight from `from` through `through`, in order.
@@ -213,22 +219,16 @@ impl Window {
         entries
     }
 
-    /// Takes the answer to a command. Returns the results that can be reported now, in order of submission
-    /// per stream. None is reported before the events up to `event` have been delivered.
+    /// Takes the answer to a command, which is not reported before the events up to `event` have been
+    /// delivered. Returns the stream to [`report`](Window::report), unless the answer was not expected.
     pub(super) fn answer(
         &mut self,
         sequence: Sequence,
         result: Result<Outcome, SessionError>,
         event: Index,
-    ) -> Vec<Ending> {
-        let mut endings = Vec::new();
-        let Some(command) = self.command_mut(sequence) else {
-            return endings;
-        };
+    ) -> Option<Stream> {
         // A command that was never sent can't have an answer.
-        if !command.sent || command.answer.is_some() {
-            return endings;
-        }
+        let command = self.command_mut(sequence).filter(|command| command.sent && command.answer.is_none())?;
         command.answer = Some(Answer { result, event });
         let stream = command.stream;
         let reported = command.reported;
@@ -237,26 +237,17 @@ impl Window {
         self.unanswered -= 1;
         if event > self.events && !reported {
             self.waiting.insert((event, sequence));
-        } else {
-            self.report(stream, &mut endings);
         }
-        self.drop_ended();
-        endings
+        Some(stream)
     }
 
-    /// Notes that all events up to `through` were delivered. Returns the results that had to wait for them.
-    pub(super) fn release(&mut self, through: Index) -> Vec<Ending> {
+    /// Notes that all events up to `through` were delivered. Returns the streams whose results had to wait
+    /// for them.
+    pub(super) fn release(&mut self, through: Index) -> Vec<Stream> {
         self.events = through;
         let ready = self.waiting.extract_if(..=(through, Sequence(u64::MAX)), |_| true);
         let ready: BTreeSet<Sequence> = ready.map(|(_, sequence)| sequence).collect();
-        let mut endings = Vec::new();
-        for sequence in ready {
-            if let Some(stream) = self.command_mut(sequence).map(|command| command.stream) {
-                self.report(stream, &mut endings);
-            }
-        }
-        self.drop_ended();
-        endings
+        ready.into_iter().filter_map(|sequence| Some(self.command_mut(sequence)?.stream)).collect()
     }
 
     /// Notes that the server refused a command before logging it. Returns whether to send its skip now.
@@ -285,43 +276,30 @@ impl Window {
         }
     }
 
-    /// Ends commands whose deadline has passed as unknown for their callers. They stay in the window until
-    /// they are answered. If the answer has arrived, it is reported, unless its event is still missing.
+    /// Ends the command with the earliest deadline as unknown for its caller. It stays in the window until it
+    /// is answered. If the answer has arrived, that is the result, unless its event is still missing.
     ///
     /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
-    pub(super) fn pass_deadlines(&mut self, now: LocalTime) -> Vec<Ending> {
-        let mut endings = Vec::new();
+    pub(super) fn time_out(&mut self) -> Option<(Ending, Stream)> {
+        let (_, sequence) = self.deadlines.pop_first()?;
         let events = self.events;
-        while let Some((deadline, sequence)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
-            self.deadlines.remove(&(deadline, sequence));
-            let is_queued = sequence > self.last_admitted();
-            let Some(command) = self.command_mut(sequence) else {
-                continue;
-            };
-            command.reported = true;
-            if is_queued && !command.is_reserved {
-                command.refused = Some(NotLogged::Busy);
-                let stream = command.stream;
-                self.queued_bytes -= std::mem::take(&mut command.body).len();
-                endings.push((sequence, Err(SessionError::NotDone(NotDone::TimedOut))));
-                self.report(stream, &mut endings);
-                continue;
-            }
-            let stream = command.stream;
-            let event = command.answer.as_ref().map(|answer| answer.event);
-            let result = match &command.answer {
-                Some(answer) if answer.event <= events => answer.result.clone(),
-                _ => Err(SessionError::Unknown("no answer before the deadline".into())),
-            };
-            endings.push((sequence, result));
-            if let Some(event) = event {
-                self.waiting.remove(&(event, sequence));
-            }
-            // Later results of the stream may have waited for this one.
-            self.report(stream, &mut endings);
+        let is_queued = sequence > self.last_admitted();
+        let command = self.command_mut(sequence)?;
+        command.reported = true;
+        let stream = command.stream;
+        if is_queued && !command.is_reserved {
+            command.refused = Some(NotLogged::Busy);
+            self.queued_bytes -= std::mem::take(&mut command.body).len();
+            return Some(((sequence, Err(SessionError::NotDone(NotDone::TimedOut))), stream));
         }
-        self.drop_ended();
-        endings
+        let result = match &command.answer {
+            Some(answer) if answer.event <= events => answer.result.clone(),
+            _ => Err(SessionError::Unknown("no answer before the deadline".into())),
+        };
+        if let Some(event) = command.answer.as_ref().map(|answer| answer.event) {
+            self.waiting.remove(&(event, sequence));
+        }
+        Some(((sequence, result), stream))
     }
 
     /// Ends all commands, because the session has ended.
@@ -349,32 +327,32 @@ impl Window {
         endings
     }
 
-    /// Reports results of a stream, none before an earlier one and none before its event.
-    fn report(&mut self, stream: Stream, endings: &mut Vec<Ending>) {
-        let Some((mut first, last)) = self.streams.get(&stream).copied() else {
-            return;
-        };
+    /// Takes the results of a stream up to the command `through`: none before an earlier one, and none before
+    /// its event.
+    pub(super) fn report(&mut self, stream: Stream, through: Sequence) -> Vec<Ending> {
+        let mut endings = Vec::new();
         let events = self.events;
-        while let Some(command) = self.command_mut(first) {
+        let mut next = self.unreported(stream).map(|(first, _)| first);
+        while let Some(sequence) = next
+            && let Some(command) = self.command_mut(sequence)
+        {
             if !command.reported {
-                let Some(answer) = command.answer.as_ref().filter(|answer| answer.event <= events) else {
-                    break;
-                };
-                endings.push((first, answer.result.clone()));
+                let is_due = |answer: &&Answer| answer.event <= events && sequence <= through;
+                let Some(answer) = command.answer.as_ref().filter(is_due) else { break };
+                endings.push((sequence, answer.result.clone()));
                 command.reported = true;
             }
-            let next = command.next;
-            let deadline = command.deadline;
-            if let Some(deadline) = deadline {
-                self.deadlines.remove(&(deadline, first));
+            next = command.next;
+            if let Some(deadline) = command.deadline {
+                self.deadlines.remove(&(deadline, sequence));
             }
-            let Some(next) = next else {
-                self.streams.remove(&stream);
-                return;
-            };
-            first = next;
         }
-        self.streams.insert(stream, (first, last));
+        match next {
+            Some(next) => _ = self.streams.entry(stream).and_modify(|(first, _)| *first = next),
+            None => _ = self.streams.remove(&stream),
+        }
+        self.drop_ended();
+        endings
     }
 
     /// Drops the first commands that are answered and reported.

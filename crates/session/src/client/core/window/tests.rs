@@ -41,8 +41,27 @@ fn sequences(endings: &[Ending]) -> Vec<u64> {
     endings.iter().map(|(sequence, _)| sequence.0).collect()
 }
 
+fn report(window: &mut Window, streams: impl IntoIterator<Item = Stream>) -> Vec<Ending> {
+    streams.into_iter().flat_map(|stream| window.report(stream, Sequence(u64::MAX))).collect()
+}
+
+fn answered(window: &mut Window, sequence: Sequence, result: Result<Outcome, SessionError>, event: Index) -> Vec<Ending> {
+    let stream = window.answer(sequence, result, event);
+    report(window, stream)
+}
+
+fn release(window: &mut Window, through: Index) -> Vec<Ending> {
+    let streams = window.release(through);
+    report(window, streams)
+}
+
+fn time_out(window: &mut Window) -> Vec<Ending> {
+    let (ending, stream) = window.time_out().expect("a command has a deadline");
+    [vec![ending], report(window, [stream])].concat()
+}
+
 fn answer(window: &mut Window, sequence: u64) -> Vec<u64> {
-    sequences(&window.answer(Sequence(sequence), done(sequence), NONE))
+    sequences(&answered(window, Sequence(sequence), done(sequence), NONE))
 }
 
 #[test]
@@ -79,15 +98,15 @@ fn s11_e6_a_held_reply_holds_back_only_its_own_handle() {
 #[test]
 fn q2_a_reply_waits_for_its_event_and_holds_back_what_is_behind_it() {
     let mut window = sent(&[5, 6, 5, 5]);
-    assert_eq!(window.release(Index(9)), []);
-    assert_eq!(window.answer(Sequence(1), done(11), Index(11)), []);
-    assert_eq!(sequences(&window.answer(Sequence(2), done(12), Index(9))), [2]);
-    assert_eq!(window.answer(Sequence(3), done(13), Index(9)), [], "S11");
-    assert_eq!(window.answer(Sequence(4), done(14), Index(14)), []);
-    assert_eq!(window.release(Index(10)), []);
+    assert_eq!(release(&mut window, Index(9)), []);
+    assert_eq!(answered(&mut window, Sequence(1), done(11), Index(11)), []);
+    assert_eq!(sequences(&answered(&mut window, Sequence(2), done(12), Index(9))), [2]);
+    assert_eq!(answered(&mut window, Sequence(3), done(13), Index(9)), [], "S11");
+    assert_eq!(answered(&mut window, Sequence(4), done(14), Index(14)), []);
+    assert_eq!(release(&mut window, Index(10)), []);
     assert_eq!((window.lowest_unanswered(), window.awaits_answer()), (Sequence(1), false));
-    assert_eq!(sequences(&window.release(Index(11))), [1, 3]);
-    assert_eq!(sequences(&window.release(Index(14))), [4]);
+    assert_eq!(sequences(&release(&mut window, Index(11))), [1, 3]);
+    assert_eq!(sequences(&release(&mut window, Index(14))), [4]);
     assert!(window.is_empty() && window.waiting.is_empty());
 }
 
@@ -99,17 +118,17 @@ fn s4_a_passed_deadline_is_unknown_and_the_command_stays() {
     let second = window.submit(Bytes::new(), Some(at(10)));
     let third = window.submit(Bytes::new(), Some(at(30)));
     send_all(&mut window);
-    assert_eq!(window.next_deadline(), Some(at(10)));
-    assert!(matches!(window.pass_deadlines(at(10))[..], [(Sequence(2), Err(SessionError::Unknown(_)))]));
+    assert_eq!(window.first_deadline(), Some((at(10), second)));
+    assert!(matches!(time_out(&mut window)[..], [(Sequence(2), Err(SessionError::Unknown(_)))]));
     assert_eq!(send_all(&mut window).len(), 3);
     assert_eq!(window.retries(), 3);
     // A known answer is reported even if an earlier command is still unanswered.
-    assert_eq!(window.answer(third, done(3), NONE), []);
-    assert_eq!(window.pass_deadlines(at(30)), [(third, done(3))]);
-    assert_eq!(sequences(&window.answer(first, done(1), NONE)), [1]);
+    assert_eq!(answered(&mut window, third, done(3), NONE), []);
+    assert_eq!(time_out(&mut window), [(third, done(3))]);
+    assert_eq!(sequences(&answered(&mut window, first, done(1), NONE)), [1]);
     assert_eq!((window.len(), window.lowest_unanswered()), (2, second), "it is still to be answered");
-    assert_eq!(window.answer(second, done(2), NONE), []);
-    assert!(window.is_empty() && window.next_deadline().is_none() && window.streams.is_empty());
+    assert_eq!(answered(&mut window, second, done(2), NONE), []);
+    assert!(window.is_empty() && window.first_deadline().is_none() && window.streams.is_empty());
 }
 
 #[test]
@@ -119,21 +138,21 @@ fn s4_q2_past_its_deadline_a_reply_does_not_overtake_its_event() {
     let first = window.submit(Bytes::new(), Some(at(10)));
     let second = window.submit(Bytes::new(), None);
     send_all(&mut window);
-    assert_eq!(window.answer(first, done(8), Index(8)), []);
-    assert_eq!(window.answer(second, done(9), NONE), []);
-    let endings = window.pass_deadlines(at(10));
+    assert_eq!(answered(&mut window, first, done(8), Index(8)), []);
+    assert_eq!(answered(&mut window, second, done(9), NONE), []);
+    let endings = time_out(&mut window);
     assert!(matches!(endings[0], (Sequence(1), Err(SessionError::Unknown(_)))), "{endings:?}");
     assert_eq!(endings[1..], [(second, done(9))], "the earlier result was reported before");
     assert!(window.is_empty() && window.waiting.is_empty());
-    assert_eq!(window.release(Index(8)), []);
+    assert_eq!(release(&mut window, Index(8)), []);
 }
 
 #[test]
 fn s5_the_end_of_the_session_keeps_outcomes_apart() {
     let mut window = sent(&[0, 0, 0]);
     window.submit(Bytes::new(), None);
-    assert_eq!(window.answer(Sequence(2), done(2), NONE), []);
-    assert_eq!(window.answer(Sequence(3), done(3), Index(3)), []);
+    assert_eq!(answered(&mut window, Sequence(2), done(2), NONE), []);
+    assert_eq!(answered(&mut window, Sequence(3), done(3), Index(3)), []);
     let endings = window.abandon();
     assert!(matches!(endings[0], (Sequence(1), Err(SessionError::Unknown(_)))));
     assert_eq!(endings[1], (Sequence(2), done(2)));
@@ -143,7 +162,7 @@ fn s5_the_end_of_the_session_keeps_outcomes_apart() {
         "a known result is reported, even if its event is missing"
     );
     assert_eq!(endings[3], (Sequence(4), Err(SessionError::NotDone(NotDone::SessionEnded))));
-    assert!(!window.awaits_answer() && window.release(Index(9)).is_empty());
+    assert!(!window.awaits_answer() && release(&mut window, Index(9)).is_empty());
 }
 
 #[test]
@@ -171,7 +190,7 @@ fn answers_to_what_was_never_sent_are_not_believed() {
     let mut window = Window::new();
     window.submit(Bytes::new(), None);
     for sequence in [0, 1, 2, u64::MAX] {
-        assert_eq!(window.answer(Sequence(sequence), done(1), NONE), []);
+        assert_eq!(answered(&mut window, Sequence(sequence), done(1), NONE), []);
     }
     assert_eq!(window.len(), 1);
 }

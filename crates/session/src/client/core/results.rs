@@ -1,0 +1,157 @@
+//! Reports the results of commands and queries, for each instance in the order of the calls (S11).
+//!
+//! Results can arrive in another order: a query may use the read link, wait for a quorum round, or be
+//! retried. A result then waits for those of the instance's earlier calls, but not beyond its own deadline.
+
+use atomix_protocol::{Index, LocalTime, Sequence};
+
+use super::window::{Ending, Stream};
+use super::{Core, Output};
+use crate::client::outcome::{NotDone, Outcome, SessionError};
+
+impl Core {
+    /// Takes the result of a command. It is reported after the event at `event`.
+    pub(super) fn end_command(
+        &mut self,
+        now: LocalTime,
+        sequence: Sequence,
+        result: Result<Outcome, SessionError>,
+        event: Index,
+    ) {
+        let was_sole = self.sole_command() == Some(sequence);
+        if let Some(stream) = self.window.answer(sequence, result, event) {
+            self.report_stream(now, stream);
+        }
+        if was_sole {
+            // The next command has waited for this answer.
+            self.send_commands(now, sequence.next(), self.window.last_submitted());
+        }
+    }
+
+    /// Takes the result of a query. It is reported after the event at `event`, which may still be on its way
+    /// because the read link is ahead of the main link.
+    pub(super) fn end_query(
+        &mut self,
+        now: LocalTime,
+        number: u64,
+        result: Result<Outcome, SessionError>,
+        event: Index,
+    ) {
+        self.queries.answer(number, event, result);
+        if event > self.events.last() {
+            self.queries.hold(number, event);
+        } else {
+            self.report_query(now, number);
+        }
+    }
+
+    /// Drops a query without a result, and reports the results that have waited for it.
+    pub(super) fn drop_query(&mut self, now: LocalTime, number: u64) {
+        let instance = self.queries.question(number).and_then(|question| question.instance);
+        self.queries.remove(number);
+        self.report_stream(now, instance);
+    }
+
+    /// Reports the results that have waited for events. Answers come first, because the results of commands
+    /// may have higher indexes, below which no answer may be reported.
+    pub(super) fn report_after_events(&mut self, now: LocalTime) {
+        let through = self.events.last();
+        let streams = self.window.release(through);
+        for number in self.queries.release(through) {
+            self.report_query(now, number);
+        }
+        for stream in streams {
+            self.report_stream(now, stream);
+        }
+    }
+
+    /// Ends the calls whose deadline has passed. Calls with equal deadlines end in their order.
+    pub(super) fn pass_deadlines(&mut self, now: LocalTime) {
+        loop {
+            let command = self.window.first_deadline().filter(|(at, _)| *at <= now);
+            if let Some((at, number)) = self.queries.first_deadline().filter(|(at, _)| *at <= now)
+                && let Some(question) = self.queries.question(number)
+                && command.is_none_or(|command| (at, question.follows) < command)
+            {
+                self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::TimedOut))));
+                self.drop_query(now, number);
+            } else if command.is_some()
+                && let Some((ending, stream)) = self.window.time_out()
+            {
+                self.report_command(ending);
+                self.report_stream(now, stream);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Ends all calls in their order, because the session has ended.
+    pub(super) fn abandon_calls(&mut self) {
+        let mut commands = self.window.abandon().into_iter().peekable();
+        for (number, follows) in self.queries.abandon() {
+            while let Some(ending) = commands.next_if(|(sequence, _)| *sequence <= follows) {
+                self.report_command(ending);
+            }
+            self.outputs.push(Output::Answered(number, Err(SessionError::NotDone(NotDone::SessionEnded))));
+        }
+        commands.for_each(|ending| self.report_command(ending));
+    }
+
+    /// Reports the result of a query if no earlier call of its instance is in progress, and then the results
+    /// behind it.
+    fn report_query(&mut self, now: LocalTime, number: u64) {
+        match self.queries.question(number).and_then(|question| question.instance) {
+            Some(instance) => self.report_stream(now, Some(instance)),
+            None => _ = self.report_answer(now, number),
+        }
+    }
+
+    /// Reports the results of a stream, up to the first call that is still in progress.
+    fn report_stream(&mut self, now: LocalTime, stream: Stream) {
+        while let Some((number, follows)) = stream.and_then(|instance| self.queries.first_of(instance)) {
+            self.report_commands(now, stream, follows);
+            let waits = self.window.unreported(stream).is_some_and(|(first, _)| first <= follows);
+            if waits || !self.report_answer(now, number) {
+                return;
+            }
+        }
+        self.report_commands(now, stream, Sequence(u64::MAX));
+    }
+
+    fn report_commands(&mut self, now: LocalTime, stream: Stream, through: Sequence) {
+        let lowest = self.window.lowest_unanswered();
+        for ending in self.window.report(stream, through) {
+            self.report_command(ending);
+        }
+        // The cluster makes progress, so a pending close waits longer.
+        if let Some(closing) = &mut self.closing
+            && self.window.lowest_unanswered() > lowest
+        {
+            closing.give_up = now + self.timeout;
+        }
+    }
+
+    fn report_command(&mut self, (sequence, result): Ending) {
+        if let Ok(outcome) = &result {
+            self.delivered = self.delivered.max(outcome.index);
+        }
+        self.outputs.push(Output::Completed(sequence, result));
+    }
+
+    /// Reports the result of a query, if it has one. Returns whether it did. An answer that is older than
+    /// anything reported before is dropped, and the query is sent again.
+    fn report_answer(&mut self, now: LocalTime, number: u64) -> bool {
+        let Some(result) = self.queries.result(number, self.events.last()) else { return false };
+        if let Ok(Outcome { index, .. }) = *result {
+            if index < self.delivered {
+                self.queries.retry_at_leader(now, number);
+                return false;
+            }
+            self.seen = self.seen.max(index);
+            self.delivered = self.delivered.max(index);
+        }
+        self.outputs.extend(self.queries.remove(number).map(|result| Output::Answered(number, result)));
+        true
+    }
+}
