@@ -90,10 +90,9 @@ impl Leader {
     /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the
     /// client has.
     pub(super) fn resume_events(&mut self, node: &mut Node, session: SessionId, last_event: Index) {
-        let before = self.deliveries.first_atomic(&node.table, session);
         self.deliveries.attached(&node.table, session, last_event);
         let acknowledged = self.deliveries.last_acknowledged(session);
-        self.on_acknowledged(node, session, acknowledged, before);
+        self.on_acknowledged(node, session, acknowledged);
         self.record_contact(node, session, None);
     }
 
@@ -105,34 +104,32 @@ impl Leader {
         event: Index,
         lowest_unanswered: Option<Sequence>,
     ) {
-        let before = self.deliveries.first_atomic(&node.table, session);
         if self.deliveries.acknowledged(&node.table, session, event, lowest_unanswered) {
-            self.on_acknowledged(node, session, event, before);
+            self.on_acknowledged(node, session, event);
         }
     }
 
-    /// Acts on an acknowledgement. `before` is the first atomic event that was unacknowledged until then.
-    fn on_acknowledged(&mut self, node: &mut Node, session: SessionId, event: Index, before: Option<Index>) {
+    fn on_acknowledged(&mut self, node: &mut Node, session: SessionId, event: Index) {
         self.release(node, session, event);
-        // The contacts of a session do not count while atomic events wait for its acknowledgement.
+        self.await_events(node, session);
+        self.push_events(node, session, Index::ZERO);
+    }
+
+    /// Tells the record of contacts which atomic events a session owes. Its keep-alives wait for these.
+    pub(super) fn await_events(&mut self, node: &Node, session: SessionId) {
         let takes_events = node.table.session(session).is_some_and(|info| !info.given_up);
         if takes_events && !self.duties.giving_up.contains(&session) {
-            let after = self.deliveries.first_atomic(&node.table, session);
-            if after.is_none() || after != before {
-                self.liveness.count_again(node.now, session);
-            }
-            // The next atomic event has a timeout of its own.
-            if after.is_some() {
-                self.liveness.withhold(node.now, session);
-            }
+            let first = self.deliveries.first_atomic(&node.table, session);
+            self.liveness.await_events(node.now, session, first, node.table.applied().0);
+        } else {
+            self.liveness.withhold(node.now, session);
         }
-        self.push_events(node, session, Index::ZERO);
     }
 
     /// Sends events that an applied entry has put into the outbox of a session.
     pub(super) fn on_events(&mut self, node: &mut Node, session: SessionId, atomic: bool) {
         if atomic {
-            self.liveness.withhold(node.now, session);
+            self.await_events(node, session);
             self.await_readers(node);
         }
         self.push_events(node, session, Index::ZERO);

@@ -116,11 +116,8 @@ impl Leader {
         let mut liveness = Liveness::new(node.options.raft.heartbeat);
         // The new leader does not know when each client was last heard, so all get a full timeout.
         liveness.elected(node.now, &mut node.table.sessions());
-        for session in node.table.withheld() {
-            liveness.withhold(node.now, session);
-        }
         let outbox = Backlog { events: node.options.outbox_events, bytes: node.options.outbox_bytes };
-        Leader {
+        let mut leader = Leader {
             term,
             since: node.raft.as_ref().map_or(Index::ZERO, |raft| raft.last().index),
             attachments: BTreeMap::new(),
@@ -134,7 +131,11 @@ impl Leader {
             released_reads: VecDeque::new(),
             divergence: DivergenceDetector::default(),
             duties: Duties { last_entry: node.now, ..Duties::default() },
+        };
+        for session in node.table.withheld() {
+            leader.await_events(node, session);
         }
+        leader
     }
 
     /// Ends the leadership, and sends its clients to the next leader. `redirect_reads` does so with the

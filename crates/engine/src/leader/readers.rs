@@ -8,7 +8,8 @@
 //!    session for no longer. The cluster keeps the session for the timeout in the log, because the client may
 //!    not have learned of the lower one.
 //! 3. The leader gives up a session that has not acknowledged such an event within the timeout of readers.
-//!    No keep-alive is confirmed meanwhile, so the client no longer counts on its session by then.
+//!    No keep-alive that arrives after the event is confirmed, so the client no longer counts on its session
+//!    by then.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};

@@ -458,6 +458,28 @@ fn e6_an_acknowledgement_makes_contacts_count_again() {
 }
 
 #[test]
+fn e6_a_steady_stream_of_atomic_events_starves_no_keep_alive() {
+    // The client acknowledges at once, or always has events on their way.
+    for behind in [0, 1, 5] {
+        let mut rig = ClientRig::new(|_| ());
+        let watcher = rig.watcher();
+        let other = rig.open();
+        let mut events = Vec::new();
+        for step in 1..=200 {
+            rig.keep_alive(watcher, step, 0);
+            events.push(rig.command(other, step, "?tell a"));
+            if let Some(received) = events.iter().nth_back(behind) {
+                rig.acknowledge(watcher, *received);
+            }
+            rig.pass(Duration::from_millis(50), &[]);
+            let expected = step.saturating_sub(behind.saturating_sub(1) as u64).max(1);
+            assert_eq!(rig.confirmed(watcher), Some(expected), "{behind} events behind");
+        }
+        assert_eq!(rig.stats().sessions_expired, 0);
+    }
+}
+
+#[test]
 fn e6_a_retry_passes_the_same_test() {
     let mut rig = ClientRig::new(|_| ());
     let watcher = rig.watcher();

@@ -58,10 +58,11 @@ impl World {
         let of = &mut self.servers[self.leader];
         for (session, _) in of.table.sessions() {
             let given_up = of.table.session(session).is_some_and(|info| info.given_up);
-            if given_up || of.deliveries.first_atomic(&of.table, session).is_some() {
+            if given_up {
                 of.liveness.withhold(now, session);
             } else {
-                of.liveness.count_again(now, session);
+                let first = of.deliveries.first_atomic(&of.table, session);
+                of.liveness.await_events(now, session, first, of.table.applied().0);
             }
         }
     }

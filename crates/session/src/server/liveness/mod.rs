@@ -1,0 +1,320 @@
+//! The leader's record of when it last heard from each session. It lasts for one term and is not replicated.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use atomix_protocol::{Index, LocalTime, Round, SessionId};
+
+/// Most contacts of one session that wait for different rounds. Further ones are merged into the latest,
+/// which delays their confirmation.
+const CONTACTS_WAITING: usize = 8;
+
+/// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
+/// committed entry ends a session.
+///
+/// A *contact* is any frame of a session's client. A keep-alive is a contact with a number, which the leader
+/// confirms.
+///
+/// If the leader's process stalls, clients must not pay for it. So between two calls with `now`, at most one
+/// heartbeat counts as silence. The leader makes such a call, preferably [`Liveness::due`], at every step,
+/// and takes a step with every heartbeat.
+#[derive(Debug)]
+pub struct Liveness {
+    heartbeat: Duration,
+    /// `None` while this server is not the leader.
+    clock: Option<StallFreeClock>,
+    sessions: BTreeMap<SessionId, SessionContacts>,
+    /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never
+    /// later than the session's deadline. It moves when it is reached, not with every contact.
+    checks: BTreeSet<(LocalTime, SessionId)>,
+    /// Sessions whose earliest unconfirmed keep-alive waits only for a round, by [`SessionContacts::round`].
+    unconfirmed: BTreeSet<(Round, SessionId)>,
+}
+
+/// The leader's clock without the time in which its process stalled.
+#[derive(Clone, Copy, Debug)]
+struct StallFreeClock {
+    last: LocalTime,
+    stalled: Duration,
+}
+
+#[derive(Debug)]
+struct SessionContacts {
+    timeout: Duration,
+    /// Time of the last contact, on the clock without stalls.
+    last_contact: LocalTime,
+    /// The session's entry in `checks`. `None` after its expiry was proposed.
+    check: Option<LocalTime>,
+    /// Unconfirmed keep-alives in ascending order.
+    contacts: VecDeque<KeepAlive>,
+    withheld: Option<Withholding>,
+}
+
+/// An unconfirmed keep-alive.
+#[derive(Clone, Copy, Debug)]
+struct KeepAlive {
+    number: u64,
+    /// The last round begun when it arrived.
+    round: Round,
+    /// The client must acknowledge its urgent events through this index first. Later events don't delay the
+    /// confirmation, so a steady stream of them can't starve it.
+    events: Index,
+}
+
+/// State of a session whose contacts don't count, because it leaves events unacknowledged or was given up.
+#[derive(Clone, Copy, Debug)]
+struct Withholding {
+    /// Since when, on the clock without stalls.
+    since: LocalTime,
+    /// Whether the client has been in contact since then.
+    seen: bool,
+    /// The first and the last index at which it may have an unacknowledged urgent event. `None` if no
+    /// acknowledgement helps.
+    events: Option<(Index, Index)>,
+}
+
+impl SessionContacts {
+    /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
+    /// don't count, it gets a full timeout from the moment at which they stopped counting.
+    fn deadline(&self) -> LocalTime {
+        let silent_since = match self.withheld {
+            Some(withheld) if withheld.seen => withheld.since.max(self.last_contact),
+            _ => self.last_contact,
+        };
+        silent_since + self.timeout
+    }
+
+    /// Returns the round in which the earliest keep-alive arrived, unless that waits for an acknowledgement.
+    ///
+    /// Such a keep-alive is never later than `last_contact`: either it has counted itself, or the
+    /// acknowledgement that it waited for has. So the session outlasts what its confirmation promises (L2).
+    fn round(&self) -> Option<Round> {
+        let first_owed = self.withheld.and_then(|withheld| withheld.events).map(|(first, _)| first);
+        let first = self.contacts.front()?;
+        first_owed.is_none_or(|owed| first.events < owed).then_some(first.round)
+    }
+
+    fn add(&mut self, new: KeepAlive) {
+        let is_full = self.contacts.len() >= CONTACTS_WAITING;
+        match self.contacts.back_mut() {
+            Some(last) if is_full || (last.round, last.events) == (new.round, new.events) => {
+                *last = KeepAlive { number: last.number.max(new.number), ..new };
+            }
+            _ => self.contacts.push_back(new),
+        }
+    }
+}
+
+impl StallFreeClock {
+    fn read(&mut self, now: LocalTime, heartbeat: Duration) -> LocalTime {
+        // The leader reads the clock with every heartbeat, so any longer pause was a stall.
+        self.stalled += now.since(self.last).saturating_sub(heartbeat);
+        self.last = self.last.max(now);
+        LocalTime::ZERO + self.last.since(LocalTime::ZERO).saturating_sub(self.stalled)
+    }
+}
+
+impl Liveness {
+    /// Creates an empty record, as on a server that is not the leader. A jump of the clock counts for at most
+    /// one `heartbeat`.
+    #[must_use]
+    pub fn new(heartbeat: Duration) -> Self {
+        Liveness {
+            heartbeat,
+            clock: None,
+            sessions: BTreeMap::new(),
+            checks: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
+        }
+    }
+
+    /// Begins a term as leader. Every session gets a full timeout from now.
+    pub fn elected(&mut self, now: LocalTime, sessions: &mut dyn Iterator<Item = (SessionId, Duration)>) {
+        self.deposed();
+        self.clock = Some(StallFreeClock { last: now, stalled: Duration::ZERO });
+        for (session, timeout) in sessions {
+            self.opened(now, session, timeout);
+        }
+    }
+
+    /// Clears the record, because this server is no longer the leader.
+    pub fn deposed(&mut self) {
+        *self = Liveness::new(self.heartbeat);
+    }
+
+    /// Adds a session that an applied entry has opened. A known session stays as it is.
+    pub fn opened(&mut self, now: LocalTime, session: SessionId, timeout: Duration) {
+        let Some(last_contact) = self.read_clock(now) else {
+            return;
+        };
+        if self.sessions.contains_key(&session) {
+            return;
+        }
+        let check = last_contact + timeout;
+        let contacts = VecDeque::new();
+        let record = SessionContacts { timeout, last_contact, check: Some(check), contacts, withheld: None };
+        self.sessions.insert(session, record);
+        self.checks.insert((check, session));
+    }
+
+    /// Removes a session that an applied entry has ended.
+    pub fn ended(&mut self, session: SessionId) {
+        let Some(record) = self.sessions.remove(&session) else {
+            return;
+        };
+        if let Some(check) = record.check {
+            self.checks.remove(&(check, session));
+        }
+        if let Some(round) = record.round() {
+            self.unconfirmed.remove(&(round, session));
+        }
+    }
+
+    /// Notes a contact. `contact` is the number of a keep-alive. `round` is the last quorum round begun: only
+    /// a later one can confirm the keep-alive.
+    pub fn contact(&mut self, now: LocalTime, session: SessionId, contact: Option<u64>, round: Round) {
+        let Some(now) = self.read_clock(now) else {
+            return;
+        };
+        self.update(session, |record| {
+            // Once an expiry has been proposed, the session may end in spite of new contacts. So none of them
+            // is confirmed.
+            if record.check.is_none() {
+                return;
+            }
+            let events = match &mut record.withheld {
+                None => {
+                    record.last_contact = now;
+                    Some(Index::ZERO)
+                }
+                Some(withheld) => {
+                    withheld.seen = true;
+                    withheld.events.map(|(_, last)| last)
+                }
+            };
+            if let (Some(number), Some(events)) = (contact, events) {
+                record.add(KeepAlive { number, round, events });
+            }
+        });
+    }
+
+    /// Notes which urgent events a session has not acknowledged: those from `first` on, if any. `applied` is
+    /// the last applied index. The leader calls this after each such event, and after each acknowledgement.
+    ///
+    /// While the session owes an event, its contacts don't count, and each keep-alive waits until the client
+    /// has acknowledged the events before it. An acknowledgement of `first` counts as a contact. So a client
+    /// that stays in contact has one timeout for each event.
+    pub fn await_events(&mut self, now: LocalTime, session: SessionId, first: Option<Index>, applied: Index) {
+        let Some(now) = self.read_clock(now) else {
+            return;
+        };
+        self.update(session, |record| {
+            let events = first.map(|first| (first, applied));
+            if let Some(withheld) = &mut record.withheld {
+                if first.is_some() && withheld.events.map(|(first, _)| first) == first {
+                    withheld.events = events;
+                    return;
+                }
+                record.last_contact = now;
+            }
+            record.withheld = first.map(|_| Withholding { since: now, seen: false, events });
+        });
+    }
+
+    /// Stops counting a session's contacts, and drops its unconfirmed keep-alives. The leader does so for a
+    /// session that was given up. If the client stays in contact, the session expires one timeout from the
+    /// moment at which its contacts stopped counting, at the earliest. A repeated call has no effect.
+    pub fn withhold(&mut self, now: LocalTime, session: SessionId) {
+        let Some(since) = self.read_clock(now) else {
+            return;
+        };
+        self.update(session, |record| {
+            record.withheld.get_or_insert(Withholding { since, seen: false, events: None }).events = None;
+            record.contacts.clear();
+        });
+    }
+
+    /// Counts a session's contacts again, and counts this call as one. Has no effect if they count already.
+    #[deprecated(note = "use `await_events`, which keeps the keep-alives of a client that acknowledges")]
+    pub fn count_again(&mut self, now: LocalTime, session: SessionId) {
+        self.await_events(now, session, None, Index::ZERO);
+    }
+
+    /// Notes a completed quorum round of this term. The caller has applied its own no-op. Returns the last
+    /// keep-alive that the round confirms for each session. Sessions whose expiry was proposed are left out.
+    pub fn confirmed(&mut self, round: Round) -> Vec<(SessionId, u64)> {
+        let mut confirmed = Vec::new();
+        while let Some(&(_, session)) = self.unconfirmed.first().filter(|(first, _)| *first < round) {
+            self.update(session, |record| {
+                let mut last = 0;
+                while record.round().is_some_and(|begun| begun < round)
+                    && let Some(keep_alive) = record.contacts.pop_front()
+                {
+                    last = last.max(keep_alive.number);
+                }
+                if record.check.is_some() {
+                    confirmed.push((session, last));
+                }
+            });
+        }
+        confirmed
+    }
+
+    /// Changes the record of a session, and keeps its entry in `unconfirmed` up to date.
+    fn update(&mut self, session: SessionId, change: impl FnOnce(&mut SessionContacts)) {
+        let Some(record) = self.sessions.get_mut(&session) else {
+            return;
+        };
+        let before = record.round();
+        change(record);
+        let after = record.round();
+        if before != after {
+            if let Some(round) = before {
+                self.unconfirmed.remove(&(round, session));
+            }
+            self.unconfirmed.extend(after.map(|round| (round, session)));
+        }
+    }
+
+    /// Returns the sessions that have been silent for their timeout, each once. The caller proposes their
+    /// expiry in its own term.
+    pub fn due(&mut self, now: LocalTime) -> Vec<SessionId> {
+        let Some(now) = self.read_clock(now) else {
+            return Vec::new();
+        };
+        let mut due = Vec::new();
+        while let Some((check, session)) = self.checks.first().copied().filter(|(check, _)| *check <= now) {
+            self.checks.remove(&(check, session));
+            let Some(record) = self.sessions.get_mut(&session) else {
+                continue;
+            };
+            let deadline = record.deadline();
+            if deadline > now {
+                // The deadline has moved since this check was set.
+                record.check = Some(deadline);
+                self.checks.insert((deadline, session));
+            } else {
+                record.check = None;
+                due.push(session);
+            }
+        }
+        due
+    }
+
+    /// Returns the earliest time at which [`Liveness::due`] may return a session.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<LocalTime> {
+        let (check, _) = self.checks.first()?;
+        // Checks are on the clock without stalls, and the caller's clock includes them.
+        Some(*check + self.clock?.stalled)
+    }
+
+    /// Returns the time on the leader's clock without the stalls of its process. `None` while this server is
+    /// not the leader.
+    pub fn read_clock(&mut self, now: LocalTime) -> Option<LocalTime> {
+        self.clock.as_mut().map(|clock| clock.read(now, self.heartbeat))
+    }
+}
+
+#[cfg(test)]
+mod tests;
