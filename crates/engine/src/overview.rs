@@ -230,14 +230,14 @@ pub(crate) fn on_introduction(node: &mut Node, id: LinkId, introduction: Introdu
 }
 
 /// Takes the report of a follower. A server that no longer leads has no use for it.
-pub(crate) fn on_query_count(node: &mut Node, leader: Option<&Leader>, count: QueryCount) {
+pub(crate) fn on_query_count(node: &mut Node, leader: Option<&mut Leader>, count: QueryCount) {
     if let Some(leader) = leader {
         leader.on_query_count(node, count);
     }
 }
 
 /// Reports the queries of a link that only reads to the leader, which may be this server.
-pub(crate) fn report_queries(node: &mut Node, leader: Option<&Leader>, count: QueryCount) {
+pub(crate) fn report_queries(node: &mut Node, leader: Option<&mut Leader>, count: QueryCount) {
     if let Some(leader) = leader {
         return leader.on_query_count(node, count);
     }

@@ -108,7 +108,7 @@ impl Engine {
         } else if is_client && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) {
             self.connections.relays.on_request(node, id, &to, self.members.waiting_on(id) > 0);
         } else if is_peer && let Some(count) = QueryCount::decode(bytes) {
-            overview::on_query_count(node, self.leader.as_ref(), count);
+            overview::on_query_count(node, self.leader.as_mut(), count);
         } else {
             return crate::elections::on_frame(node, id, bytes);
         }
@@ -122,7 +122,7 @@ impl Engine {
         let reads_as = client.reads_as;
         let detached = client.detached;
         if let Some(count) = client.count(node.now, &request) {
-            overview::report_queries(node, self.leader.as_ref(), count);
+            overview::report_queries(node, self.leader.as_mut(), count);
         }
         if let Err(denial) = access::authorize(node, id, access::action_of(&request)) {
             return access::deny(node, id, denial);

@@ -67,8 +67,7 @@ impl Leader {
     /// Returns when an idle cluster with sessions logs its time. After all servers have restarted, cluster
     /// time continues from the last entry. Without such entries, durations would lose the whole idle time.
     pub(super) fn next_idle_entry(&self, node: &Node) -> Option<LocalTime> {
-        let is_wanted = !node.table.is_empty() && self.duties.time_entry.is_none() && node.is_established();
-        (is_wanted && may_log(node)).then(|| self.duties.last_entry + TIME_ENTRY_EVERY)
+        (!node.table.is_empty() && may_log(node)).then(|| self.duties.last_entry + TIME_ENTRY_EVERY)
     }
 
     /// Returns the client of an open session. Until its description is in the log, its link gives one.
@@ -93,7 +92,8 @@ impl Leader {
     }
 
     /// Adds the queries of a link that only reads to the traffic of their session.
-    pub(crate) fn on_query_count(&self, node: &mut Node, count: QueryCount) {
+    pub(crate) fn on_query_count(&mut self, node: &mut Node, count: QueryCount) {
+        self.expect_readers(node.now);
         if let Some(client) = self.link_of(count.session).and_then(|id| node.links.client_mut(id)) {
             client.traffic.count(node.now, count.queries);
         }

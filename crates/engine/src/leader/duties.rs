@@ -82,7 +82,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Logs the cluster time when a timer is due, and while ended sessions are being cleaned up.
+    /// Logs the cluster time when a timer is due, for readers, and while ended sessions are being cleaned up.
     fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
         if is_due && self.duties.time_entry.is_none() && node.is_established() {
@@ -96,13 +96,18 @@ impl Leader {
         Ok(())
     }
 
-    /// Returns when a timer of a resource needs an entry.
+    /// Returns when the next time entry is due.
     fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
-        let Some(deadline) = node.table.next_deadline() else { return self.next_idle_entry(node) };
-        let raft = node.raft.as_ref()?;
         if self.duties.time_entry.is_some() || !node.is_established() {
             return None;
         }
+        self.next_timer_entry(node).into_iter().chain(self.next_entry_for_readers(node)).min()
+    }
+
+    /// Returns when a timer of a resource needs an entry.
+    fn next_timer_entry(&self, node: &Node) -> Option<LocalTime> {
+        let Some(deadline) = node.table.next_deadline() else { return self.next_idle_entry(node) };
+        let raft = node.raft.as_ref()?;
         let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));
         Some((node.now + left).min(self.duties.last_entry + TIME_ENTRY_EVERY))
     }

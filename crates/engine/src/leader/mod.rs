@@ -10,6 +10,7 @@ mod events;
 mod expulsions;
 mod held;
 mod levels;
+pub(crate) mod logged_time;
 mod pace;
 mod readers;
 mod remedies;
@@ -77,6 +78,7 @@ struct Duties {
     /// The last of the unapplied `Time` entries. Further ones follow only after it is applied.
     time_entry: Option<Index>,
     pace: pace::Pace,
+    readers: logged_time::Readers,
     /// When an entry was last applied.
     last_entry: LocalTime,
     /// Value of `Levels::changes` when the levels of resource kinds were last compared.

@@ -15,7 +15,7 @@ use atomix_protocol::{GroupId, Index, LinkId, LocalTime};
 use atomix_session::{Action, QueryContext};
 
 use self::waiting::{READ_OVERHEAD, Read, WaitingRead, WaitingReads};
-use crate::leader::Leader;
+use crate::leader::{Leader, logged_time};
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 use crate::output::Output;
@@ -57,12 +57,10 @@ impl Reads {
         {
             return refuse(node, link, header.ticket, NotAnswered::Busy);
         }
-        let fresh = node.options.raft.heartbeat * FRESH_HEARTBEATS;
         // Only the leader confirms a linearizable read. Any fresh replica may answer the others.
-        let served = match (&node.raft, header.consistency) {
-            (None, _) => false,
-            (Some(_), Consistency::Linearizable) => node.leads(),
-            (Some(raft), Consistency::Sequential | Consistency::Causal) => raft.is_fresh(node.now, fresh),
+        let served = match header.consistency {
+            Consistency::Linearizable => node.leads(),
+            Consistency::Sequential | Consistency::Causal => is_fresh(node),
         };
         if !served {
             return redirect(node, link, header.ticket);
@@ -154,6 +152,9 @@ impl Reads {
         self.tell_readers(node);
         let (index, _) = node.table.applied();
         self.waiting.take_reached(index);
+        if !self.waiting.by_time.is_empty() && !leader.as_mut().is_some_and(|leader| leader.delays_reads(node)) {
+            self.waiting.by_sequence.append(&mut self.waiting.by_time);
+        }
         // Serving a read may change the set, or leave the read in it.
         let mut cursor = 0;
         while let Some(read) = self.waiting.by_sequence.range(cursor..).next().copied() {
@@ -219,6 +220,11 @@ impl Reads {
                 let Some(leader) = leader else { return self.fail(node, &[read]) };
                 query.answer(node, leader, link, session)
             }
+            None if leader.is_some_and(|leader| leader.delays_reads(node)) => {
+                self.waiting.by_sequence.remove(&read);
+                self.waiting.by_time.insert(read);
+                return;
+            }
             None => {
                 let cx = QueryContext { index, time, session, levels: node.table.levels() };
                 ReplyTooLarge::limit(node.machine.query(&cx, &query), node.options.reply_bytes)
@@ -248,6 +254,17 @@ impl Reads {
     pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
         self.waiting.next_deadline()
     }
+}
+
+/// Returns whether this server may answer a read without a quorum round. A follower can't log the time, so it
+/// leaves a read to the leader if the logged time is too old.
+fn is_fresh(node: &Node) -> bool {
+    let Some(raft) = &node.raft else { return false };
+    let Some(left) = logged_time::MAX_AGE.checked_sub(logged_time::age(node)) else {
+        return raft.is_established();
+    };
+    // The follower's cluster time is that of the last heartbeat, whose age therefore counts too.
+    raft.is_fresh(node.now, left.min(node.options.raft.heartbeat * FRESH_HEARTBEATS))
 }
 
 fn redirect(node: &mut Node, link: LinkId, ticket: u64) {

@@ -1,4 +1,5 @@
-//! Reads that wait: for a confirmation of the leadership, for an index, or for a command of their session.
+//! Reads that wait: for a confirmation of the leadership, for an index, for a command of their session, or
+//! for a fresh time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +44,8 @@ pub(crate) struct WaitingReads {
     by_index: BTreeSet<(Index, u64)>,
     /// Reads whose index is applied, and that wait for a command of their session.
     pub(crate) by_sequence: BTreeSet<u64>,
+    /// Reads that wait for an entry with a fresh time.
+    pub(crate) by_time: BTreeSet<u64>,
     /// Reads that wait until their client has taken earlier results.
     by_link: BTreeSet<(LinkId, u64)>,
 }
@@ -103,6 +106,7 @@ impl WaitingReads {
     /// Withdraws the confirmation of a read. It has to be confirmed again.
     pub(crate) fn unconfirm(&mut self, read: u64) {
         self.by_sequence.remove(&read);
+        self.by_time.remove(&read);
         let Some(waiting) = self.waiting.get_mut(&read) else { return };
         self.by_link.remove(&(waiting.read.link, read));
         if let Some(index) = waiting.index.take() {

@@ -22,6 +22,7 @@ mod leadership;
 mod leases;
 mod levels;
 mod limits;
+mod logged_time;
 mod members;
 mod missing_rights;
 mod moved_members;

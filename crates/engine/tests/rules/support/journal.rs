@@ -68,7 +68,11 @@ impl StateMachine for Journal {
         Bytes::from(self.lines.len().to_string())
     }
 
-    fn query(&self, _cx: &QueryContext<'_>, _query: &Bytes) -> Bytes {
+    /// Answers `time` with the logged time in milliseconds, and any other query with all lines.
+    fn query(&self, cx: &QueryContext<'_>, query: &Bytes) -> Bytes {
+        if query == "time" {
+            return cx.time.0.to_string().into();
+        }
         Bytes::from(self.lines.join(","))
     }
 
