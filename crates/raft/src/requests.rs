@@ -4,7 +4,7 @@
 use atomix_protocol::change::{Change, ChangeRefused, Plan, TransferRefused};
 use atomix_protocol::election::Resignation;
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{Address, Configuration, EntryId, EntryKind, LocalTime, ServerId, Term};
+use atomix_protocol::{Address, Configuration, EntryId, EntryKind, LocalTime, Round, ServerId, Term};
 use bytes::Bytes;
 
 use crate::leader::Leader;
@@ -71,18 +71,38 @@ impl Raft {
         Ok(state)
     }
 
+    /// Asks all followers to answer, and returns the round for [`Raft::plan_since`]. A server that answers it
+    /// was running after this call.
+    ///
+    /// # Errors
+    /// If this server does not lead.
+    pub fn begin_round(&mut self, now: LocalTime) -> Result<Round, Refused> {
+        Ok(self.require_leader()?.unsent_round(now))
+    }
+
     /// Returns what a change would do, and whether it would be refused now.
     #[must_use]
     pub fn plan(&self, now: LocalTime, change: &Change) -> Plan {
+        self.plan_since(now, change, Round::ZERO)
+    }
+
+    /// As [`Raft::plan`], but counts only the servers that have answered a round from
+    /// [`Raft::begin_round`] or a later one.
+    #[must_use]
+    pub fn plan_since(&self, now: LocalTime, change: &Change, round: Round) -> Plan {
         let current = self.server.log.configuration();
         let target = target(current, change);
         let refused = match self.as_leader() {
-            Some(leader) => leader.check_change(&self.server, now, change, target.as_ref()).err(),
+            Some(leader) => leader.check_change(&self.server, now, change, target.as_ref(), round).err(),
             None => Some(ChangeRefused::NotLeader { leader: self.leader_address() }),
         };
         let configuration = target.unwrap_or_else(|_| current.clone());
         let leader = self.as_leader();
-        let works = |id| leader.is_some_and(|leader| leader.is_working(&self.server, now, id));
+        let works = |id| {
+            leader.is_some_and(|leader| {
+                leader.has_answered(&self.server, id, round) && leader.is_working(&self.server, now, id)
+            })
+        };
         let tolerance = |configuration: &Configuration| quorum::tolerance(configuration, works);
         let during = joint(current, &configuration).map(|joint| tolerance(&joint));
         let before = tolerance(current);
@@ -91,6 +111,9 @@ impl Raft {
     }
 
     /// Begins a change of the configuration.
+    ///
+    /// A server that has just stopped still counts as answering for an election timeout. So before a change
+    /// of the voters, call [`Raft::begin_round`], and wait until [`Raft::plan_since`] has no refusal.
     ///
     /// The change is complete when [`Output::ConfigurationCommitted`](crate::Output::ConfigurationCommitted)
     /// names a configuration that is not joint, at or behind the returned index.

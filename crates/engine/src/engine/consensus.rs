@@ -21,6 +21,7 @@ impl Engine {
         while !self.node.stopped {
             self.follow_rules();
             self.answer_parked();
+            self.members.decide_requests(&mut self.node);
             if let Some(leader) = &mut self.leader {
                 leader.lead(&mut self.node);
             }

@@ -14,7 +14,6 @@ use super::Engine;
 use crate::connections::{handshake, identity, probing, relay};
 use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
-use crate::members::joins;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
@@ -86,7 +85,7 @@ impl Engine {
                 LinkStage::Forming(_) | LinkStage::Peer(_),
                 Frame::Bootstrap(BootstrapMessage::Join(joining)),
             ) if accepted => {
-                joins::on_join(node, id, &joining);
+                self.members.on_join(node, id, joining);
             }
             (LinkStage::Forming(_), Frame::Bootstrap(message)) => {
                 self.forming.on_bootstrap(node, id, message)

@@ -5,63 +5,87 @@
 //! vote removes its old record.
 
 use atomix_protocol::change::{Change, ChangeRefused, NewMember};
-use atomix_protocol::{Configuration, LinkId, Member, MemberKind, ServerId};
+use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKind, ServerId};
 
-use super::{moved, retired};
+use super::requests::Purpose;
+use super::{Members, moved};
 use crate::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::Notice;
 
-/// Handles a join request: from a server without a cluster, or from a member that wants a higher role or has
-/// moved. Only the leader acts on it. What the leader can't do yet is requested again.
-pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
+impl Members {
+    /// Handles a join request: from a server without a cluster, or from a member that wants a higher role or
+    /// has moved. Only the leader acts on it. What the leader can't do yet is requested again.
+    pub(crate) fn on_join(&mut self, node: &mut Node, id: LinkId, joining: NewMember) {
+        if let Some(change) = requested_change(node, id, &joining)
+            && self.waiting_on(id) == 0
+        {
+            self.request(node, id, change, Purpose::Join(joining.peer_address));
+        }
+    }
+}
+
+/// Checks a join request, and returns the change that this server can make for it now.
+fn requested_change(node: &mut Node, id: LinkId, joining: &NewMember) -> Option<Change> {
     let (itself, server) = match node.links.stage(id) {
         Some(LinkStage::Forming(hello)) => (Some(hello.incarnation), None),
         Some(LinkStage::Peer(peer)) => match node.record(peer.server) {
             Some(record) => (Some(record.incarnation), Some(peer.server)),
             // This server's configuration may be too old to name the member, so the link stays.
-            None => return,
+            None => return None,
         },
         _ => (None, None),
     };
     if itself != Some(joining.incarnation) {
-        return node.reject(id, "a join request for another data directory than the sender's".into());
+        node.reject(id, "a join request for another data directory than the sender's".into());
+        return None;
     }
     // A long address could make the configuration too large for a frame. It does not appear in the notice
     // either.
     if joining.address_too_long().is_some() {
-        return node.reject(id, "a join request with an address that is too long".into());
+        node.reject(id, "a join request with an address that is too long".into());
+        return None;
     }
     if !access::admits_joiner(node, id, server, joining) {
-        return;
+        return None;
     }
     if let Some(server) = server
         && moved::on_new_address(node, server, joining)
     {
         // The member has moved. It keeps its role until the configuration names the new address.
-        return;
+        return None;
     }
     // A removed server that does not know of its removal yet is not added again, since its directory has an
     // id already.
     let removed = server.is_some_and(|id| node.configuration().is_none_or(|c| c.member(id).is_none()))
         || node.roster.has_departed(joining.incarnation);
     if removed || !node.is_established() || node.unnoted_configuration().is_some() {
-        return;
+        return None;
     }
-    let Some(raft) = &node.raft else { return };
+    let raft = node.raft.as_ref()?;
     let own = raft.server();
     let configuration = raft.configuration();
     let reached = |server| node.peers.reaches(server);
-    let Some(change) = step_towards(configuration, joining, own, reached) else { return };
+    step_towards(configuration, joining, own, reached)
+}
+
+/// Counts and logs what has become of the change for the server at `address`.
+pub(super) fn report(
+    node: &mut Node,
+    id: LinkId,
+    address: Address,
+    change: &Change,
+    started: Result<EntryId, ChangeRefused>,
+) {
     let promotes = !change.set_kind.is_empty();
     let replaces = !change.remove.is_empty();
-    match retired::change(node, &change) {
+    match started {
         Ok(entry) => {
             node.stats.joins += u64::from(!promotes);
             node.stats.promotions += u64::from(promotes);
             node.stats.replacements += u64::from(replaces);
-            node.notice(Notice::Joining { address: joining.peer_address.clone(), index: entry.index });
+            node.notice(Notice::Joining { address, index: entry.index });
         }
         // These reasons pass, and the server sends its request again.
         Err(
@@ -69,10 +93,12 @@ pub(crate) fn on_join(node: &mut Node, id: LinkId, joining: &NewMember) {
             | ChangeRefused::NotCaughtUp { .. }
             | ChangeRefused::HandingOver
             | ChangeRefused::Busy
+            | ChangeRefused::Changed(_)
+            | ChangeRefused::NotLeader { .. }
             | ChangeRefused::NotEstablished,
         ) => {}
         Err(refused) => {
-            let detail = format!("{} can't join now: {refused}", joining.peer_address);
+            let detail = format!("{address} can't join now: {refused}");
             node.notice(Notice::Refused { link: id, detail });
         }
     }

@@ -1,15 +1,17 @@
 //! Keeping members: changes of the configuration and of the leader, and what follows from a new
 //! configuration.
 
-pub(crate) mod joins;
+mod joins;
 mod moved;
 mod operators;
+mod requests;
 pub(crate) mod retired;
 
 use atomix_protocol::client::{ClientResponse, ManageOutcome, Managed};
 use atomix_protocol::{Configuration, Index, LinkId, LocalTime, ServerId, Term};
 use atomix_raft::Role;
 
+use self::requests::ChangeRequest;
 use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
@@ -21,6 +23,8 @@ const GRACE: u32 = 10;
 /// Changes of members that are under way.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
+    /// Changes that wait for a round, oldest first.
+    requests: Vec<ChangeRequest>,
     /// Operators that wait for a change. The change is complete with a configuration of that index.
     changes: Vec<OperatorRequest<Index>>,
     /// Operators that wait for another leader.
@@ -127,6 +131,6 @@ impl Members {
 
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
         let departed = node.roster.departed.values().map(|(_, until)| *until);
-        departed.chain(self.shutdown_until).chain(self.next_report).min()
+        departed.chain(self.shutdown_until).chain(self.next_report).chain(self.next_request_deadline()).min()
     }
 }

@@ -1,11 +1,12 @@
 //! Changes of the configuration and of the leader, as operators request them.
 
-use atomix_protocol::change::{Change, ChangeRefused, Plan, TransferRefused};
+use atomix_protocol::change::{ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
-use atomix_protocol::{Address, EntryId, LinkId, ServerId, Term};
-use atomix_raft::{Raft, Role};
+use atomix_protocol::{LinkId, ServerId, Term};
+use atomix_raft::Role;
 
-use super::{Members, OperatorRequest, retired};
+use super::requests::Purpose;
+use super::{Members, OperatorRequest};
 use crate::node::Node;
 
 /// Most waiting requests of operators on one link.
@@ -20,18 +21,14 @@ impl Members {
         let Manage { ticket, action } = manage;
         let busy = self.waiting_on(id) >= WAITING;
         let outcome = match action {
-            ManageAction::Plan(change) => match plan(node, &change) {
-                Ok(plan) => ManageOutcome::Planned(plan),
-                Err(refused) => ManageOutcome::ChangeRefused(refused),
-            },
-            ManageAction::Change(_) if busy => ManageOutcome::ChangeRefused(ChangeRefused::Busy),
+            ManageAction::Plan(_) | ManageAction::Change(_) if busy => {
+                ManageOutcome::ChangeRefused(ChangeRefused::Busy)
+            }
             ManageAction::Transfer(_) if busy => ManageOutcome::TransferRefused(TransferRefused::Pending),
-            ManageAction::Change(change) => match start_change(node, &change) {
-                Ok(EntryId { term, index }) => {
-                    return self.changes.push(OperatorRequest { link: id, ticket, term, awaits: index });
-                }
-                Err(refused) => ManageOutcome::ChangeRefused(refused),
-            },
+            ManageAction::Plan(change) => return self.request(node, id, change, Purpose::Plan { ticket }),
+            ManageAction::Change(change) => {
+                return self.request(node, id, change, Purpose::Change { ticket });
+            }
             ManageAction::Transfer(to) => match transfer(node, to) {
                 Ok(term) => {
                     return self.transfers.push(OperatorRequest { link: id, ticket, term, awaits: () });
@@ -91,6 +88,7 @@ impl Members {
 
     /// Answers all waiting operators, because this server no longer takes part in the cluster.
     pub(crate) fn dismiss_operators(&mut self, node: &mut Node) {
+        self.decide_requests(node);
         let leader = node.leader_address();
         for waiting in core::mem::take(&mut self.changes) {
             waiting.answer(node, ManageOutcome::Unknown);
@@ -111,40 +109,16 @@ impl Members {
     }
 
     pub(crate) fn waiting_on(&self, link: LinkId) -> usize {
+        let requests = self.requests.iter().filter(|request| request.link == link).count();
         let changes = self.changes.iter().filter(|waiting| waiting.link == link).count();
-        changes + self.transfers.iter().filter(|waiting| waiting.link == link).count()
+        requests + changes + self.transfers.iter().filter(|waiting| waiting.link == link).count()
     }
-}
-
-/// Returns consensus, if it leads. Otherwise the client address of the leader, if that is known.
-fn leading(node: &mut Node) -> Result<&mut Raft, Option<Address>> {
-    let leader = node.leader_address();
-    node.raft.as_mut().filter(|raft| raft.role() == Role::Leader).ok_or(leader)
-}
-
-fn plan(node: &mut Node, change: &Change) -> Result<Box<Plan>, ChangeRefused> {
-    let now = node.now;
-    let departed = node.roster.departed_with(change);
-    let plan = leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?.plan(now, change);
-    let refused = plan.refused.clone().or(departed.map(ChangeRefused::AlreadyMember));
-    Ok(Box::new(Plan { refused, ..plan }))
-}
-
-/// Starts a change. Returns the entry of the configuration with which it is complete.
-fn start_change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
-    if let Some(index) = node.unnoted_configuration() {
-        return Err(ChangeRefused::Pending(index));
-    }
-    leading(node).map_err(|leader| ChangeRefused::NotLeader { leader })?;
-    if let Some(earlier_id) = node.roster.departed_with(change) {
-        return Err(ChangeRefused::AlreadyMember(earlier_id));
-    }
-    retired::change(node, change)
 }
 
 /// Starts a transfer of leadership. Returns the present term.
 fn transfer(node: &mut Node, to: Option<ServerId>) -> Result<Term, TransferRefused> {
     let now = node.now;
-    let raft = leading(node).map_err(|leader| TransferRefused::NotLeader { leader })?;
+    let not_leader = TransferRefused::NotLeader { leader: node.leader_address() };
+    let raft = node.raft.as_mut().filter(|raft| raft.role() == Role::Leader).ok_or(not_leader)?;
     raft.transfer(now, to).map(|_| raft.term())
 }

@@ -152,7 +152,9 @@ impl Reads {
         self.tell_readers(node);
         let (index, _) = node.table.applied();
         self.waiting.take_reached(index);
-        if !self.waiting.by_time.is_empty() && !leader.as_mut().is_some_and(|leader| leader.delays_reads(node)) {
+        if !self.waiting.by_time.is_empty()
+            && !leader.as_mut().is_some_and(|leader| leader.delays_reads(node))
+        {
             self.waiting.by_sequence.append(&mut self.waiting.by_time);
         }
         // Serving a read may change the set, or leave the read in it.

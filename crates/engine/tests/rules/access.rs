@@ -157,7 +157,7 @@ fn a1_a_follower_applies_the_rules_to_reads() {
     world.add_token(permissions, "team");
     let follower = (world.leader().expect("a leader") + 1) % 3;
     let team = world.client(Some(follower));
-    world.run(Duration::from_secs(2));
+    world.run(Duration::from_millis(500));
     let before = world.engine(follower).stats().denied;
     assert_eq!(world.query(team, Envelope::Exists("/b".into()).encode(), Consistency::Causal), FORBIDDEN);
     assert_eq!(world.engine(follower).stats().denied, before + 1);

@@ -135,12 +135,17 @@ fn d5_operators_do_not_wait_for_a_failed_leader() {
     for other in 1..3 {
         world.cut(leader, (leader + other) % 3);
     }
-    let (_, change) = world.change_at_leader(|change| change.remove = vec![removed]);
     let desk = world.desk(leader);
+    // The first change waits for a round. The second one leaves the voters alone, so it is logged at once.
+    let (_, change) = world.change_at_leader(|change| change.remove = vec![removed]);
     world.order(desk, 1, ManageAction::Change(change));
     assert_eq!(world.outcome(desk, 1), None);
+    let (_, change) = world.change_at_leader(|change| change.set_priority = vec![(removed, 1)]);
+    world.order(desk, 2, ManageAction::Change(change));
+    assert_eq!(world.outcome(desk, 2), None);
     fail(&mut world, leader);
-    assert_eq!(world.outcome(desk, 1), Some(ManageOutcome::Unknown));
+    assert!(matches!(world.outcome(desk, 1), Some(ManageOutcome::ChangeRefused(_))));
+    assert_eq!(world.outcome(desk, 2), Some(ManageOutcome::Unknown));
     world.heal();
     world.until("another leader", |world| world.leader().is_some());
 }

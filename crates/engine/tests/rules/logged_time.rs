@@ -42,7 +42,10 @@ fn q5_the_first_read_after_a_pause_sees_a_fresh_time() {
             for pause in [0, 900, 1_100, 2_100, 3_100, 20_000].map(Duration::from_millis) {
                 world.run(pause);
                 let age = age_seen(&mut world, client, consistency);
-                assert!(age <= SECOND, "{age:?} after {pause:?}: {servers}, {reads_from_follower}, {consistency:?}");
+                assert!(
+                    age <= SECOND,
+                    "{age:?} after {pause:?}: {servers}, {reads_from_follower}, {consistency:?}"
+                );
             }
         }
     }

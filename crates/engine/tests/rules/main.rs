@@ -18,6 +18,7 @@ mod history;
 mod hostile_frames;
 mod identity;
 mod joining;
+mod keeping_the_majority;
 mod leadership;
 mod leases;
 mod levels;

@@ -1,7 +1,7 @@
 //! Changes of the configuration: one at a time, and through joint consensus if the voters change (§4.1–§4.4).
 
 use atomix_protocol::change::{Change, ChangeRefused, Tolerance};
-use atomix_protocol::{Configuration, EntryId, EntryKind, LocalTime, codec};
+use atomix_protocol::{Configuration, EntryId, EntryKind, LocalTime, Round, codec};
 
 use crate::leader::{Leader, LeaderContext};
 use crate::membership::{completed, joint, promoted};
@@ -9,13 +9,15 @@ use crate::quorum;
 use crate::server::Server;
 
 impl Leader {
-    /// Returns why a change to `target` is refused now, if it is.
+    /// Returns why a change to `target` is refused now, if it is. If the voters change, only servers count
+    /// that have answered the round `since` or a later one.
     pub(crate) fn check_change(
         &self,
         server: &Server,
         now: LocalTime,
         change: &Change,
         target: Result<&Configuration, &ChangeRefused>,
+        since: Round,
     ) -> Result<(), ChangeRefused> {
         let current = server.log.configuration();
         // Without a committed entry of its own term, two successive leaders could each change a configuration
@@ -33,14 +35,21 @@ impl Leader {
             return Err(ChangeRefused::Changed(current.index));
         }
         let target = target.map_err(Clone::clone)?;
+        let since = if target.voters().eq(current.voters()) { Round::ZERO } else { since };
+        let has_answered = |id| self.has_answered(server, id, since);
         for id in promoted(current, target) {
-            self.check_caught_up(server, now, id)?;
+            self.check_caught_up(server, now, id, since)?;
         }
         // If no quorum of the new voters works, the change would stop the cluster as soon as it begins.
         let Tolerance { voters, quorum, answering, .. } =
-            quorum::tolerance(target, |id| self.is_working(server, now, id));
+            quorum::tolerance(target, |id| has_answered(id) && self.is_working(server, now, id));
         if answering < quorum {
             return Err(ChangeRefused::NoQuorum { answering, voters });
+        }
+        // A joint configuration needs the old voters too. Without their quorum, this leader is about to step
+        // down.
+        if !quorum::holds(current, has_answered) {
+            return Err(ChangeRefused::NotLeader { leader: None });
         }
         if server.log.pinned_bytes() >= server.own_entries_bound() {
             return Err(ChangeRefused::Busy);
@@ -56,7 +65,7 @@ impl LeaderContext<'_> {
         change: &Change,
         target: Result<Configuration, ChangeRefused>,
     ) -> Result<EntryId, ChangeRefused> {
-        self.leader.check_change(self.server, self.now, change, target.as_ref())?;
+        self.leader.check_change(self.server, self.now, change, target.as_ref(), Round::ZERO)?;
         let target = target?;
         // A change that leaves the voters alone needs no joint configuration.
         let next = joint(self.server.log.configuration(), &target).unwrap_or(target);

@@ -54,6 +54,7 @@ impl Leader {
         server: &Server,
         now: LocalTime,
         id: ServerId,
+        since: Round,
     ) -> Result<(), ChangeRefused> {
         let progress = self.progress.get(&id);
         let matched = progress.map_or(Index::ZERO, |progress| progress.match_index());
@@ -61,7 +62,7 @@ impl Leader {
         let may_vote = |progress: &Progress| {
             // A server that repairs its log would add to the voters without voting. After a pause of this
             // leader or of the link, the last reply may be old, and the server may have lost its log since.
-            !progress.repairing && self.is_recent(now, progress.round, longest)
+            !progress.repairing && progress.round >= since && self.is_recent(now, progress.round, longest)
         };
         // With slow disks no server holds so much. A server that holds all that is committed delays nothing.
         let keeps_up_with_slow_disks = server.last_write > shortest / 2 && matched >= server.commit_index;

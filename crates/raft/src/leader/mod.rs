@@ -152,6 +152,11 @@ impl Leader {
         id == server.id || self.progress.get(&id).is_some_and(|p| p.answered && recent(p.contact))
     }
 
+    /// Whether a server has answered this round or a later one. The leader itself always has.
+    pub(crate) fn has_answered(&self, server: &Server, id: ServerId, round: Round) -> bool {
+        id == server.id || self.progress.get(&id).map_or(Round::ZERO, |progress| progress.round) >= round
+    }
+
     /// Whether a server [answers](Leader::answers), and its disk is not known to hang.
     ///
     /// A server whose disk hangs still answers heartbeats, but helps to commit nothing.

@@ -75,6 +75,14 @@ impl Leader {
         }
     }
 
+    /// Returns a round that no follower has got yet. The next drain sends it.
+    pub(crate) fn unsent_round(&mut self, now: LocalTime) -> Round {
+        if !self.reads.unsent {
+            self.begin_round(now);
+        }
+        self.reads.round
+    }
+
     /// Returns when this leader last heard a quorum, itself included.
     pub(crate) fn quorum_contact(&self, server: &Server, now: LocalTime) -> Option<LocalTime> {
         self.reached(server, now, |p| p.contact)

@@ -78,6 +78,8 @@ pub(crate) struct World {
     sequence: u64,
     /// Both ends of every open link.
     links: BTreeMap<End, End>,
+    /// The last link that each node has dialled to each server, as that server knows it.
+    pub(crate) accepted: BTreeMap<(usize, usize), LinkId>,
     /// Pairs of servers that do not reach each other.
     cut: BTreeSet<(usize, usize)>,
     drawn: u128,
@@ -116,6 +118,7 @@ impl World {
             events: BTreeMap::new(),
             sequence: 0,
             links: BTreeMap::new(),
+            accepted: BTreeMap::new(),
             cut: BTreeSet::new(),
             drawn: 0,
             heard: Vec::new(),
@@ -424,6 +427,7 @@ impl World {
         let to = (server, self.start_of(server), link);
         self.links.insert(from, to);
         self.links.insert(to, from);
+        self.accepted.insert((from.0, server), link);
         self.step(server, Input::Accepted(link));
         self.identify(to, from.0);
         if let Some(token) = self.tokens.get(&from.0) {

@@ -1,0 +1,125 @@
+//! Requested changes of the configuration, until the leader has heard from the servers that they need.
+//!
+//! A server that has just stopped still counts as answering for an election timeout. A change that relies on
+//! it would leave the cluster without a majority. So each request waits for a round that begins after it.
+
+use atomix_protocol::change::{Change, ChangeRefused, Plan};
+use atomix_protocol::client::{ClientResponse, ManageOutcome, Managed};
+use atomix_protocol::{Address, EntryId, LinkId, LocalTime, Round, Term};
+use atomix_raft::Role;
+
+use super::{Members, OperatorRequest, joins, retired};
+use crate::node::Node;
+
+/// A change that is neither logged nor refused yet.
+#[derive(Debug)]
+pub(super) struct ChangeRequest {
+    pub(super) link: LinkId,
+    change: Change,
+    purpose: Purpose,
+    /// The first round after the request, and its term.
+    round: (Term, Round),
+    /// When the leader decides without the servers that have not answered the round.
+    deadline: LocalTime,
+}
+
+/// What a request is for.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    /// An operator wants to know what the change would do.
+    Plan { ticket: u64 },
+    /// An operator wants the change.
+    Change { ticket: u64 },
+    /// The server at this address joins, or wants a higher role.
+    Join(Address),
+}
+
+impl ChangeRequest {
+    /// Returns the plan of the change, once no further answer to the round can alter the decision. An error
+    /// refuses the request, whatever consensus would presume of the servers.
+    fn verdict(&self, node: &Node) -> Option<Result<Plan, ChangeRefused>> {
+        let (term, round) = self.round;
+        let Some(raft) = node.raft.as_ref().filter(|raft| raft.role() == Role::Leader && raft.term() == term)
+        else {
+            return Some(Err(ChangeRefused::NotLeader { leader: node.leader_address() }));
+        };
+        let heard = raft.plan_since(node.now, &self.change, round);
+        let presumed = raft.plan(node.now, &self.change);
+        let is_late = self.deadline <= node.now;
+        match self.purpose {
+            // A plan also shows how many voters answer, so it waits for each of them.
+            Purpose::Plan { .. } => (heard == presumed || is_late).then_some(Ok(heard)),
+            _ if heard.refused == presumed.refused => Some(Ok(heard)),
+            _ => heard.refused.filter(|_| is_late).map(Err),
+        }
+    }
+}
+
+impl Members {
+    /// Takes a request for a change. A change that leaves the voters alone needs no answer to the round.
+    pub(super) fn request(&mut self, node: &mut Node, link: LinkId, change: Change, purpose: Purpose) {
+        let now = node.now;
+        let round = node.raft.as_mut().and_then(|raft| Some((raft.term(), raft.begin_round(now).ok()?)));
+        let deadline = now + node.options.raft.election_timeout.1;
+        // A server that does not lead refuses at once, so it needs no round.
+        self.requests.push(ChangeRequest {
+            link,
+            change,
+            purpose,
+            round: round.unwrap_or_default(),
+            deadline,
+        });
+        self.decide_requests(node);
+    }
+
+    /// Starts or refuses the changes for which the leader has heard enough.
+    pub(crate) fn decide_requests(&mut self, node: &mut Node) {
+        for request in core::mem::take(&mut self.requests) {
+            // The requester has disconnected, and nothing is logged yet.
+            if node.links.link(request.link).is_none() {
+                continue;
+            }
+            match request.verdict(node) {
+                Some(plan) => self.decide(node, request, plan),
+                None => self.requests.push(request),
+            }
+        }
+    }
+
+    fn decide(&mut self, node: &mut Node, request: ChangeRequest, plan: Result<Plan, ChangeRefused>) {
+        let ChangeRequest { link, change, purpose, .. } = request;
+        let (ticket, outcome) = match purpose {
+            Purpose::Plan { ticket } => {
+                let departed = node.roster.departed_with(&change).map(ChangeRefused::AlreadyMember);
+                let plan = plan.map(|plan| Plan { refused: plan.refused.clone().or(departed), ..plan });
+                (ticket, plan.map(Box::new).map_or_else(ManageOutcome::ChangeRefused, ManageOutcome::Planned))
+            }
+            Purpose::Change { ticket } => match plan.and_then(|_| start(node, &change)) {
+                Ok(EntryId { term, index }) => {
+                    return self.changes.push(OperatorRequest { link, ticket, term, awaits: index });
+                }
+                Err(refused) => (ticket, ManageOutcome::ChangeRefused(refused)),
+            },
+            Purpose::Join(address) => {
+                let started = plan.and_then(|_| start(node, &change));
+                return joins::report(node, link, address, &change, started);
+            }
+        };
+        node.respond(link, ClientResponse::Managed(Managed { ticket, outcome }));
+    }
+
+    pub(super) fn next_request_deadline(&self) -> Option<LocalTime> {
+        self.requests.first().map(|request| request.deadline)
+    }
+}
+
+/// Starts a change. Returns the entry of its first configuration.
+fn start(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
+    if let Some(index) = node.unnoted_configuration() {
+        return Err(ChangeRefused::Pending(index));
+    }
+    if let Some(earlier_id) = node.roster.departed_with(change) {
+        return Err(ChangeRefused::AlreadyMember(earlier_id));
+    }
+    retired::change(node, change)
+}
