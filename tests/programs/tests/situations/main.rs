@@ -12,4 +12,5 @@ mod queues;
 mod streams;
 mod tasks;
 mod transactions;
+mod validity;
 mod vocabulary;

@@ -191,7 +191,5 @@ fn s8_what_ended_is_forgotten() {
     assert_eq!(liveness.confirmed(Round(2)), []);
     assert_eq!(run(&mut liveness, 0, 2_000), [(1_000, TWO)]);
     liveness.ended(TWO);
-    assert!(
-        liveness.sessions.is_empty() && liveness.checks.is_empty() && liveness.unconfirmed.is_empty()
-    );
+    assert!(liveness.sessions.is_empty() && liveness.checks.is_empty() && liveness.unconfirmed.is_empty());
 }

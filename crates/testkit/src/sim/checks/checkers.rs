@@ -10,6 +10,7 @@ use atomix_raft::{Raft, Role};
 use crate::sim::checks::data_integrity::DataIntegrity;
 use crate::sim::checks::election_safety::ElectionSafety;
 use crate::sim::checks::follower_freshness::FollowerFreshness;
+use crate::sim::checks::majority_kept::MajorityKept;
 use crate::sim::checks::membership_safety::MembershipSafety;
 use crate::sim::checks::no_early_deadline::NoEarlyDeadline;
 use crate::sim::checks::state_machine_safety::StateMachineSafety;
@@ -32,6 +33,7 @@ pub(crate) struct Checkers {
     pub(crate) election_safety: ElectionSafety,
     pub(crate) state_machine_safety: StateMachineSafety,
     membership_safety: MembershipSafety,
+    pub(crate) majority_kept: MajorityKept,
     data_integrity: DataIntegrity,
     pub(crate) version_safety: VersionSafety,
     pub(crate) no_early_deadline: NoEarlyDeadline,

@@ -7,6 +7,7 @@ use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::{Index, Sequence, codec};
 use atomix_session::core::{Core, Output};
 use atomix_session::{NotDone, Outcome, SessionEnd, SessionError, SessionState};
+use bytes::Bytes;
 
 use crate::sim::checks::{Check, Invariant, Subject};
 use crate::sim::history::inspection;
@@ -92,6 +93,7 @@ impl Client {
             Ok(outcome) => {
                 let checked = self.check_reply(sequence, &sent, outcome, context.model);
                 checked.context(|| format!("{:?}", Envelope::decode(&sent.command.body)))?;
+                self.check_earlier_queries(&sent.command.body, |_, query| query.after < sequence)?;
                 context.coverage.operations += 1;
                 self.observe(outcome.index, context)
             }
@@ -251,10 +253,30 @@ impl Client {
         let Ok(outcome) = result else { return Ok(()) };
         let checked = self.check_answer(&asked, outcome, context.model);
         checked.context(|| format!("{:?} {:?}", asked.consistency, Envelope::decode(&asked.query)))?;
+        self.check_earlier_calls(number, &asked)?;
         let refused = is_refusal(&outcome.body, OperationStatus::UnknownOperation);
         context.coverage.count(Situation::LevelRefused, u64::from(refused));
         context.coverage.reads += 1;
         self.observe(outcome.index, context)
+    }
+
+    /// An answer comes after the results of its instance's earlier calls.
+    fn check_earlier_calls(&self, number: u64, asked: &PendingQuery) -> Check {
+        let instance = Envelope::instance(&asked.query);
+        let mut earlier = self.session.commands.range(..=asked.after);
+        let open = earlier.find(|(_, sent)| Envelope::instance(&sent.command.body) == instance);
+        check!(Invariant::SessionOrder, open.is_none(), "the answer overtakes the command {open:?}")?;
+        self.check_earlier_queries(&asked.query, |other, _| other < number)
+    }
+
+    /// No earlier query of the instance of `call` is in progress.
+    fn check_earlier_queries(&self, call: &Bytes, is_earlier: impl Fn(u64, &PendingQuery) -> bool) -> Check {
+        let instance = Envelope::instance(call);
+        let is_overtaken = |(number, query): &(&u64, &PendingQuery)| {
+            query.is_ordered && is_earlier(**number, query) && Envelope::instance(&query.query) == instance
+        };
+        let open = self.session.queries.iter().find(is_overtaken);
+        check!(Invariant::SessionOrder, open.is_none(), "the result overtakes the query {open:?}")
     }
 
     /// A linearizable read sees all commands that were completed before. A client never sees an earlier state

@@ -53,7 +53,8 @@ invariants! {
         "A command that was reported as not done never takes effect.";
     Linearizability
         "Results follow the order of the log, and a linearizable read sees all that completed before.";
-    /// Unless a read is causal, it sees the session's own earlier commands.
+    /// Unless a read is causal, it sees the session's own earlier commands. The results of one instance come
+    /// in the order of its calls.
     SessionOrder
         "What a session sees never goes back in time.";
     /// After the faults, a session has all its events, unless it was given up. A stream has no gap before it
@@ -70,6 +71,8 @@ invariants! {
     /// target of a completed transfer has led since.
     MembershipSafety
         "Configurations follow each other as Raft allows, and operators get true answers.";
+    MajorityKept
+        "A leader begins no change whose new voters had no running majority when an operator asked for it.";
     /// False peers are servers of other clusters, and a second process with the identity of a reachable
     /// member.
     ServerIdentity
@@ -119,6 +122,9 @@ invariants! {
     /// time to live and no delay of a task end early.
     NoEarlyDeadline
         "No deadline fires early by true time, beyond the allowed drift of clocks.";
+    /// That holds however busy the clients are, also with events that they must acknowledge at once.
+    LastingValidity
+        "Without faults, the validity of a session never runs out.";
     SessionExpiry
         "The session of a client that has gone expires in time.";
     RevocationLiveness

@@ -125,6 +125,8 @@ classes! {
     ChangeRollback "M5" "change cut off at its beginning" CORE Rate;
     /// Voters are lost while there are learners, which must not count for a quorum.
     VotersLostWithLearners "M7" "voters gone while there are learners" BOTH Rate;
+    /// A voter is lost right before an operator asks for a change that may need it.
+    VoterLostBeforeChange "M18" "voter gone right before a change" FULL Rate;
     /// A stopped server is added.
     NewMemberDown "M8" "server added that is down" BOTH Rate;
     /// A transfer of a snapshot is interrupted, or its sender changes.

@@ -38,6 +38,8 @@ pub(crate) struct PendingQuery {
     pub(crate) completed: Index,
     /// The last earlier command of the session.
     pub(crate) after: Sequence,
+    /// Whether later results wait for this one. They don't beyond their deadlines, if the query has none.
+    pub(crate) is_ordered: bool,
 }
 
 /// A command in progress.

@@ -120,6 +120,7 @@ impl World {
         self.settle_network();
         self.observe(server).at_server(server)?;
         self.check_rival(server).at_server(server)?;
+        self.check_majority_kept(server).at_server(server)?;
         self.set_server_timer(server);
         let at = &mut self.servers[server];
         let Some(Process { timer, machine, .. }) = &mut at.process else { return Ok(()) };

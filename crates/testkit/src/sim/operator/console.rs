@@ -24,7 +24,7 @@ use crate::sim::trace::{Actor, wording};
 const REDIRECTIONS: u32 = 3;
 
 /// Whether servers request such a change by themselves: to join, or to get a better role.
-fn is_better(before: &Configuration, change: &Change) -> bool {
+pub(crate) fn is_better(before: &Configuration, change: &Change) -> bool {
     let is_reserve =
         |id: ServerId| before.member(id).is_some_and(|member| member.kind == MemberKind::Reserve);
     !change.add.is_empty()
@@ -61,6 +61,11 @@ fn first_step(before: &Configuration, mut next: Configuration) -> Configuration 
         next.outgoing_voters = Some(before.voters().collect());
     }
     next
+}
+
+/// Whether `next` is the first step of a change of `before`.
+pub(crate) fn is_first_step(before: &Configuration, change: &Change, next: &Configuration) -> bool {
+    change.expected == before.index && same(next, &first_step(before, applied(before, change)))
 }
 
 /// Whether two configurations are equal except for their index.
@@ -179,6 +184,8 @@ impl World {
         if let ManageAction::Transfer(Some(target)) = action {
             self.fail_target(server, target)?;
         } else if let ManageAction::Change(change) = action {
+            self.fail_voter(server, &change)?;
+            self.note_servers_down(&change);
             self.console.open.push(change);
             if self.occurs(Class::LeaderLostDuringChange, 0.3) {
                 self.interrupt_change(server, self.settings.write_time(3));
@@ -241,7 +248,7 @@ impl World {
         for change in self.console.refused_for_good() {
             let made = self.history.membership.successor(change.expected).filter(|(before, next)| {
                 let wanted = before.outgoing_voters.is_none() && !is_better(before, change);
-                wanted && same(next, &first_step(before, applied(before, change)))
+                wanted && is_first_step(before, change, next)
             });
             check!(
                 Invariant::MembershipSafety,

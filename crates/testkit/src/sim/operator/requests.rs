@@ -15,6 +15,7 @@ use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::{Class, Fault};
 use crate::sim::history::membership::holds_log;
 use crate::sim::nodes::server::{Input, Machine, Server, configuration};
+use crate::sim::operator::console::applied;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
@@ -213,6 +214,20 @@ impl World {
             1 => self.inject_with_request(Class::TransferTargetLost, Fault::isolate(node, lasts)),
             _ => self.inject_with_request(Class::TransferTargetLost, Fault::pause(node, false, lasts)),
         }
+    }
+
+    /// A voter that the change keeps may be lost right before the leader gets the request.
+    pub(crate) fn fail_voter(&mut self, leader: Node, change: &Change) -> Check {
+        if !self.occurs(Class::VoterLostBeforeChange, 0.5) {
+            return Ok(());
+        }
+        let Some(before) = self.servers[leader].configuration() else { return Ok(()) };
+        let after = applied(before, change);
+        let voters = after.voters().filter_map(|id| self.node_of(id));
+        let others: Vec<Node> = voters.filter(|node| *node != leader).collect();
+        let Some(victim) = self.randoms.operator.pick(&others) else { return Ok(()) };
+        let down = self.elections(1.0, 4);
+        self.kill(Class::VoterLostBeforeChange, victim, down)
     }
 
     /// Stops so many voters that only the learners could replace them.

@@ -241,6 +241,8 @@ situations! {
     MatchWentBack "follower that lost what it acknowledged" BOTH;
     /// A server stopped because its data directory belongs to another cluster.
     StrangerStopped "directory of another cluster refused" FULL;
+    /// Busy clients kept their sessions valid for several timeouts.
+    BusySessionsValid "busy sessions stayed valid" FULL;
     /// A program with real handles dropped all guards, and no lock was left behind.
     HandlesLeft "program with handles gone, nothing left" FULL;
 }

@@ -10,6 +10,7 @@ use atomix_resource::Operation;
 use atomix_resource::fencing::Fenced;
 use atomix_session::core::Core;
 use atomix_session::{Clock, NotDone};
+use bytes::Bytes;
 
 use crate::sim::nodes::client::{Client, ClientContext, ClientSession, PendingQuery};
 use crate::sim::run::coverage::Situation;
@@ -211,6 +212,11 @@ impl Client {
         )
     }
 
+    /// Submits an encoded command without a timeout. Only the checks read its outcome.
+    pub(crate) fn submit_bytes(&mut self, body: Bytes, context: &mut ClientContext<'_>) -> Option<Sequence> {
+        self.submit(Command { purpose: Purpose::Other, to: None, body }, WaitMode::Forever, context)
+    }
+
     /// Submits a command. Returns its sequence number, or `None` if the session refuses it.
     fn submit(
         &mut self,
@@ -244,7 +250,10 @@ impl Client {
             self.core.as_ref()?.with(|core| core.query(now, query.clone(), consistency, deadline)).ok()?;
         let completed = *context.completed;
         let after = self.session.last_submitted;
-        self.session.queries.insert(number, PendingQuery { place, query, consistency, completed, after });
+        let is_ordered = deadline.is_some() || context.settings.patience.is_none();
+        self.session
+            .queries
+            .insert(number, PendingQuery { place, query, consistency, completed, after, is_ordered });
         Some(number)
     }
 }

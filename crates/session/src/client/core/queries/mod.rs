@@ -122,7 +122,8 @@ impl Queries {
     /// Returns whether it did.
     pub(super) fn admit_next(&mut self, now: LocalTime, admitted: Sequence) -> bool {
         let Some(number) = self.queued.first().copied() else { return false };
-        let Some(query) = self.waiting.get(&number).filter(|query| query.question.after_sequence <= admitted) else {
+        let Some(query) = self.waiting.get(&number).filter(|query| query.question.after_sequence <= admitted)
+        else {
             return false;
         };
         self.queued.remove(&number);
@@ -304,8 +305,9 @@ impl Queries {
 
     /// Returns when the next query is due among those that `accepts` admits.
     pub(super) fn next_send(&self, accepts: impl Fn(bool) -> bool) -> Option<LocalTime> {
-        let may_go =
-            |query: &Query| accepts(query.question.leader_only) && (query.closings < ONE_BY_ONE || !self.has_sole());
+        let may_go = |query: &Query| {
+            accepts(query.question.leader_only) && (query.closings < ONE_BY_ONE || !self.has_sole())
+        };
         let accepted = |number| self.waiting.get(number).is_some_and(may_go);
         self.pending.iter().find(|(_, number)| accepted(number)).map(|(at, _)| *at)
     }

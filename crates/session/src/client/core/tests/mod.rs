@@ -15,6 +15,7 @@ use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{BootNonce, ClientId, GroupId, Incarnation, InstanceId, LinkId, ServerId, SessionKey};
 
 use super::*;
+use crate::SessionError;
 
 const SESSION: SessionId = SessionId(3);
 const TIMEOUT_MS: u64 = 3_000;

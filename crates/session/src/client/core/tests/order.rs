@@ -84,7 +84,10 @@ fn s11_q2_answers_that_have_overtaken_an_earlier_read_never_go_back_in_time() {
     rig.answer(MAIN, sent[0].1.ticket, 12, 0);
     // The three later reads are sent again together, so that one round trip ends them all.
     let again = rig.sent_queries();
-    assert_eq!(Vec::from_iter(again.iter().map(|(link, query)| (*link, query.consistency))), [(MAIN, Linearizable); 3]);
+    assert_eq!(
+        Vec::from_iter(again.iter().map(|(link, query)| (*link, query.consistency))),
+        [(MAIN, Linearizable); 3]
+    );
     rig.answer(MAIN, sent[2].1.ticket, 12, 0);
     for (_, query) in again {
         rig.answer(MAIN, query.ticket, 13, 0);

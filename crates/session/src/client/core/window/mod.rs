@@ -228,7 +228,8 @@ impl Window {
         event: Index,
     ) -> Option<Stream> {
         // A command that was never sent can't have an answer.
-        let command = self.command_mut(sequence).filter(|command| command.sent && command.answer.is_none())?;
+        let command =
+            self.command_mut(sequence).filter(|command| command.sent && command.answer.is_none())?;
         command.answer = Some(Answer { result, event });
         let stream = command.stream;
         let reported = command.reported;

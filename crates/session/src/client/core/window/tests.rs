@@ -45,7 +45,12 @@ fn report(window: &mut Window, streams: impl IntoIterator<Item = Stream>) -> Vec
     streams.into_iter().flat_map(|stream| window.report(stream, Sequence(u64::MAX))).collect()
 }
 
-fn answered(window: &mut Window, sequence: Sequence, result: Result<Outcome, SessionError>, event: Index) -> Vec<Ending> {
+fn answered(
+    window: &mut Window,
+    sequence: Sequence,
+    result: Result<Outcome, SessionError>,
+    event: Index,
+) -> Vec<Ending> {
     let stream = window.answer(sequence, result, event);
     report(window, stream)
 }
