@@ -112,7 +112,8 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sends sequential and causal reads to this server instead of the leader.
+    /// Sends sequential and causal reads to this server instead of the leader. The leader still answers
+    /// those that this server would delay, such as a read behind a write in flight.
     pub fn read_from(mut self, server: impl Into<Address>) -> Self {
         self.options.read_from = Some(server.into());
         self

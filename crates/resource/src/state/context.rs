@@ -367,7 +367,8 @@ impl DerefMut for CommandContext<'_> {
 pub struct QueryContext {
     /// Index of the last applied log entry.
     pub index: Index,
-    /// Cluster time of that entry.
+    /// Cluster time of that entry. It is at most a second old, unless the disks are full or need longer for a
+    /// write.
     pub time: ClusterTime,
     /// The session that sent the query.
     pub session: SessionId,

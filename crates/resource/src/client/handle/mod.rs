@@ -1,8 +1,8 @@
 //! The client side of a resource. It encodes operations, waits for their outcome, and decodes the replies.
 //!
-//! An operation is submitted when its method is called, not when the future is first polled. So operations
-//! take effect in the order of the calls. If the future is dropped, the reply is lost, but the
-//! operation still takes effect.
+//! An operation is submitted when its method is called, not when the future is first polled. So commands take
+//! effect in the order of the calls, and outcomes come in that order. A query may see a later command. If the
+//! future is dropped, the reply is lost, but the operation still takes effect.
 
 mod sending;
 
