@@ -141,7 +141,10 @@ impl Engine {
             (ClientRequest::Acknowledge { event }, Some((leader, session))) => {
                 leader.acknowledge(node, session, event, None)
             }
-            (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
+            (ClientRequest::Close, Some((leader, session))) => {
+                leader.close_session(node, id, session);
+                self.reads.serve_closing(node, leader);
+            }
             (ClientRequest::Query(header, query), _) if let Some(session) = session.or(reads_as) => {
                 self.reads.query(node, self.leader.as_mut(), Read { link: id, session, header, query });
             }

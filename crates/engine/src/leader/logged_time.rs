@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use atomix_protocol::LocalTime;
+use atomix_protocol::{LocalTime, SessionId};
 
 use super::Leader;
 use crate::disk;
@@ -37,7 +37,8 @@ impl Leader {
     /// Notes that a client reads, here or at a follower.
     pub(crate) fn expect_readers(&mut self, now: LocalTime) {
         let readers = &mut self.duties.readers;
-        if readers.until <= now {
+        // After a pause it is worth waiting again, unless the last entry for readers is still not applied.
+        if readers.until <= now && self.duties.time_entry.is_none() {
             readers.stale_since = None;
         }
         readers.until = now + READERS_STAY;
@@ -55,6 +56,12 @@ impl Leader {
             return false;
         }
         node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_room(node)
+    }
+
+    /// Returns whether a session's end is in the log. Its reads can't wait, because the next applied entry may
+    /// end them.
+    pub(crate) fn is_closing(&self, session: SessionId) -> bool {
+        self.attachments.get(&session).is_some_and(|attachment| attachment.closing)
     }
 
     /// Returns when the readers need the next entry. It must not use up the reserve of a full disk.

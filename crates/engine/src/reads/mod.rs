@@ -171,6 +171,14 @@ impl Reads {
         self.serve_all(node, leader);
     }
 
+    /// Answers the reads that wait for a fresh time, if their session is closing.
+    pub(crate) fn serve_closing(&mut self, node: &mut Node, leader: &mut Leader) {
+        if !self.waiting.by_time.is_empty() {
+            self.waiting.by_sequence.append(&mut self.waiting.by_time);
+            self.serve_all(node, Some(leader));
+        }
+    }
+
     /// Answers a query whose index is applied, unless it has to wait for something else.
     pub(crate) fn serve_read(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: u64) {
         let Some(waiting) = self.waiting.get_mut(read) else { return };
@@ -222,7 +230,7 @@ impl Reads {
                 let Some(leader) = leader else { return self.fail(node, &[read]) };
                 query.answer(node, leader, link, session)
             }
-            None if leader.is_some_and(|leader| leader.delays_reads(node)) => {
+            None if leader.is_some_and(|leader| leader.delays_reads(node) && !leader.is_closing(session)) => {
                 self.waiting.by_sequence.remove(&read);
                 self.waiting.by_time.insert(read);
                 return;

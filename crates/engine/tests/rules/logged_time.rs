@@ -89,5 +89,18 @@ fn q5_only_the_first_read_waits_while_the_disks_hang() {
         let begin = world.now;
         assert!(age_seen(&mut world, client, Linearizable) > SECOND);
         assert!(world.now.since(begin) <= limit);
+        world.run(3 * SECOND);
+    }
+}
+
+#[test]
+fn q5_a_read_right_before_a_close_is_answered() {
+    for consistency in [Linearizable, Sequential] {
+        let (mut world, _, client) = idle(3, false);
+        let number = world.ask(client, consistency);
+        world.clients[client].core.close(world.now);
+        world.drain(CLIENTS + client);
+        world.until("an answer", |world| world.clients[client].answers.contains_key(&number));
+        assert_eq!(words(&world.clients[client].answers[&number]), "a");
     }
 }

@@ -73,6 +73,8 @@ const TERM: Term = Term(1);
 /// Upper limit of time entries in a row without progress of cluster time. A state machine that exceeds it
 /// sets its timer again without end.
 const MOST_ENTRIES_AT_ONE_TIME: u32 = 10_000;
+/// Maximum age of the logged time that a query sees, as in a cluster.
+const MAX_QUERY_TIME_AGE: Duration = Duration::from_secs(1);
 /// Number of events after which an idle session acknowledges them.
 const MOST_UNACKNOWLEDGED: u64 = 64;
 /// The same in bytes, as a leader has it.
@@ -403,6 +405,9 @@ impl World {
     fn query(&mut self, session: SessionId, query: &Bytes) -> Result<Outcome, SessionError> {
         check_size(query)?;
         self.client(session)?;
+        if self.now().since(LocalTime::from_millis(self.table.applied().1.0)) > MAX_QUERY_TIME_AGE {
+            self.append(&SessionEntry::Time);
+        }
         let (index, time) = self.table.applied();
         let cx = QueryContext { index, time, session, levels: self.table.levels() };
         let answer = self.machine.query(&cx, query);

@@ -163,3 +163,13 @@ fn a_timer_without_end_is_noticed() {
     loopback.world.lock().machine = Box::new(Forgetful);
     loopback.advance(Duration::from_millis(1));
 }
+
+#[test]
+fn a_query_sees_the_time_pass_without_commands() {
+    let loopback = Loopback::new(Box::new(Diary::default()) as Box<dyn StateMachine>);
+    let session = loopback.session();
+    loopback.advance(Duration::from_secs(40));
+    let answer = ready(session.query(Bytes::new(), Consistency::Linearizable)).expect("it is answered");
+    let now = ClusterTime(session.now().0 / 1_000);
+    assert_eq!(answer.body, format!("{} {now} ", answer.index));
+}

@@ -9,6 +9,7 @@ mod groups;
 mod locks;
 mod maps;
 mod queues;
+mod reads;
 mod streams;
 mod tasks;
 mod transactions;

@@ -10,12 +10,14 @@ use atomix_messaging::topic::Topic;
 use atomix_messaging::topic::op::{Publish, Subscribe};
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::{InstanceId, LocalTime, SessionId, Term};
+use atomix_raft::Raft;
 use atomix_resource::Resource;
 use atomix_session::core::Core;
 use bytes::Bytes;
 
 use crate::sim::checks::{Check, Failure, Invariant, Subject};
 use crate::sim::nodes::client::Client;
+use crate::sim::nodes::server::Server;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
@@ -65,7 +67,9 @@ impl World {
         // The subscriber's session is new, and its first renewal is the one that the messages could delay.
         let first = self.clients[subscriber].session.id.map(|session| (session, LocalTime::ZERO));
         let validities = Validities::new(first.into_iter().collect());
-        let Some(term) = self.steady_term() else { return Ok(()) };
+        let Some(term) = self.leader().and_then(|leader| self.servers[leader].raft()).map(Raft::term) else {
+            return Ok(());
+        };
         let timeout = self.settings.session_timeout.1.min(self.settings.longest_granted);
         let end = self.now + TIMEOUTS * timeout;
         let heartbeat = self.settings.heartbeat.as_micros() as Time;
@@ -81,7 +85,7 @@ impl World {
                 |world: &World| world.clients.iter().position(|client| world.has_lapsed(client, &validities));
             self.run(self.now + pause, |world| lapsed(world).is_some())?;
             // A hand-over for a priority is no fault, but the shortest sessions don't outlast an election.
-            if self.steady_term() != Some(term) {
+            if self.hands_over(term) {
                 return Ok(());
             }
             if let Some(client) = lapsed(self) {
@@ -93,10 +97,10 @@ impl World {
         Ok(())
     }
 
-    /// Returns the term of the leader, unless there is none or it hands over.
-    fn steady_term(&self) -> Option<Term> {
-        let raft = self.servers[self.leader()?].raft()?;
-        (raft.is_established() && !raft.is_handing_over()).then(|| raft.term())
+    /// Whether a leader hands over, or has done so since this term.
+    fn hands_over(&self, term: Term) -> bool {
+        let mut rafts = self.servers.iter().filter_map(Server::raft);
+        rafts.any(|raft| raft.is_handing_over() || raft.term() > term && raft.began_by_transfer())
     }
 
     /// Whether a session that the cluster serves was renewed during the check, and is invalid now.
