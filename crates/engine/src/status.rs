@@ -46,6 +46,11 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
         status.snapshot_index = raft.snapshot_index();
         status.time = raft.cluster_time(now);
     }
+    if status.role == "removed" {
+        // No leader sends to this server any more, so the one that it has last heard may be gone.
+        status.leader = None;
+        status.votes = false;
+    }
     status.counters = all_counters(node);
     let disk = node.disk_watch.notice(now);
     for warning in disk.as_deref().into_iter().chain(access::exposure(node)) {

@@ -82,6 +82,24 @@ async fn the_status_follows_each_fault_of_the_leader() {
 }
 
 #[tokio::test]
+async fn a_server_that_has_stopped_by_itself_is_not_called_running() {
+    let mut cluster = Cluster::dev(3).await.unwrap();
+    let server = cluster.replica(2).unwrap().status().server.unwrap().0;
+    cluster.stop(2).await.unwrap();
+    // The server ends with the runtime on which it was started.
+    let restarting = tokio::task::spawn_blocking(move || {
+        tokio::runtime::Runtime::new().unwrap().block_on(cluster.restart(2)).unwrap();
+        cluster
+    });
+    let cluster = restarting.await.unwrap();
+    let atomix = cluster.client().await.unwrap();
+    let http = serve(Gateway::builder(&atomix).controls(Controls::new(cluster)).build().router()).await;
+    assert_eq!(http.get("/v1/dev/servers").await.ok()["servers"][2]["condition"], "killed");
+    assert_eq!(http.put(&change(server, "running"), "").await.ok()["servers"][2]["condition"], "running");
+    status_when(&http, is_whole).await;
+}
+
+#[tokio::test]
 async fn only_a_manager_controls_the_servers_also_without_a_majority() {
     let (atomix, controls, http) = controlled(3).await;
     let [manager, reader] = add_rules(&atomix).await.map(|token| http.with_token(&token));

@@ -1,5 +1,6 @@
 //! The server with a state machine of its own: how it starts, ends, and reports failures.
 
+mod ending;
 mod load;
 mod monitoring;
 
@@ -17,11 +18,15 @@ use bytes::Bytes;
 
 use atomix_protocol::SessionId;
 
+/// The command at which [`Nothing`] panics.
+const PANIC: &str = "panic";
+
 /// A state machine without state.
 struct Nothing;
 
 impl StateMachine for Nothing {
     fn apply(&mut self, _: &mut Context<'_>, command: &Bytes) -> Bytes {
+        assert!(command != PANIC, "a command has panicked");
         command.clone()
     }
 
@@ -119,9 +124,10 @@ async fn a_leader_that_is_shut_down_has_handed_over() {
     let term = leader.status().term;
     let statuses = leader.statuses();
     within(leader.shutdown()).await.expect("it had not failed");
-    let last = statuses.borrow().clone();
-    assert!(last.leader.is_some() && last.leader != server, "it knows who took over: {last:?}");
-    assert_eq!((last.role.as_str(), last.term), ("follower", term.next()));
+    assert_eq!(statuses.borrow().term, term.next(), "it has seen the term of its successor");
+    let mut other = servers[0].statuses();
+    let next = within(other.wait_for(|status| status.leader.is_some() && status.leader != server)).await;
+    assert_eq!(next.expect("it runs").term, term.next());
 }
 
 #[tokio::test]

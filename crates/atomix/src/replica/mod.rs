@@ -153,12 +153,15 @@ impl Replica {
     }
 
     /// Returns the status of the server. It is at most a few dozen milliseconds old.
+    ///
+    /// A server that has ended is not ready, knows no leader, and has the reason in [`Status::notice`]. Its
+    /// role is `stopped`, or `failed` after a failure of its disk, or `removed` after its removal.
     #[must_use]
     pub fn status(&self) -> Status {
         self.server.status()
     }
 
-    /// Returns the status and its changes.
+    /// Returns the status and its changes. The channel closes after the status that reports the end.
     #[must_use]
     pub fn statuses(&self) -> watch::Receiver<Status> {
         self.server.statuses()

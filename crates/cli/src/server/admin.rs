@@ -155,12 +155,12 @@ impl Health {
             Some(Servers::Controlled(controls)) => &controls.statuses(),
         };
         let reason = |server: &watch::Receiver<Status>| match &*server.borrow() {
-            _ if server.has_changed().is_err() => Some("the server has stopped".into()),
             status if status.is_ready() => None,
             status if status.notice.is_empty() => Some("no leader is known".into()),
             status => Some(status.notice.clone()),
         };
-        servers.iter().map(reason).collect::<Option<Vec<_>>>()?.pop()
+        let mut reasons = servers.iter().map(reason).collect::<Option<Vec<_>>>()?;
+        Some(reasons.pop().unwrap_or_else(|| "no server runs".into()))
     }
 }
 
@@ -174,5 +174,20 @@ mod tests {
         assert_eq!(health.answer(&Method::GET, "/live").status(), 200);
         let ready = health.answer(&Method::GET, "/ready");
         assert!(ready.status() == 503 && ready.body().contains("recovers"), "{ready:?}");
+    }
+
+    #[tokio::test]
+    async fn a_server_that_has_ended_is_not_ready_and_says_why() {
+        let mut cluster = atomix::Cluster::dev(1).await.unwrap();
+        let health = Health::new();
+        health.watch(cluster.replica(0));
+        assert_eq!(health.answer(&Method::GET, "/ready").status(), 200);
+        cluster.kill(0).await.unwrap();
+        let ready = health.answer(&Method::GET, "/ready");
+        assert_eq!((ready.status().as_u16(), &**ready.body()), (503, "not ready: stopped: shut down\n"));
+
+        let health = Health::new();
+        health.watch_controlled(Controls::new(cluster));
+        assert_eq!(health.answer(&Method::GET, "/ready").body(), "not ready: no server runs\n");
     }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use atomix::{MemberKind, Status};
+use atomix_http::Peer;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use parking_lot::Mutex;
@@ -59,7 +60,6 @@ impl Cluster {
         loop {
             self.observe(&statuses.borrow_and_update(), local);
             if statuses.changed().await.is_err() {
-                self.leaderless.lock().get_or_insert_with(Instant::now);
                 return;
             }
         }
@@ -67,9 +67,7 @@ impl Cluster {
 
     fn observe(&self, status: &Status, local: &Local) {
         // A server whose disk hangs or has failed applies nothing more, so its watches would be silent.
-        let follows = status.leader.is_some()
-            && !status.disk_hangs()
-            && !["failed", "removed"].contains(&&*status.role);
+        let follows = status.leader.is_some() && !status.disk_hangs() && ending(status).is_none();
         local.has_leader.store(follows, Ordering::Relaxed);
         let mut leaderless = self.leaderless.lock();
         *leaderless = if follows { None } else { leaderless.or(Some(Instant::now())) };
@@ -81,11 +79,27 @@ impl Cluster {
     }
 }
 
+/// Returns the way in which a server has ended, in the style of etcd's reasons. `None` while it takes part.
+fn ending(status: &Status) -> Option<&'static str> {
+    match &*status.role {
+        "failed" => Some("DISK FAILED"),
+        "removed" => Some("MEMBER REMOVED"),
+        "stopped" => Some("SERVER STOPPED"),
+        _ => None,
+    }
+}
+
+fn is_learner(member: &atomix::Member) -> bool {
+    !matches!(member.kind, MemberKind::Voter | MemberKind::Leaving)
+}
+
 pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse> {
     let view = call.caller.present().await?;
     let status = call.shared.cluster.statuses.borrow().clone();
     let header = call.shared.cluster.header(view.revision);
     let no_leader = status.leader.is_none().then(|| refusals::no_leader().message().to_owned());
+    let ended = ending(&status).map(|_| format!("atomix: {}", status.notice));
+    let own = status.members.iter().find(|member| Some(member.id) == status.server);
     let no_space = view
         .check_room(call.shared.quota)
         .err()
@@ -99,8 +113,8 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse> {
         raft_index: status.commit_index.max(view.index()).0,
         raft_term: status.term.0,
         raft_applied_index: view.index().0,
-        errors: no_leader.into_iter().chain(no_space).collect(),
-        is_learner: !status.votes,
+        errors: no_leader.into_iter().chain(ended).chain(no_space).collect(),
+        is_learner: own.is_some_and(is_learner),
     })
 }
 
@@ -111,7 +125,7 @@ pub(super) async fn members(call: Call, _: Empty) -> Result<MemberListResponse> 
         name: format!("atomix-{}", member.id.0),
         peer_urls: vec![format!("atomix://{}", member.peer_address)],
         client_urls: view.gateways.get(&member.id.0).cloned().into_iter().collect(),
-        is_learner: !matches!(member.kind, MemberKind::Voter | MemberKind::Leaving),
+        is_learner: is_learner(member),
     };
     let members = call.shared.cluster.statuses.borrow().members.iter().map(member).collect();
     Ok(MemberListResponse { header: call.header(0), members })
@@ -146,15 +160,41 @@ pub(super) fn version() -> Response {
     Form::Json.respond(json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION }).to_string().into())
 }
 
-/// Answers a probe. It needs no certificate, and tells no more than whether reads and writes work.
-pub(super) async fn health(shared: &Shared, query: Option<&str>) -> Response {
+/// Answers a probe of liveness. A server whose disk has failed still runs, and reports that.
+pub(super) fn liveness(shared: &Shared) -> Response {
+    if shared.cluster.statuses.borrow().role == "stopped" {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the server has stopped\n").into_response();
+    }
+    Response::new("ok\n".into())
+}
+
+/// Answers a probe of health. It needs no certificate, but only a caller with one learns the details of an
+/// end, which may name files.
+pub(super) async fn health(shared: &Shared, peer: &Peer, query: Option<&str>) -> Response {
+    let is_stranger = peer.is_https && peer.certificate.is_none();
+    let ended = || {
+        let status = shared.cluster.statuses.borrow();
+        let ending = ending(&status)?;
+        Some(if is_stranger { ending.into() } else { format!("{ending}:{}", status.notice) })
+    };
+    let reason = match ended() {
+        Some(reason) => reason,
+        None => why_unhealthy(shared, query).await,
+    };
+    let status = if reason.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let body = json!({ "health": reason.is_empty().to_string(), "reason": reason });
+    (status, Form::Json.respond(body.to_string().into())).into_response()
+}
+
+/// Returns why reads or writes don't work. The text is empty if they do.
+async fn why_unhealthy(shared: &Shared, query: Option<&str>) -> String {
     let has = |option| query.unwrap_or_default().split('&').any(|given| given == option);
     let view = match shared.cluster.leaderless_for() {
         _ if has("serializable=true") => shared.local.present().await,
         Some(_) => Err(refusals::no_leader()),
         None => shared.callers.own.latest().await,
     };
-    let reason = match view {
+    match view {
         Err(_) if shared.cluster.leaderless_for().is_some() => "RAFT NO LEADER".into(),
         Err(error) => format!("RANGE ERROR:{}", error.message()),
         Ok(view) if view.check_open().is_err() => "IMPORT NOT FINISHED".into(),
@@ -162,8 +202,5 @@ pub(super) async fn health(shared: &Shared, query: Option<&str>) -> Response {
             "ALARM NOSPACE".into()
         }
         Ok(_) => String::new(),
-    };
-    let status = if reason.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let body = json!({ "health": reason.is_empty().to_string(), "reason": reason });
-    (status, Form::Json.respond(body.to_string().into())).into_response()
+    }
 }

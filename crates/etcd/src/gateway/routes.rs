@@ -70,18 +70,20 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
     let is_grpc =
         head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
     let form = if is_grpc { Form::Grpc } else { Form::Json };
+    let unknown = Peer::default();
+    let peer = head.extensions.get().unwrap_or(&unknown);
     match head.uri.path() {
         "/version" => return cluster::version(),
-        "/livez" => return Response::new("ok\n".into()),
+        "/livez" => return cluster::liveness(&shared),
         "/health" | "/readyz" | "/readyz/linearizable_read" => {
-            return cluster::health(&shared, head.uri.query()).await;
+            return cluster::health(&shared, peer, head.uri.query()).await;
         }
         _ => {}
     }
     let routed = || {
         let handler = find(form, head.uri.path())?;
         check(&head.method, &head.headers)?;
-        let caller = shared.callers.of(head.extensions.get().unwrap_or(&Peer::default()))?;
+        let caller = shared.callers.of(peer)?;
         let is_set = |name| head.headers.get(name).is_some_and(|value| value == "true");
         let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
         Ok::<_, Status>((handler, Call::begin(shared, caller, needs_leader)?))

@@ -13,7 +13,7 @@ use super::*;
 
 /// Keeps the values of counters and gauges, and the number of samples of histograms.
 #[derive(Default)]
-struct Recorded {
+pub(super) struct Recorded {
     values: RefCell<Vec<(Key, Arc<AtomicU64>)>>,
     help: RefCell<BTreeMap<String, String>>,
 }
@@ -39,7 +39,7 @@ impl Recorded {
         values.iter().find(|(key, _)| *key == wanted).expect(name).1.load(Ordering::Relaxed)
     }
 
-    fn gauge(&self, name: &'static str, server: &'static str) -> f64 {
+    pub(super) fn gauge(&self, name: &'static str, server: &'static str) -> f64 {
         f64::from_bits(self.count(name, server))
     }
 }
@@ -79,7 +79,7 @@ fn metrics_in(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with("atomix_"))
 }
 
-async fn connect(network: &MemoryNetwork) -> Client {
+pub(super) async fn connect(network: &MemoryNetwork) -> Client {
     within(Client::connect(ClientOptions::new(["here"]), Arc::new(network.clone()))).await.expect("a session")
 }
 

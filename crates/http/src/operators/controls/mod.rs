@@ -70,10 +70,12 @@ impl Controls {
         Controls(Arc::new(Inner { cluster: tokio::sync::Mutex::new(Some(cluster)), servers }))
     }
 
-    /// Returns the statuses of the servers that clients can reach now.
+    /// Returns the statuses of the servers that clients can reach now. A server that has stopped by itself is
+    /// among them until its restart, because its status has the reason.
     #[must_use]
     pub fn statuses(&self) -> Vec<watch::Receiver<Status>> {
-        self.servers().into_iter().filter(Server::is_running).filter_map(|server| server.statuses).collect()
+        let servers = self.servers().into_iter().filter(|server| server.is_running() || server.has_stopped());
+        servers.filter_map(|server| server.statuses).collect()
     }
 
     /// Stops all servers.
@@ -92,6 +94,9 @@ impl Controls {
         let mut servers = self.0.servers.lock();
         for server in servers.iter_mut() {
             server.id = server.id.or_else(|| server.statuses.as_ref()?.borrow().server);
+            if server.has_stopped() {
+                server.condition = Condition::Killed;
+            }
         }
         servers.clone()
     }
@@ -113,7 +118,10 @@ impl Controls {
         }
         let changed = match (servers[place].condition, condition) {
             (_, Condition::Killed) => cluster.kill(place).await,
-            (Condition::Killed, Condition::Running) => cluster.restart(place).await,
+            (Condition::Killed, Condition::Running) => {
+                // For a server that has stopped by itself, `restart` alone would only return the reason.
+                cluster.kill(place).await.and(cluster.restart(place).await)
+            }
             (Condition::Killed, _) => {
                 return Err(Problem::new(Code::Refused, format!("server {id} is killed: let it run first")));
             }
@@ -132,6 +140,10 @@ impl Controls {
 impl Server {
     fn is_running(&self) -> bool {
         self.condition == Condition::Running
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.statuses.as_ref().is_some_and(|status| status.borrow().role == "stopped")
     }
 
     fn is_ready(&self) -> bool {
