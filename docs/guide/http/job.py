@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import sys
 import time
 import uuid
@@ -63,6 +64,19 @@ class Cluster:
                 self.servers.append(self.servers.pop(0))
                 time.sleep(0.1)
 
+    def open_session(self, ttl_ms: int) -> Any:
+        """Names this process, so that an operator can find it if it hangs."""
+        settings = {"ttl_ms": ttl_ms}
+        program = os.path.basename(sys.argv[0])
+        process = {"program": program, "host": socket.gethostname(), "pid": os.getpid()}
+        try:
+            return self.call("POST", "/v1/sessions", {**settings, **process})
+        except Refused as refusal:
+            if refusal.code != "malformed":
+                raise
+        # A server of an earlier release does not know these fields.
+        return self.call("POST", "/v1/sessions", settings)
+
 
 class Lock:
     """A lock in a session of its own. A session stays at the server that opened it."""
@@ -70,7 +84,7 @@ class Lock:
     def __init__(self, cluster: Cluster, path: str, ttl_ms: int) -> None:
         self.url = f"/v1/locks/holder/{path}?wait_ms=1000"
         while True:
-            opened = cluster.call("POST", "/v1/sessions", {"ttl_ms": ttl_ms})
+            opened = cluster.open_session(ttl_ms)
             self.server = cluster.servers[0]
             self.headers = {"Atomix-Session": opened["session"]}
             try:

@@ -10,6 +10,7 @@ use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
 use crate::guests::Ways;
+use crate::overview::Introduction;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
 /// Settings of a client: timeouts, credentials, and recovery after a lost session.
@@ -109,6 +110,23 @@ impl AtomixBuilder {
     /// ```
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.options.label = label.into();
+        self
+    }
+
+    /// Reports the program, host, process id and version of `caller` instead of those of this process. Fields
+    /// that `caller` leaves empty are not reported. The label comes from [`AtomixBuilder::label`].
+    ///
+    /// A gateway needs this, because an operator may stop the process that a holder reports. The clients of a
+    /// [`Reception`](crate::guests::Reception) report no process without it.
+    ///
+    /// ```
+    /// let mut caller = atomix::overview::Introduction::default();
+    /// caller.host = "web-1".into();
+    /// caller.pid = Some(4242);
+    /// let builder = atomix::Atomix::builder().on_behalf_of(&caller);
+    /// ```
+    pub fn on_behalf_of(mut self, caller: &Introduction) -> Self {
+        self.options.on_behalf_of = Some(caller.bounded());
         self
     }
 

@@ -69,14 +69,20 @@ impl Atomix {
     /// Returns a doctor for the cluster of this client, with the client's rights. It opens its own session.
     pub fn doctor(&self) -> Doctor {
         let (options, transport) = self.reach();
-        let mut doctor = Doctor::new(transport, options.servers.clone());
-        doctor.options.host = options.host.clone();
-        doctor.options.cluster = options.cluster;
-        doctor
+        Doctor::like(options, transport)
     }
 }
 
 impl Doctor {
+    /// Returns a doctor for the cluster of a client, which reports the same process as that client.
+    pub(crate) fn like(client: &ClientOptions, transport: Arc<dyn Transport>) -> Self {
+        let mut doctor = Doctor::new(transport, client.servers.clone());
+        doctor.options.host = client.host.clone();
+        doctor.options.cluster = client.cluster;
+        doctor.options.on_behalf_of.clone_from(&client.on_behalf_of);
+        doctor
+    }
+
     /// Returns a doctor for the cluster of these servers. [`Credentials`](crate::Credentials) makes a
     /// transport. One server is enough: it names the other members, and relays to them if necessary.
     pub fn new<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses<A>) -> Self {

@@ -34,6 +34,8 @@ use atomix_transport::Transport;
 use self::entrance::{Door, Vouched};
 use self::unproven::Unproven;
 use crate::credentials::Renewal;
+use crate::doctor::Doctor;
+use crate::overview::Introduction;
 use crate::{AccessToken, Address, Atomix, AtomixBuilder, Error, IntoAddresses};
 
 /// What a caller has shown to the gateway.
@@ -137,10 +139,27 @@ impl Reception {
 
     /// Returns a builder for a client of `guest`. Connect it to [`Reception::servers`].
     ///
+    /// The client does not report the gateway's host and process id. Pass those of the guest to
+    /// [`AtomixBuilder::on_behalf_of`].
+    ///
     /// # Errors
     /// As [`Reception::transport`].
     pub fn builder(&self, guest: &Guest) -> Result<AtomixBuilder, Error> {
         Ok(AtomixBuilder::with_options(self.options.clone()).transport(self.transport(guest)?))
+    }
+
+    /// Returns a doctor with the rights of `guest`.
+    ///
+    /// ```
+    /// # async fn example(reception: atomix::guests::Reception) -> Result<(), atomix::Error> {
+    /// let report = reception.doctor(&atomix::guests::Guest::Anonymous)?.examine().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Reception::transport`].
+    pub fn doctor(&self, guest: &Guest) -> Result<Doctor, Error> {
+        Ok(Doctor::like(&self.options, self.transport(guest)?))
     }
 }
 
@@ -152,6 +171,7 @@ impl From<&Atomix> for Reception {
         options.cluster = own.cluster;
         options.host = own.host.clone();
         options.clock_drift = own.clock_drift;
+        options.on_behalf_of = Some(Introduction::default());
         let ways = atomix.ways().clone();
         #[cfg(feature = "tls")]
         if let Some(tls) = &ways.tls {

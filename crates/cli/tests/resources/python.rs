@@ -313,14 +313,16 @@ async fn a_python_script_and_rust_share_a_lock_and_a_map_under_a_hundred_faults(
     trial(20).await;
 }
 
-/// Answers one request for a session with a problem.
-async fn refuse(listener: &TcpListener, (status, code, effect): (u16, &str, &str)) {
+/// Answers one request for a session with a problem. Returns the request.
+async fn refuse(listener: &TcpListener, (status, code, effect): (u16, &str, &str)) -> String {
     let (mut script, _) = listener.accept().await.expect("a request");
     // The request's body ends with its only closing brace.
-    BufReader::new(&mut script).read_until(b'}', &mut Vec::new()).await.expect("its body");
+    let mut request = Vec::new();
+    BufReader::new(&mut script).read_until(b'}', &mut request).await.expect("its body");
     let head = format!("HTTP/1.0 {status} Problem\r\nContent-Type: application/problem+json\r\n\r\n");
     let body = format!(r#"{{"code": "{code}", "effect": "{effect}", "detail": "a test"}}"#);
     script.write_all((head + &body).as_bytes()).await.expect("an answer");
+    String::from_utf8(request).expect("text")
 }
 
 #[tokio::test]
@@ -344,6 +346,24 @@ async fn the_python_script_gives_up_only_after_a_lasting_refusal_that_is_not_don
     };
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.trim_end().ends_with("Refused: forbidden: a test"), "{errors}");
+}
+
+#[tokio::test]
+async fn the_python_script_names_its_process_unless_the_server_refuses_that() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let mut command = program(Path::new("python3"), &["-c", SCRIPT, "1"]);
+    let Ok(script) = command.env("ATOMIX_URL", url).env("no_proxy", "*").env_remove("ATOMIX_TOKEN").spawn()
+    else {
+        println!("skipped: python3 is missing");
+        return;
+    };
+    let problem = (400, "malformed", "not-done");
+    let first = timeout(WAIT, refuse(&listener, problem)).await.expect("a request");
+    let pid = format!(r#""pid": {}}}"#, script.id().expect("it runs"));
+    assert!(first.ends_with(&pid) && first.contains(r#""host": ""#), "{first}");
+    let second = timeout(WAIT, refuse(&listener, problem)).await.expect("a request");
+    assert!(second.ends_with(r#"{"ttl_ms": 10000}"#), "{second}");
 }
 
 #[test]

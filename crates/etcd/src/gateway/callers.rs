@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use atomix::guests::{Guest, Reception};
+use atomix::overview::Introduction;
 use atomix::resource::{Apply, Call, Handle, Operation, ResourceHandle};
 use atomix::{
     Address, Atomix, AtomixBuilder, ClientState, Consistency, Error, Index, NotDone, ResourceError,
@@ -56,6 +57,8 @@ impl Callers {
         (builder, servers): (AtomixBuilder, Vec<Address>),
         local: Local,
     ) -> Self {
+        // The gateway's own sessions also carry its callers' probes, and the reads that their writes cause.
+        let builder = builder.on_behalf_of(&Introduction::default());
         Callers {
             own: Caller::new(builder, servers, local.clone(), false),
             reception,

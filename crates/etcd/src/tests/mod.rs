@@ -3,6 +3,7 @@
 mod calls;
 mod moving;
 mod rights;
+mod status;
 mod watches;
 
 use std::net::TcpListener;

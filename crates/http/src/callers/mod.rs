@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
+use atomix::doctor::Doctor;
 use atomix::guests::Guest;
 use atomix::{AtomixBuilder, Error, Transport, cluster_status_over};
 use axum::extract::FromRequestParts;
@@ -113,6 +114,11 @@ impl Caller {
     pub(crate) fn builder(&self) -> Result<AtomixBuilder> {
         let time = self.shared.limits.operation_time;
         Ok(self.shared.reception.builder(&self.known.guest)?.connect_timeout(time).operation_timeout(time))
+    }
+
+    /// Returns a doctor with the caller's rights.
+    pub(crate) fn doctor(&self) -> Result<Doctor> {
+        Ok(self.shared.reception.doctor(&self.known.guest)?)
     }
 
     /// Returns the client that the caller's requests share. Opens a session if the last one has ended.

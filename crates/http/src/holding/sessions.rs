@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix::overview::Introduction;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -32,6 +33,13 @@ struct SessionSettings {
     /// A text that operators see with the session.
     #[schema(max_length = 128)]
     label: Option<String>,
+    /// The name of the caller's program. Operators see its first 200 bytes.
+    program: Option<String>,
+    /// The name of the caller's machine. Operators see its first 200 bytes.
+    host: Option<String>,
+    /// The caller's process id, by which an operator finds a holder that hangs.
+    #[schema(format = Int64, maximum = 4_294_967_295u32)]
+    pid: Option<u32>,
 }
 
 /// A new session.
@@ -67,7 +75,12 @@ async fn open_session(
     if label.chars().count() > LABEL_CHARACTERS {
         return Err(Problem::malformed(format!("`label` has at most {LABEL_CHARACTERS} characters")));
     }
-    let (session, visit) = Sessions::open(caller, ttl, &label).await?;
+    let mut reported = Introduction::default();
+    reported.label = label;
+    reported.program = settings.program.unwrap_or_default();
+    reported.host = settings.host.unwrap_or_default();
+    reported.pid = settings.pid;
+    let (session, visit) = Sessions::open(caller, ttl, &reported).await?;
     visit.confirmed(patience).await?;
     let valid_for_ms = visit.renew().await?.valid_for_ms;
     let opened =

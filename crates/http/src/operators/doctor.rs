@@ -1,6 +1,6 @@
 //! The findings of `atomix doctor`.
 
-use atomix::doctor::{Doctor, Finding};
+use atomix::doctor::Finding;
 use serde::Serialize;
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -46,8 +46,7 @@ struct DoctorFinding {
 async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorReport>> {
     let turn = timeout(caller.shared.limits.operation_time, caller.shared.examinations.acquire()).await;
     let _turn = turn.map_err(|_| Problem::new(Code::Limit, "other examinations are under way: try again"))?;
-    let doctor = Doctor::new(caller.transport(), caller.shared.reception.servers()).label("HTTP doctor");
-    let report = doctor.examine().await?;
+    let report = caller.doctor()?.label("HTTP doctor").examine().await?;
     let finding = |Finding { severity, subject, problem, remedy, .. }| DoctorFinding {
         severity: severity.to_string(),
         subject: subject.to_string(),

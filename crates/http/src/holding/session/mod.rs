@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::SessionState;
+use atomix::overview::Introduction;
 use atomix::resource::LocalTime;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -89,14 +90,15 @@ fn ended(cause: impl Display) -> Problem {
 }
 
 impl Session {
-    async fn connect(caller: &Caller, ttl: Duration, label: &str) -> Result<Self> {
+    async fn connect(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Self> {
         let line = Line::new(caller.transport());
         let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
+        let label = &reported.label;
         let separator = if label.is_empty() { "" } else { ": " };
         let builder = caller.builder()?.transport(Arc::new(line.clone()));
         let builder =
             builder.session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR)).operation_timeout(NO_DEADLINE);
-        let builder = builder.label(format!("HTTP{from}{separator}{label}"));
+        let builder = builder.on_behalf_of(reported).label(format!("HTTP{from}{separator}{label}"));
         let atomix = builder.connect(caller.shared.reception.servers()).await?;
         Ok(Session {
             identity: caller.identity(),

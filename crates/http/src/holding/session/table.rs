@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use atomix::Host;
 use atomix::host::System;
+use atomix::overview::Introduction;
 use axum::extract::FromRequestParts;
 use axum::http::HeaderName;
 use axum::http::request::Parts;
@@ -60,13 +61,13 @@ impl Sessions {
     pub(in crate::holding) async fn open(
         caller: Caller,
         ttl: Duration,
-        label: &str,
+        reported: &Introduction,
     ) -> Result<(String, Visit)> {
         let sessions = &caller.shared.sessions;
         let place = sessions.places.take(caller.identity())?;
         let random = || System.random().map_err(|error| Problem::new(Code::Unavailable, error));
         let id = format!("{}{:016x}{:016x}", sessions.prefix, random()?, random()?);
-        let session = Arc::new(Session::connect(&caller, ttl, label).await.map_err(Problem::of_read)?);
+        let session = Arc::new(Session::connect(&caller, ttl, reported).await.map_err(Problem::of_read)?);
         let visit = Visit::begin(session.clone(), caller.shared.clone())?;
         sessions.open.lock().insert(id.clone(), session.clone());
         let registration = Registration { open: sessions.open.clone(), id: id.clone(), _place: place };

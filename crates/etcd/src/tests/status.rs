@@ -1,0 +1,70 @@
+//! What the gateway reports of its server, and what operators see of its callers.
+
+use atomix::admin::{self, Change, ManageAction};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::*;
+
+const PROBES: [&str; 3] = ["/health", "/health?serializable=true", "/readyz"];
+
+async fn assert_answers(door: &Door, path: &str, status: u16, words: &str) {
+    let mut socket = TcpStream::connect(door.gateway.address()).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert!(
+        response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(words),
+        "{path}: {response}"
+    );
+}
+
+#[tokio::test]
+async fn a_stopped_server_is_neither_healthy_nor_live() {
+    let (mut cluster, [door]) = start().await;
+    door.etcd.put("a", "1").await;
+    assert_answers(&door, "/health", 200, "true").await;
+    assert_answers(&door, "/livez", 200, "ok").await;
+    cluster.kill(0).await.unwrap();
+    for path in PROBES {
+        assert_answers(&door, path, 503, "SERVER STOPPED:stopped: shut down").await;
+    }
+    assert_answers(&door, "/livez", 503, "stopped").await;
+}
+
+#[tokio::test]
+async fn a_removed_server_is_not_healthy_although_it_has_a_copy() {
+    let (cluster, doors) = start::<3>().await;
+    let place = (cluster.leader().await.unwrap() + 1) % 3;
+    let door = &doors[place];
+    door.etcd.put("a", "1").await;
+    door.etcd.all(true).await.unwrap();
+    let mut statuses = cluster.replica(place).unwrap().statuses();
+    let before = statuses.borrow().clone();
+    let removal = Change {
+        expected: before.configuration_index,
+        remove: Vec::from_iter(before.server),
+        ..Change::default()
+    };
+    admin::manage(cluster.addresses(), ManageAction::Change(removal), PATIENCE).await.unwrap();
+    timeout(PATIENCE, statuses.wait_for(|status| status.role == "removed")).await.unwrap().unwrap();
+    for path in PROBES {
+        assert_answers(door, path, 503, "MEMBER REMOVED").await;
+    }
+    let status: StatusResponse =
+        door.etcd.0.call("/etcdserverpb.Maintenance/Status", Empty {}).await.unwrap();
+    assert_eq!((status.leader, status.is_learner), (0, false));
+    assert!(status.errors.iter().any(|error| error.contains("removed")), "{:?}", status.errors);
+}
+
+#[tokio::test]
+async fn no_session_of_the_gateway_reports_the_process_of_the_server() {
+    let (cluster, [door]) = start().await;
+    door.etcd.put("a", "1").await;
+    door.etcd.all(false).await.unwrap();
+    let sessions = cluster.client().await.unwrap().sessions().await.unwrap();
+    let reports = sessions.into_iter().filter_map(|session| session.client.reported);
+    let reports = Vec::from_iter(reports.map(|it| it.to_string()).filter(|it| it.contains("etcd gateway")));
+    assert!(reports.len() >= 2 && reports.iter().all(|it| it == r#"label "etcd gateway""#), "{reports:?}");
+}
