@@ -60,3 +60,37 @@ async fn a_page_that_hides_its_origin_opens_no_stream() {
     let own_page = browser.with("referer", &format!("http://{}/", world.http.address));
     own_page.events("/v1/maps/events/m").await.expect("ready").await;
 }
+
+#[tokio::test]
+async fn the_own_page_is_known_under_each_form_of_its_host() {
+    let world = World::with(1, |gateway| gateway.host("atomix.example:8080").host("other.example")).await;
+    for (origin, host, is_own) in [
+        ("http://atomix.example", "atomix.example", true),
+        ("http://atomix.example:8700", "ATOMIX.Example:8700", true),
+        ("http://atomix.example.:8700", "atomix.example.:8700", true),
+        ("http://[2001:db8::7]:8700", "[2001:DB8::7]:8700", true),
+        // Proxies add the default port, or drop the port.
+        ("http://atomix.example", "atomix.example:80", true),
+        ("https://atomix.example", "atomix.example:443", true),
+        ("http://atomix.example:8080", "atomix.example", true),
+        ("http://atomix.example:8081", "atomix.example", false),
+        ("http://atomix.example:8080", "atomix.example:8700", false),
+        ("http://atomix.example:8080", "other.example", false),
+        ("http://atomix.example", "atomix.example:8700", false),
+        ("http://sub.atomix.example", "atomix.example", false),
+        ("http://[2001:db8::8]:8700", "[2001:db8::7]:8700", false),
+        ("null", "atomix.example", false),
+    ] {
+        let browser = world.http.with("user-agent", "Mozilla/5.0").with("host", host);
+        let page = browser.with("x-requested-with", "a page");
+        page.events("/v1/maps/events/m").await.expect("ready").await;
+        let reply = page.with("origin", origin).put(VALUE, 1).await;
+        if is_own {
+            reply.ok();
+            continue;
+        }
+        assert_eq!(reply.problem(), (403, "foreign-origin"), "{origin} at {host}");
+        let detail = reply.json["detail"].as_str().unwrap();
+        assert!(detail.contains(origin) && detail.contains(host), "{detail}");
+    }
+}

@@ -282,13 +282,13 @@ async fn a_burst_of_new_callers_opens_few_connections_to_the_cluster() {
     assert!((1..=8).contains(&network.most.load(Ordering::Relaxed)), "{:?}", network.most);
 }
 
-fn authority() -> (Authority, Issued) {
+pub(crate) fn authority() -> (Authority, Issued) {
     let ca = Authority::new("prod", Validity::days(9)).unwrap();
     let own = ca.server_with_hosts(&["1"], &["127.0.0.1"], Validity::days(9)).unwrap();
     (ca, own)
 }
 
-fn https(own: &Issued) -> Https {
+pub(crate) fn https(own: &Issued) -> Https {
     Https::new(&TlsTransport::new(Arc::new(MemoryNetwork::new()), own.files()).unwrap()).unwrap()
 }
 

@@ -9,61 +9,82 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, REFERER, USER_AGENT};
 use super::Peer;
 use crate::problem::{Code, Problem, Result};
 
-/// The host names under which the gateway answers, in lower case.
+/// The host names under which the gateway answers.
 #[derive(Debug, Default)]
-pub(crate) struct Hosts(Vec<String>);
+pub(crate) struct Hosts(Vec<Authority>);
 
 impl Hosts {
     /// Adds a name. People also write it with a scheme, a port or a slash.
     pub(crate) fn add(&mut self, name: &str) {
         let name = name.trim();
         let authority = name.split_once("://").map_or(name, |(_, rest)| rest);
-        self.0.push(host_of(authority.trim_end_matches('/')).to_ascii_lowercase());
+        self.0.push(Authority::parse(authority.trim_end_matches('/')));
     }
 
     /// A page whose name was bound to this address counts as the same origin. Only `Host` gives it away.
     pub(super) fn check_host(&self, request: &Request) -> Result<()> {
         let is_https = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_https);
         // Browsers always send a host.
-        let Some(host) = authority(request).map(host_of).filter(|_| !is_https) else { return Ok(()) };
-        let is_named = |name: &str| name.eq_ignore_ascii_case(host);
-        if host.parse::<IpAddr>().is_ok() || is_named("localhost") || self.0.iter().any(|name| is_named(name))
+        let Some(authority) = authority(request).filter(|_| !is_https) else { return Ok(()) };
+        let host = Authority::parse(authority).host;
+        if host.parse::<IpAddr>().is_ok()
+            || host == "localhost"
+            || self.0.iter().any(|name| name.host == host)
         {
             return Ok(());
         }
         let remedy = "use its IP address, or add the name with `--http-host` or `GatewayBuilder::host`";
         Err(Problem::new(
             Code::UnknownHost,
-            format!("this server does not answer as `{}`: {remedy}", brief(host)),
+            format!("this server does not answer as `{}`: {remedy}", brief(&host)),
         ))
     }
 
     /// Programs send none of these headers, and pages can't set them.
     pub(super) fn check_origin(&self, request: &Request) -> Result<()> {
         let headers = request.headers();
-        let is_own = match (headers.get("sec-fetch-site"), headers.get(ORIGIN).or(headers.get(REFERER))) {
-            (Some(site), _) => site == "same-origin" || site == "none",
-            (None, Some(url)) => {
-                let named = url.to_str().ok().and_then(|url| url.split_once("://")?.1.split('/').next());
-                named.zip(authority(request)).is_some_and(|(named, own)| named.eq_ignore_ascii_case(own))
-            }
-            // Over plain HTTP beyond loopback, a page can send a GET without any of them. It can't read the
-            // answer, but a stream would open a resource. Such a page can't send a token either.
-            (None, None) => {
-                let is_browser =
-                    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
-                !(is_browser && request.uri().path().contains("/events/"))
-                    || headers.contains_key(AUTHORIZATION)
-            }
+        let page = headers.get(ORIGIN).or(headers.get(REFERER)).map(|url| url.to_str().unwrap_or_default());
+        let host = authority(request).unwrap_or_default();
+        let detail = match (headers.get("sec-fetch-site"), page) {
+            (Some(site), _) if site == "same-origin" || site == "none" => return Ok(()),
+            (Some(_), _) => String::new(),
+            (None, Some(page)) if self.is_own(page, host) => return Ok(()),
+            (None, Some(page)) => format!(
+                ". The page is at `{}`, and the header `Host` is `{}`: a proxy must pass that header on",
+                brief(page),
+                brief(host)
+            ),
+            (None, None) if !may_be_foreign_stream(request) => return Ok(()),
+            (None, None) => ". A page of this origin must send the header `X-Requested-With`".into(),
         };
-        if is_own {
-            return Ok(());
-        }
-        Err(Problem::new(
-            Code::ForeignOrigin,
-            "pages of other origins can't use this API: call it from a server",
-        ))
+        let detail = format!("pages of other origins can't use this API: call it from a server{detail}");
+        Err(Problem::new(Code::ForeignOrigin, detail))
     }
+
+    /// Returns whether the page at `url` has the origin that `host`, the header of its request, names.
+    fn is_own(&self, url: &str, host: &str) -> bool {
+        let Some((scheme, rest)) = url.split_once("://") else { return false };
+        let page = Authority::parse(rest.split('/').next().unwrap_or_default());
+        let own = Authority::parse(host);
+        let default_port = if scheme.eq_ignore_ascii_case("https") { "443" } else { "80" };
+        let has_same_port =
+            page.port.as_deref().unwrap_or(default_port) == own.port.as_deref().unwrap_or(default_port);
+        // A proxy may drop the port. Then only the operator knows at which one it listens.
+        let has_named_port = own.port.is_none() && self.0.contains(&page);
+        page.host == own.host && (has_same_port || has_named_port)
+    }
+}
+
+/// Over plain HTTP beyond loopback, a page can send a GET that does not name its origin. The page can't read
+/// the answer, but a stream would open a resource.
+///
+/// A page of another origin can't add a header to such a request. Its browser would first ask with `OPTIONS`
+/// and `Origin`, which the gateway refuses.
+fn may_be_foreign_stream(request: &Request) -> bool {
+    let headers = request.headers();
+    let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+    let has_added_header = headers.contains_key(AUTHORIZATION) || headers.contains_key("x-requested-with");
+    is_browser && request.uri().path().contains("/events/") && !has_added_header
 }
 
 fn authority(request: &Request) -> Option<&str> {
@@ -71,11 +92,23 @@ fn authority(request: &Request) -> Option<&str> {
     request.uri().authority().map(|authority| authority.as_str()).or_else(header)
 }
 
-/// Returns the host of `host:port`, without brackets and without a final dot.
-fn host_of(authority: &str) -> &str {
-    let host = match authority.strip_prefix('[') {
-        Some(rest) => rest.split_once(']').map_or(authority, |(address, _)| address),
-        None => authority.rsplit_once(':').map_or(authority, |(host, _)| host),
-    };
-    host.strip_suffix('.').unwrap_or(host)
+/// A host and its port.
+#[derive(Debug, PartialEq, Eq)]
+struct Authority {
+    /// In lower case, without brackets and without a final dot.
+    host: String,
+    port: Option<String>,
+}
+
+impl Authority {
+    fn parse(text: &str) -> Self {
+        let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some((address, rest)) => (address, rest.strip_prefix(':')),
+            None => text.rsplit_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
+        };
+        Authority {
+            host: host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase(),
+            port: port.map(Into::into),
+        }
+    }
 }

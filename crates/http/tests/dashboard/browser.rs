@@ -15,6 +15,8 @@ pub(super) const TAB: &str = "\u{e004}";
 pub(super) const ENTER: &str = "\u{e007}";
 pub(super) const ESCAPE: &str = "\u{e00c}";
 pub(super) const END: &str = "\u{e010}";
+/// An expression that is true while the page's stream is open.
+pub(super) const IS_LIVE: &str = "all('.badge').some((badge) => badge.textContent === 'live')";
 
 const SKIPPED: &str = "skipped: the tests in a browser need Chromium and chromedriver";
 /// A test that waits this long has hung.
@@ -28,7 +30,7 @@ const ARGUMENTS: [&str; 9] = [
     "--disable-dev-shm-usage",
     "--disable-background-networking",
     "--disable-component-update",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     "--remote-debugging-pipe",
     "--window-size=1280,900",
 ];
@@ -48,6 +50,11 @@ pub(super) struct Browser {
 impl Browser {
     /// Opens a page. Returns `None`, and says so, on a machine without Chromium.
     pub(super) async fn open(gateway: &Http, page: &str) -> Option<Self> {
+        Self::at(&format!("http://{}{page}", gateway.address)).await
+    }
+
+    /// As [`Browser::open`], for a URL. All names below `test` lead to 127.0.0.1.
+    pub(super) async fn at(url: &str) -> Option<Self> {
         let files = tempfile::tempdir().unwrap();
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").env("TMPDIR", files.path()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -63,8 +70,11 @@ impl Browser {
             }
         };
         let driver = Http::new(([127, 0, 0, 1], port).into());
-        let wanted =
-            json!({"goog:chromeOptions": {"args": ARGUMENTS}, "goog:loggingPrefs": {"browser": "WARNING"}});
+        let wanted = json!({
+            "acceptInsecureCerts": true,
+            "goog:chromeOptions": {"args": ARGUMENTS},
+            "goog:loggingPrefs": {"browser": "WARNING"},
+        });
         let session = driver.post("/session", json!({"capabilities": {"alwaysMatch": wanted}})).await;
         if session.json["value"]["message"].to_string().contains("cannot find Chrome binary") {
             println!("{SKIPPED}");
@@ -73,8 +83,12 @@ impl Browser {
         let session = session.ok();
         let session = format!("/session/{}", session["value"]["sessionId"].as_str().unwrap());
         let browser = Browser { driver, session, _process: process, _files: files };
-        browser.post("url", json!({"url": format!("http://{}{page}", gateway.address)})).await;
+        browser.load(url).await;
         Some(browser)
+    }
+
+    pub(super) async fn load(&self, url: &str) {
+        self.post("url", json!({"url": url})).await;
     }
 
     async fn post(&self, command: &str, body: Value) -> Value {
@@ -146,9 +160,16 @@ impl Browser {
         let mut errors = self.errors().await;
         errors.retain(|error| {
             let has = |status| error["message"].to_string().contains(&format!("with a status of {status}"));
-            !statuses.iter().any(has)
+            // Over plain HTTP beyond loopback, a browser notes that it ignores this header.
+            let is_note =
+                error["message"].to_string().contains("Cross-Origin-Opener-Policy header has been ignored");
+            !is_note && !statuses.iter().any(has)
         });
-        self.driver.delete(&self.session).await.ok();
+        self.quit().await;
         assert!(errors.is_empty(), "{errors:#?}");
+    }
+
+    pub(super) async fn quit(self) {
+        self.driver.delete(&self.session).await.ok();
     }
 }

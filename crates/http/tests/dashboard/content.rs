@@ -5,7 +5,7 @@ use atomix::queue::Outcome;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
-use super::browser::Browser;
+use super::browser::{Browser, IS_LIVE};
 use crate::support::World;
 
 /// Returns a text with markup, a change of direction and a control character; and what the page must show.
@@ -79,9 +79,8 @@ async fn content_is_live_and_exact() {
     atomix.set::<u64>("/set").await.unwrap().add(&((1 << 53) + 1)).await.unwrap();
 
     let Some(browser) = Browser::open(&http, "/#/resources?path=/map").await else { return };
-    let is_live = "all('.badge').some((badge) => badge.textContent === 'live')";
     browser
-        .until(&format!("shows('18446744073709551615') && shows('-9223372036854775807') && {is_live}"))
+        .until(&format!("shows('18446744073709551615') && shows('-9223372036854775807') && {IS_LIVE}"))
         .await;
     map.put(&1, &(0, "a later entry".into())).await.unwrap();
     browser.shows("a later entry").await;
@@ -91,7 +90,7 @@ async fn content_is_live_and_exact() {
     browser.go("#/resources?path=/set").await;
     browser.shows("9007199254740993").await;
     browser.go("#/resources?path=/topic").await;
-    browser.until(&format!("shows('Latest messages') && {is_live}")).await;
+    browser.until(&format!("shows('Latest messages') && {IS_LIVE}")).await;
     topic.publish(&(u64::MAX - 2)).await.unwrap();
     browser.shows("18446744073709551613").await;
 

@@ -4,6 +4,7 @@ mod actions;
 mod browser;
 mod content;
 mod failover;
+mod host_names;
 mod scale;
 
 use std::path::Path;

@@ -71,11 +71,22 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined) url.searchParams.set(name, String(value));
   }
-  const headers = new Headers();
+  // Over plain HTTP, a browser does not say from which page a GET comes. Only the gateway's own pages can add
+  // a header to it.
+  const headers = new Headers({ "x-requested-with": "atomix-dashboard" });
   if (access.token) headers.set("authorization", `Bearer ${access.token}`);
   if (lastEventId) headers.set("last-event-id", lastEventId);
-  // Without `no-store`, a browser lets equal requests wait for each other.
-  const response = await fetch(url, { method, headers, signal, cache: "no-store" });
+  const response = await fetch(url, {
+    method,
+    headers,
+    signal,
+    // Without `no-store`, a browser lets equal requests wait for each other.
+    cache: "no-store",
+    // Under the page's policy `no-referrer`, some browsers send `Origin: null` with a write.
+    referrerPolicy: "same-origin",
+    // The gateway compares a referrer with `Host`, which a proxy may have changed.
+    referrer: "",
+  });
   if (response.ok) return response;
   const isProblem = response.headers.get("content-type") === "application/problem+json";
   const { status } = response;
