@@ -18,7 +18,7 @@ use crate::gateway::StoreHandle;
 use crate::store::op::{self, BeginImport, FinishImport, Refusal};
 use crate::store::txn::{Entry, NO_LEASE, Record};
 use crate::store::{MOST_KEYS, Store};
-use crate::wire::client::Client;
+use crate::wire::client::{Client, is_too_long};
 use crate::wire::messages::{
     AuthenticateRequest, AuthenticateResponse, DELETE, Empty, Event, KeyValue, LeaseLeasesResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, WatchCreateRequest,
@@ -30,6 +30,9 @@ use crate::{PATH, QUOTA};
 /// are.
 const PAGE_KEYS: usize = 8_192;
 const PAGE_BYTES: usize = 16 << 20;
+/// Longest page that the import accepts. A page is longer than planned if its values are larger than those
+/// before.
+const LONGEST_PAGE: usize = 2 * PAGE_BYTES;
 /// Most keys and most bytes in one command, unless it has a single key.
 const BATCH_KEYS: usize = 2_000;
 const BATCH_BYTES: usize = 512 << 10;
@@ -179,7 +182,7 @@ impl Import {
         report(progress);
         let mut request = RangeRequest { limit: 16, revision, ..all_from(b"\0") };
         while progress.keys < all_keys {
-            let page: RangeResponse = source.call(RANGE, request.clone()).await.map_err(unreadable)?;
+            let page = read_page(&source, request.clone()).await?;
             let last = page
                 .kvs
                 .last()
@@ -252,6 +255,18 @@ fn all_from(key: &'static [u8]) -> RangeRequest {
         range_end: Bytes::from_static(b"\0"),
         ..RangeRequest::default()
     }
+}
+
+/// Reads a page, with fewer keys than requested if it would be too long.
+async fn read_page(source: &Client, mut request: RangeRequest) -> Result<RangeResponse, ImportError> {
+    let bounded = source.clone().reply_bytes(LONGEST_PAGE);
+    while request.limit > 1 {
+        match bounded.call(RANGE, request.clone()).await {
+            Err(error) if is_too_long(&error) => request.limit = (request.limit / 4).max(1),
+            page => return page.map_err(unreadable),
+        }
+    }
+    source.call(RANGE, request).await.map_err(unreadable)
 }
 
 /// Returns the source's present revision, and its number of keys.

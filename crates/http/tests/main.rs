@@ -5,9 +5,12 @@ mod dashboard;
 mod data;
 mod events;
 mod holding;
+#[cfg(feature = "http2")]
+mod http2;
 mod idempotency;
 mod operators;
 mod origins;
+mod processes;
 mod queues;
 mod rights;
 mod server;

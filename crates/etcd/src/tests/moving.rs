@@ -116,3 +116,20 @@ async fn a_watch_of_a_map_gets_the_old_and_the_new_value_of_the_longest_commands
     assert!(map.put(&1, &"c".repeat(COMMAND_BYTES)).await.is_err());
     assert!(map.get(&1).await.unwrap().unwrap().starts_with('b'));
 }
+
+#[tokio::test]
+async fn an_import_reads_a_page_in_parts_if_it_is_too_long() {
+    let ((_from, [source]), (to, [target])) = (start().await, start().await);
+    // After 16 small values, the import asks for 64 keys.
+    for number in 0..52 {
+        source.etcd.put(&format!("{number:02}"), vec![1; if number < 16 { 1 } else { 1_000_000 }]).await;
+    }
+    let mut reports = Vec::new();
+    let client = to.client().await.unwrap();
+    Import::from_etcd(source.gateway.url())
+        .run(&client, |progress| reports.push(progress.keys))
+        .await
+        .unwrap();
+    assert_eq!(reports, [0, 16, 32, 48, 52]);
+    assert!(target.etcd.all(false).await.unwrap().kvs == source.etcd.all(false).await.unwrap().kvs);
+}

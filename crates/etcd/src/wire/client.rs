@@ -6,8 +6,11 @@ use prost::Message;
 use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
-use tonic::{Request, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
+
+/// Longest reply by default. A gateway has as much memory for all its replies.
+const REPLY_BYTES: usize = 512 << 20;
 
 /// A client of one server. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -17,13 +20,18 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns a client that takes replies of any size.
+    /// Returns a client that takes replies of up to 512 MiB.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
         Client {
-            grpc: Grpc::new(channel).max_decoding_message_size(usize::MAX),
+            grpc: Grpc::new(channel).max_decoding_message_size(REPLY_BYTES),
             metadata: MetadataMap::new(),
         }
+    }
+
+    /// Sets the longest reply. A longer one fails its call, and [`is_too_long`] recognizes the error.
+    pub(crate) fn reply_bytes(self, bytes: usize) -> Self {
+        Client { grpc: self.grpc.max_decoding_message_size(bytes), ..self }
     }
 
     /// Adds metadata to all calls.
@@ -69,4 +77,9 @@ impl Client {
         request.metadata_mut().clone_from(&self.metadata);
         Ok((grpc, request))
     }
+}
+
+/// Returns whether the client has refused a reply for its length. Errors about revisions have the same code.
+pub(crate) fn is_too_long(error: &Status) -> bool {
+    error.code() == Code::OutOfRange && error.message().contains("message length too large")
 }

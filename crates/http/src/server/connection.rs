@@ -113,6 +113,7 @@ async fn converse(
         .keep_alive(!has_one_request)
         // Otherwise the end of a caller's bytes cancels its request, so that no wait outlives its caller.
         .half_close(has_one_request)
+        // `drive` enforces `head_time` instead. Hyper's timer would also count the time between two requests.
         .header_read_timeout(None)
         .max_header_size(limits.head_bytes)
         .max_buf_size(limits.head_bytes.max(LEAST_BUFFER))

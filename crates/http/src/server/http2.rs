@@ -1,6 +1,7 @@
 //! Connections that speak HTTP/2, beside those with HTTP/1.1 at the same address.
 
 use std::convert::Infallible;
+use std::error::Error as _;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -94,7 +95,7 @@ pub(super) async fn converse(
         .auto_date_header(false)
         .max_concurrent_streams(STREAMS)
         .max_pending_accept_reset_streams(STREAMS as usize)
-        .max_local_error_reset_streams(None)
+        .max_local_error_reset_streams(context.limits.stream_errors)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(context.limits.head_bytes.try_into().unwrap_or(u32::MAX))
@@ -106,13 +107,26 @@ pub(super) async fn converse(
     let mut is_stopping = context.is_stopping.clone();
     tokio::select! {
         biased;
-        _ = &mut connection => return,
+        ended = &mut connection => {
+            if ended.is_err_and(|error| is_excessive_load(&error)) {
+                context.meters.refused(Limit::Http2);
+            }
+            return;
+        }
         _ = is_stopping.wait_for(|is_stopping| *is_stopping) => {}
         Some(()) = OptionFuture::from(last_request.map(reach)) => {}
     }
     connection.as_mut().graceful_shutdown();
     // A failure concerns only the caller.
     _ = connection.await;
+}
+
+/// Returns whether a connection has ended at `stream_errors`, or at one of hyper's own limits for a caller's
+/// frames. They have one error, and only its text tells it from others.
+fn is_excessive_load(error: &hyper::Error) -> bool {
+    error.source().is_some_and(|cause| {
+        cause.to_string().starts_with("connection error detected: detected excessive load")
+    })
 }
 
 /// A stream whose first bytes were read already.

@@ -29,6 +29,14 @@ pub struct ConnectionLimits {
     pub idle_time: Duration,
     /// Longest time in which a caller takes no byte of a response: 60 s.
     pub write_time: Duration,
+    /// Most streams of one HTTP/2 connection that the server resets for an error of the caller: 4,096. The
+    /// next error closes the connection. Without a limit, a caller that reads nothing could fill the memory
+    /// with resets.
+    ///
+    /// The count never falls. It includes malformed requests, streams beyond the limit of a connection, and
+    /// data that arrives over 5 s after the server has ended its stream. Cancelled calls and responses with
+    /// an error don't count.
+    pub stream_errors: usize,
     /// Longest wait for requests in flight when the server stops: 5 s.
     pub stop_time: Duration,
 }
@@ -44,6 +52,7 @@ impl Default for ConnectionLimits {
             // Load balancers usually keep an idle connection for 60 s. They must be the first to close it.
             idle_time: Duration::from_secs(120),
             write_time: Duration::from_secs(60),
+            stream_errors: 4_096,
             stop_time: Duration::from_secs(5),
         }
     }

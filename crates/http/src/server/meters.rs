@@ -20,11 +20,21 @@ pub(super) enum Limit {
     HeadBytes,
     HeadTime,
     WriteTime,
+    #[cfg(feature = "http2")]
+    Http2,
 }
 
 /// The labels, in the order of [`Limit`].
-const LIMITS: [&str; 7] =
-    ["connections", "requests", "handshakes", "handshake-time", "head-bytes", "head-time", "write-time"];
+const LIMITS: [&str; 8] = [
+    "connections",
+    "requests",
+    "handshakes",
+    "handshake-time",
+    "head-bytes",
+    "head-time",
+    "write-time",
+    "http2",
+];
 
 pub(super) struct Meters {
     pub(super) connections: Gauge,
