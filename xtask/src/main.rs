@@ -102,10 +102,10 @@ enum WithServers {
     Flips(faults::flips::Arguments),
     /// Fill the disks of real servers, and make room again (needs root, a loop device and ext4)
     FullDisk(faults::full::Arguments),
-    /// Check that data, servers and programs of released versions work with this tree
+    /// Check that data, servers and programs of released versions work with this tree (needs bash and curl)
     Released {
-        /// The only part to check
-        part: Option<released::Part>,
+        #[command(subcommand)]
+        action: Option<released::Action>,
     },
     /// Check etcd's API with real clients, beside etcd, under faults, or at its limits
     #[command(subcommand)]
@@ -170,7 +170,7 @@ fn run(task: Task) -> Result<End> {
             WithServers::Killpoints(arguments) => server::run(faults::killpoints::run(&arguments)),
             WithServers::Flips(arguments) => faults::flips::run(arguments),
             WithServers::FullDisk(arguments) => server::run(faults::full::run(&arguments)),
-            WithServers::Released { part } => server::run(released::run(part)),
+            WithServers::Released { action } => server::run(released::run(action)),
             WithServers::Examples { build_time: true } => examples::build_from_nothing(),
             WithServers::Examples { build_time: false } => examples::run(),
             WithServers::Etcd(check) => etcd::run(&check),

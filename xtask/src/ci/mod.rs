@@ -34,6 +34,7 @@ const FOREGROUND: &[Step] = &[
     Step("schema", "xtask schema --seed 1", Skips),
     Step("old data", "xtask released data", Nothing),
     Step("old users", "xtask released programs", Nothing),
+    Step("old API", "xtask released interfaces", Nothing),
     Step("upgrade", "xtask released upgrade", Skips),
     Step("kills", "xtask killpoints --points 30", Skips),
     Step("eio", "xtask killpoints --eio", Skips),

@@ -1,9 +1,10 @@
 //! The programs of all releases, built as further members of a [`Mirror`] of this workspace.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::release::Release;
+use super::release::{PROGRAMS, Release};
 use crate::command::{cargo, output, pass, words};
 use crate::copy::{self, Files};
 use crate::metadata::Metadata;
@@ -24,9 +25,11 @@ pub(super) struct Binaries {
 
 /// One package of a release.
 pub(super) struct Program {
-    release: &'static str,
+    release: String,
     /// Name of the package and of its binary.
     pub(super) name: String,
+    /// Its folder in the release.
+    pub(super) folder: String,
     pub(super) has_tests: bool,
 }
 
@@ -35,9 +38,10 @@ impl Binaries {
     pub(super) fn build(releases: &[Release]) -> Result<Binaries> {
         let mirror = Mirror::new(&Metadata::load()?.target_directory, "released/mirror");
         let mut binaries = Binaries { mirror, programs: Vec::new() };
-        for release in releases {
-            binaries.add(release).context(release.name)?;
+        for release in releases.iter().filter(|release| release.has(PROGRAMS)) {
+            binaries.add(release).context(&release.name)?;
         }
+        binaries.remove_others(releases)?;
         binaries
             .mirror
             .write_root("programs/*/*", binaries.programs.iter().map(|program| program.name.as_str()))?;
@@ -51,9 +55,9 @@ impl Binaries {
         self.programs.iter().filter(|program| program.release == release.name)
     }
 
-    /// Returns the binary of a program.
-    pub(super) fn binary(&self, program: &str) -> PathBuf {
-        self.mirror.binary(program)
+    /// Returns the folder with the binaries of all programs.
+    pub(super) fn folder(&self) -> PathBuf {
+        self.mirror.binary("")
     }
 
     /// Builds and runs the tests of programs.
@@ -83,10 +87,21 @@ impl Binaries {
         command
     }
 
+    /// Removes the copies of folders that are gone, as on another branch. They would stay members.
+    fn remove_others(&self, releases: &[Release]) -> Result<()> {
+        for entry in fs::read_dir(self.mirror.folder().join("programs"))? {
+            let copy = entry?.path();
+            if !releases.iter().any(|release| release.has(PROGRAMS) && copy.ends_with(&release.name)) {
+                fs::remove_dir_all(copy)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Copies the programs of a release. Their sources stay as they are. Their manifests get the declarations
     /// of their own workspace.
     fn add(&mut self, release: &Release) -> Result<()> {
-        let mut files: Files = copy::read(&release.folder.join("programs"))?;
+        let mut files: Files = copy::read(&release.folder.join(PROGRAMS))?;
         let workspace = String::from_utf8(files.remove("Cargo.toml").ok_or("no programs/Cargo.toml")?)?;
         // From `programs/RELEASE/PROGRAM` to the root of the mirror.
         let workspace = workspace.replace("ATOMIX/", "../../../");
@@ -96,10 +111,11 @@ impl Binaries {
             let manifest = with_declarations(str::from_utf8(&files[&path])?, &workspace);
             let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).ok_or("no name")?;
             let has_tests = files.keys().any(|path| path.starts_with(&format!("{folder}/tests/")));
-            self.programs.push(Program { release: release.name, name: name.replace('"', ""), has_tests });
+            let (name, folder) = (name.replace('"', ""), format!("{PROGRAMS}/{folder}"));
+            self.programs.push(Program { release: release.name.clone(), name, folder, has_tests });
             files.insert(path, manifest.into_bytes());
         }
-        Ok(copy::write(&self.mirror.folder().join("programs").join(release.name), &files)?)
+        Ok(copy::write(&self.mirror.folder().join("programs").join(&release.name), &files)?)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::release::Release;
+use super::release::{COMMIT, Release};
 use crate::command::{cargo, output, pass, words};
 use crate::copy;
 use crate::metadata::Metadata;
@@ -13,6 +13,8 @@ use crate::task::{Context as _, Result, root};
 /// Places of source and binary in the target folder of a release.
 const SOURCE: &str = "source";
 const BINARY: &str = "debug/atomix";
+/// Beginnings of the names of this project's packages.
+const OWN_PACKAGES: [&str; 3] = ["atomix", "bench", "example-"];
 
 /// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else
 /// from the clone's origin.
@@ -22,7 +24,7 @@ pub(super) fn fetch(release: &Release) -> Result<()> {
         return Ok(());
     }
     let folder = target.join(SOURCE);
-    let commit = release.text("commit")?;
+    let commit = release.text(COMMIT)?;
     fs::create_dir_all(&folder)?;
     git(&folder, &["init", "--quiet"])?;
     let fetch = |from: &str| git(&folder, &["fetch", "--quiet", "--depth", "1", from, commit.trim()]);
@@ -76,7 +78,7 @@ fn share_dependencies(source: &Path) -> Result<()> {
 
 /// Returns the folder in which the server of a release is built.
 fn target(release: &Release) -> Result<PathBuf> {
-    Ok(Metadata::load()?.target_directory.join("released").join(release.name))
+    Ok(Metadata::load()?.target_directory.join("released").join(&release.name))
 }
 
 /// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile
@@ -85,8 +87,11 @@ fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
     const PROFILES: &str = "\n[profile.";
     let ours = fs::read_to_string(root().join("Cargo.toml"))?;
     let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
-    // These lines name packages of this tree, which a release lacks, or which get their line below.
-    let ours = Vec::from_iter(ours.lines().filter(|line| !line.ends_with(".opt-level = 0"))).join("\n");
+    // A release lacks some packages of this tree, and its other ones get their line below. The lines of outside
+    // crates stay, or cargo would compile those again, with all their users.
+    let is_own = |line: &&str| OWN_PACKAGES.iter().any(|name| line.starts_with(name));
+    let ours = ours.lines().filter(|line| !(is_own(line) && line.ends_with(".opt-level = 0")));
+    let ours = Vec::from_iter(ours).join("\n");
     let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
     let mut manifest = format!("{rest}{PROFILES}{ours}\n");
     for folder in fs::read_dir(source.join("crates"))? {
@@ -98,7 +103,7 @@ fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
 }
 
 /// Runs git in a folder, and returns its output.
-fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
+pub(super) fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
     let mut git = Command::new("git");
     // A hook that runs this task has set these variables for its own repository.
     git.env_remove("GIT_DIR").env_remove("GIT_INDEX_FILE").env_remove("GIT_WORK_TREE");

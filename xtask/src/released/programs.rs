@@ -11,9 +11,9 @@ use super::release::{Release, WAIT};
 use crate::server::finish;
 use crate::task::{Context as _, Result};
 
-/// A server with resources of its own, and a backup of their state. All other programs run without arguments.
-const SHOP: &str = "compat-shop";
-const SHOP_BACKUP: &str = "programs/calls/src/shop.backup";
+/// The file beside a program's manifest with its arguments, one on each line. `$RELEASE` in them stands for
+/// the folder of the release. Without the file, the program gets no arguments.
+const ARGUMENTS: &str = "arguments";
 
 pub(super) async fn check(release: &Release, binaries: &Binaries) -> Result<String> {
     let programs = Vec::from_iter(binaries.programs(release));
@@ -21,9 +21,11 @@ pub(super) async fn check(release: &Release, binaries: &Binaries) -> Result<Stri
     let scratch = tempfile::tempdir()?;
     for program in &programs {
         binaries.check_features(program).context(&program.name)?;
-        let mut command = call(&binaries.binary(&program.name));
-        if program.name == SHOP {
-            command.arg("restore").arg(release.folder.join(SHOP_BACKUP)).args(["--data-dir", "restored"]);
+        let mut command = call(&binaries.folder().join(&program.name));
+        let arguments = format!("{}/{ARGUMENTS}", program.folder);
+        if release.has(&arguments) {
+            let folder = release.folder.display().to_string();
+            command.args(release.text(&arguments)?.lines().map(|line| line.replace("$RELEASE", &folder)));
         }
         run(command.current_dir(&scratch)).await.context(&program.name)?;
     }

@@ -1,18 +1,27 @@
 //! A cluster of a released version is upgraded server by server, while clients of both versions write.
 //!
-//! Before and after each step, the clients also share each kind of resource that both know. The new client
-//! tries transactions, which work only after the last step.
+//! Before and after each step, the clients also share each kind of resource that both know. If the release
+//! lacks transactions, the new client tries them, and they work only after the last step. If it has gateways,
+//! callers write through those too.
+
+mod etcd;
+mod http;
+mod turns;
+mod work;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use atomix_cli::cluster::{Cluster, until};
 use rustix::process::Signal;
 
+use self::turns::Turns;
 use super::client::Client;
-use super::kinds::Turns;
+use super::kind::Kind;
 use super::release::{Release, WAIT};
+use super::servers::Servers;
 use crate::server;
 use crate::task::{Context as _, Result};
 
@@ -26,31 +35,41 @@ const LOCK: &str = "/lock";
 const HELD: &str = "/held";
 /// Writes of each client before and after each server's upgrade.
 const WRITES: usize = 5;
+/// Pause of each writer between its calls. Without it, the writers would take the cores from the turns.
+const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn check(release: &Release, old: &Path, new: &Path) -> Result<String> {
-    let mut cluster = Cluster::start(old, 3, &OPTIONS)?;
-    let checked = upgraded(release, &mut cluster, old, new).await;
-    server::stop(cluster, checked).await
+    let mut servers = Servers::new(release, Cluster::prepare(old, 3, &OPTIONS)?)?;
+    let checked = upgraded(release, &mut servers, old, new).await;
+    server::stop(servers.cluster, checked).await
 }
 
-async fn upgraded(release: &Release, cluster: &mut Cluster, old: &Path, new: &Path) -> Result<String> {
-    let servers = &cluster.addresses();
-    cluster.set_executable(new);
+async fn upgraded(release: &Release, servers: &mut Servers, old: &Path, new: &Path) -> Result<String> {
+    let (addresses, gateways) = (servers.addresses.clone(), servers.gateways.clone());
+    (0..addresses.len()).try_for_each(|server| servers.start(server))?;
+    servers.cluster.set_executable(new);
     let writers = [("old", old), ("new", new)].map(|(name, executable)| Writer {
         name,
-        client: Client { executable, servers, token_file: None },
+        client: Client { executable, servers: &addresses, token_file: None },
         acknowledged: RefCell::default(),
     });
     let [old, new] = &writers;
     let token = old.client.lock(LOCK).await?;
     let done = Cell::new(false);
-    let mut turns = Turns::new(release.version, [&old.client, &new.client]);
+    let mut turns = Turns::new(&release.kinds, &gateways, [&old.client, &new.client]);
     let upgrade = async {
-        old.client.holding("lock run", &[HELD], restart_each(cluster, &writers, &mut turns)).await?;
+        let restarts = restart_each(release, servers, &writers, &mut turns);
+        old.client.holding("lock run", &[HELD], restarts).await?;
         done.set(true);
         Ok(())
     };
-    tokio::try_join!(upgrade, old.write(&done), new.write(&done))?;
+    let (.., over_http, over_etcd) = tokio::try_join!(
+        upgrade,
+        old.write(&done),
+        new.write(&done),
+        http::write(&gateways.http, &done),
+        etcd::write(&gateways.etcd, &done),
+    )?;
     let acknowledged = [old.acknowledged.take(), new.acknowledged.take()].concat();
     for Writer { name, client, .. } in &writers {
         let listed = client.run("map list", &[MAP]).await?;
@@ -61,13 +80,13 @@ async fn upgraded(release: &Release, cluster: &mut Cluster, old: &Path, new: &Pa
         ensure!(later > token, "the lock's token was {token}, and is {later} for the {name} client");
     }
     // An operator would have to act on an error in a log.
-    for server in 0..cluster.size() {
-        for line in std::fs::read_to_string(cluster.log(server))?.lines() {
+    for server in 0..addresses.len() {
+        for line in std::fs::read_to_string(servers.cluster.log(server))?.lines() {
             ensure!(!line.contains(" ERROR "), "server {} logged an error: {line}", server + 1);
         }
     }
-    let writes = acknowledged.len();
-    let kinds = turns.kinds().count();
+    let writes = acknowledged.len() + over_http + over_etcd;
+    let kinds = release.kinds.len();
     Ok(format!(
         "its cluster was upgraded under {writes} acknowledged writes, none lost; both clients shared {kinds} kinds"
     ))
@@ -75,17 +94,24 @@ async fn upgraded(release: &Release, cluster: &mut Cluster, old: &Path, new: &Pa
 
 /// Starts one server after the other again, with writes in between. While versions differ, first a new server
 /// leads, and then an old one.
-async fn restart_each(cluster: &mut Cluster, writers: &[Writer<'_>], turns: &mut Turns<'_>) -> Result<()> {
+async fn restart_each(
+    release: &Release,
+    servers: &mut Servers,
+    writers: &[Writer<'_>],
+    turns: &mut Turns<'_>,
+) -> Result<()> {
     turns.take().await.context("with old servers")?;
     for (server, leader) in [(0, 0), (1, 2), (2, 1)] {
         progress(writers).await?;
-        refuses_transactions(&writers[1].client).await.context(format!("with {server} new servers"))?;
-        cluster.signal(server, Signal::TERM)?;
-        let code = cluster.ended(server, WAIT).await?;
+        if !release.knows(Kind::Transaction) {
+            refuses_transactions(&writers[1].client).await.context(format!("with {server} new servers"))?;
+        }
+        servers.cluster.signal(server, Signal::TERM)?;
+        let code = servers.cluster.ended(server, WAIT).await?;
         ensure!(code == Some(0), "server {} ended with {code:?}", server + 1);
-        cluster.start_server(server)?;
-        cluster.caught_up(server, WAIT).await?;
-        make_leader(cluster, leader, &writers[1].client).await?;
+        servers.start(server)?;
+        servers.cluster.caught_up(server, WAIT).await?;
+        make_leader(&servers.cluster, leader, &writers[1].client).await?;
         turns.take().await.context(format!("with {} new servers", server + 1))?;
     }
     accepts_transactions(&writers[0].client, &writers[1].client).await?;
@@ -160,6 +186,7 @@ impl Writer<'_> {
             let value = "v".repeat(300);
             self.client.run("map put", &[MAP, &key, &value]).await?;
             self.acknowledged.borrow_mut().push(format!("{key}\t{value}"));
+            tokio::time::sleep(PAUSE).await;
         }
         Ok(())
     }

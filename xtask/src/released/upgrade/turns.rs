@@ -9,48 +9,17 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use super::client::Client;
-use super::release::{Version, WAIT};
+use super::{etcd, http, work};
+use crate::released::client::Client;
+use crate::released::kind::Kind;
+use crate::released::release::WAIT;
+use crate::released::servers::Gateways;
 use crate::task::{Context as _, Result};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
-    Map,
-    Lock,
-    Set,
-    Multimap,
-    Value,
-    Long,
-    Ids,
-    Queue,
-    Tasks,
-    Topic,
-    SharedLock,
-    Semaphore,
-    Election,
-    Group,
-    Barrier,
-    Latch,
-}
-
-/// The kinds that each version has brought.
-const KINDS: [(Version, &[Kind]); 2] = {
-    use Kind::*;
-    [
-        (Version::First, &[Map, Lock]),
-        (
-            Version::Second,
-            &[
-                Set, Multimap, Value, Long, Ids, Queue, Tasks, Topic, SharedLock, Semaphore, Election, Group,
-                Barrier, Latch,
-            ],
-        ),
-    ]
-};
 
 /// The turns of two clients.
 pub(super) struct Turns<'a> {
-    version: Version,
+    kinds: &'a [Kind],
+    gateways: &'a Gateways,
     /// The client that acts in this turn, and the client that observes.
     clients: [&'a Client<'a>; 2],
     /// Number of this turn, from 1.
@@ -60,21 +29,15 @@ pub(super) struct Turns<'a> {
 }
 
 impl<'a> Turns<'a> {
-    pub(super) fn new(version: Version, clients: [&'a Client<'a>; 2]) -> Self {
-        Turns { version, clients, turn: 0, latest: BTreeMap::new() }
-    }
-
-    /// Returns the kinds that both clients know.
-    pub(super) fn kinds(&self) -> impl Iterator<Item = Kind> + use<> {
-        let version = self.version;
-        KINDS.into_iter().filter(move |(since, _)| *since <= version).flat_map(|(_, kinds)| kinds).copied()
+    pub(super) fn new(kinds: &'a [Kind], gateways: &'a Gateways, clients: [&'a Client<'a>; 2]) -> Self {
+        Turns { kinds, gateways, clients, turn: 0, latest: BTreeMap::new() }
     }
 
     /// Gives each client one turn with each kind.
     pub(super) async fn take(&mut self) -> Result<()> {
         for _ in 0..self.clients.len() {
             self.turn += 1;
-            for kind in self.kinds() {
+            for &kind in self.kinds {
                 let place = format!("{kind:?}, used by {}", self.clients[0].executable.display());
                 self.share(kind).await.context(place)?;
             }
@@ -143,6 +106,12 @@ impl<'a> Turns<'a> {
                 Ok(())
             }
             Kind::Lock | Kind::SharedLock | Kind::Semaphore | Kind::Election => self.hold(kind, path).await,
+            Kind::Transaction => work::transact(self.clients, path, turn).await,
+            Kind::Shards => self.rises(kind, work::hand_over_a_shard(self.clients, path).await?),
+            Kind::Schedule => work::share_a_schedule(self.clients, path).await,
+            Kind::Revocation => work::revoke(self.clients, path).await,
+            Kind::Http => self.rises(kind, http::share(&self.gateways.http, observer, path, turn).await?),
+            Kind::Etcd => etcd::share(&self.gateways.etcd, turn).await,
         }
     }
 
@@ -178,14 +147,19 @@ impl<'a> Turns<'a> {
 }
 
 /// Checks the output of a command.
-async fn prints(client: &Client<'_>, command: &str, arguments: &[&str], expected: &str) -> Result<()> {
+pub(super) async fn prints(
+    client: &Client<'_>,
+    command: &str,
+    arguments: &[&str],
+    expected: &str,
+) -> Result<()> {
     let found = client.run(command, arguments).await?;
     ensure!(found.trim() == expected.trim(), "`{command}` printed {found:?} instead of {expected:?}");
     Ok(())
 }
 
 /// Checks that a command does not get a grant.
-async fn kept_out(client: &Client<'_>, command: &str, path: &str) -> Result<()> {
+pub(super) async fn kept_out(client: &Client<'_>, command: &str, path: &str) -> Result<()> {
     let output = client.outcome(command, &[path, "--no-wait", "--", "echo", "granted"]).await?;
     ensure!(output.status.code() == Some(1) && output.stdout.is_empty(), "`{command}`: {output:?}");
     Ok(())

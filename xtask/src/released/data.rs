@@ -1,0 +1,206 @@
+//! The data of a released version opens whole, stays usable, and survives a restart. Its backup is restored.
+//!
+//! The release's `read.sh` prints the contents. They must equal what the release's own binary has printed.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::path::Path;
+
+use atomix_cli::cluster::free_addresses;
+use futures_util::future::try_join_all;
+use ruzstd::decoding::StreamingDecoder;
+use serde_json::Value;
+
+use super::programs;
+use super::release::{CONFIG, Release};
+use super::script::Shell;
+use super::servers::Servers;
+use crate::server;
+use crate::task::{Context as _, Result};
+
+pub(super) const SCRIPT: &str = "read.sh";
+/// Has the data directories `1`, `2`, …, and may have the folder [`OWN_DATA`].
+pub(super) const ARCHIVE: &str = "data.tar.zst";
+pub(super) const OWN_DATA: &str = "own";
+pub(super) const BACKUP: &str = "atomix.backup";
+pub(super) const EXPECTED: &str = "expected.txt";
+/// Takes the place of [`EXPECTED`] after a restore, if the release has state that a restore discards.
+pub(super) const EXPECTED_RESTORED: &str = "expected-restored.txt";
+/// Begins a line of those files whose JSON may gain fields.
+const EXTENSIBLE: &str = "at least: ";
+
+/// Entries that are written between the first start and the new snapshots.
+const NEW_ENTRIES: usize = 24;
+const NEW_MAP: &str = "/more/entries";
+
+/// How the servers have come to the state that a script reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Case {
+    FirstStart,
+    /// They have taken new writes and new snapshots, and were restarted.
+    NewSnapshots,
+    RestoredBackup,
+    RestoredDirectory,
+}
+
+impl Case {
+    /// Returns the value of the script's variable `CASE`.
+    fn name(self) -> &'static str {
+        match self {
+            Case::FirstStart => "first-start",
+            Case::NewSnapshots => "new-snapshots",
+            Case::RestoredBackup => "restored-backup",
+            Case::RestoredDirectory => "restored-directory",
+        }
+    }
+
+    fn is_restored(self) -> bool {
+        matches!(self, Case::RestoredBackup | Case::RestoredDirectory)
+    }
+}
+
+pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
+    if let Some(config) = release.optional(CONFIG) {
+        offline(shell, &["config".as_ref(), "check".as_ref(), config.as_ref()]).await?;
+    }
+    let check = async |case: Case| {
+        let has_own_file = case.is_restored() && release.has(EXPECTED_RESTORED);
+        let file = if has_own_file { EXPECTED_RESTORED } else { EXPECTED };
+        let found = transcript(release, shell, case).await?;
+        compare(&release.text(file)?, &found).context(format!("{}: {file}", case.name()))
+    };
+    // Reading empties the queues, so each case gets its own copy. These two need the same addresses.
+    let directories = async {
+        check(Case::FirstStart).await?;
+        check(Case::NewSnapshots).await
+    };
+    let mut restores = vec![Case::RestoredDirectory];
+    restores.extend(release.has(BACKUP).then_some(Case::RestoredBackup));
+    tokio::try_join!(directories, try_join_all(restores.into_iter().map(check)))?;
+    let restored = if release.has(BACKUP) { "its backup and a directory are" } else { "a directory is" };
+    Ok(format!("its data opens whole, also after new writes and snapshots; {restored} restored"))
+}
+
+/// Starts servers with a copy of the data, and returns what the release's script prints.
+pub(super) async fn transcript(release: &Release, shell: &Shell, case: Case) -> Result<String> {
+    let addresses = if case.is_restored() { free_addresses(1)? } else { release.addresses.clone() };
+    let mut servers = Servers::configured(release, &shell.binary, &addresses).await?;
+    let read = async {
+        let unpacked = servers.cluster.directory(0).with_file_name("unpacked");
+        unpack(release, &unpacked).await.context("cannot unpack the data")?;
+        install(release, shell, case, &unpacked, &servers).await?;
+        servers.start_all().await?;
+        if case == Case::NewSnapshots {
+            write_and_restart(&mut servers, &shell.binary).await?;
+        }
+        let script = shell.script(release, SCRIPT)?.against(&servers).with("CASE", case.name());
+        Ok(script.with("OWN_DATA", unpacked.join(OWN_DATA)).run().await?.output)
+    };
+    let read = read.await;
+    server::stop(servers.cluster, read).await.context(case.name())
+}
+
+/// Unpacks the archive on another thread. That takes seconds, in which other cases must go on.
+async fn unpack(release: &Release, folder: &Path) -> Result<()> {
+    let (archive, folder) = (File::open(release.folder.join(ARCHIVE))?, folder.to_owned());
+    tokio::task::spawn_blocking(|| Ok(tar::Archive::new(StreamingDecoder::new(archive)?).unpack(folder)?))
+        .await?
+}
+
+/// Fills the data directories of the servers.
+async fn install(release: &Release, shell: &Shell, case: Case, unpacked: &Path, to: &Servers) -> Result<()> {
+    if case.is_restored() {
+        let source =
+            if case == Case::RestoredBackup { release.folder.join(BACKUP) } else { unpacked.join("2") };
+        let new = to.cluster.directory(0);
+        return offline(shell, &["restore".as_ref(), source.as_ref(), "--data-dir".as_ref(), new.as_ref()])
+            .await;
+    }
+    for server in 0..to.cluster.size() {
+        let directory = to.cluster.directory(server);
+        fs::rename(unpacked.join((server + 1).to_string()), &directory)?;
+        if case == Case::FirstStart {
+            offline(shell, &["log".as_ref(), "verify".as_ref(), directory.as_ref()]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes new entries, and restarts the servers from snapshots of their own. The entries must be kept.
+async fn write_and_restart(servers: &mut Servers, binary: &Path) -> Result<()> {
+    let mut written = String::new();
+    for entry in 0..NEW_ENTRIES {
+        let (key, value) = (format!("{entry:02}"), "y".repeat(600));
+        servers.operator(binary).run("map put", &[NEW_MAP, &key, &value]).await?;
+        written += &format!("{key}\t{value}\n");
+        if entry == NEW_ENTRIES / 2 {
+            servers.take_snapshots(binary).await?;
+        }
+    }
+    servers.stop_all().await?;
+    servers.start_all().await?;
+    compare(&written, &servers.operator(binary).run("map list", &[NEW_MAP]).await?).context("the new entries")
+}
+
+/// Runs a command that needs no cluster. It must succeed.
+async fn offline(shell: &Shell, arguments: &[&OsStr]) -> Result<()> {
+    programs::run(programs::call(&shell.binary).args(arguments)).await.context(format!("{arguments:?}"))
+}
+
+/// Fails if two texts differ, and names the first line that does. The JSON of a line that begins with
+/// [`EXTENSIBLE`] may have gained fields.
+fn compare(expected: &str, found: &str) -> Result<()> {
+    let (mut expected, mut found) = (expected.split_inclusive('\n'), found.split_inclusive('\n'));
+    for line in 1_usize.. {
+        match (expected.next(), found.next()) {
+            (None, None) => break,
+            (Some(expected), Some(found)) if is_extended(expected, found) => {}
+            (expected, found) => {
+                ensure!(expected == found, "line {line} is {found:?} instead of {expected:?}")
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_extended(expected: &str, found: &str) -> bool {
+    let json = |line: &str| serde_json::from_str(line.strip_prefix(EXTENSIBLE)?).ok();
+    json(expected).zip(json(found)).is_some_and(|(expected, found)| contains(&found, &expected))
+}
+
+/// Returns whether two values are equal but for further fields of `found`, at any depth.
+fn contains(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (Value::Object(found), Value::Object(expected)) => expected
+            .iter()
+            .all(|(name, expected)| found.get(name).is_some_and(|found| contains(found, expected))),
+        (Value::Array(found), Value::Array(expected)) => {
+            found.len() == expected.len()
+                && found.iter().zip(expected).all(|(found, expected)| contains(found, expected))
+        }
+        _ => found == expected,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_changed_a_missing_and_a_further_line_are_found() {
+        assert!(compare("a\nb\n", "a\nb\n").is_ok());
+        for (found, line) in [("a\nc\n", "line 2"), ("a\n", "line 2"), ("a\nb\nc\n", "line 3")] {
+            assert!(compare("a\nb\n", found).unwrap_err().to_string().starts_with(line), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn only_marked_json_may_gain_fields() {
+        let expected = r#"at least: {"a":[{"b":null}]}"#;
+        assert!(compare(expected, r#"at least: {"c":1,"a":[{"b":null,"d":2}]}"#).is_ok());
+        for found in [r#"{"a":[{}]}"#, r#"{"a":[{"b":1}]}"#, r#"{"a":[{"b":null},{}]}"#, "{"] {
+            assert!(compare(expected, &format!("{EXTENSIBLE}{found}")).is_err(), "{found}");
+        }
+        assert!(compare(r#"{"a":1}"#, r#"{"a":1,"b":2}"#).is_err());
+    }
+}
