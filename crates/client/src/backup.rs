@@ -72,8 +72,8 @@ impl Backup {
     /// Returns the next bytes of the snapshot, and `None` at its end.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] if the server does not answer in time, or if later snapshots have
-    /// replaced this one. The caller must then begin again.
+    /// [`ClientError::Unreachable`] if the server does not answer in time, or if this snapshot is replaced
+    /// or damaged. The caller must then begin again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         if self.offset == self.meta.size {
             return Ok(None);
@@ -84,7 +84,7 @@ impl Backup {
                 self.offset += bytes.len() as u64;
                 return Ok(Some(bytes));
             }
-            Ok(Ok(_)) => "later snapshots have replaced the one that was being read".into(),
+            Ok(Ok(_)) => "later snapshots have replaced the one that was being read, or it is damaged".into(),
             Ok(Err(failure)) => return Err(failure.at(&self.address)),
             Err(_) => format!("no answer within {} s", self.time_limit.as_secs_f32()),
         };

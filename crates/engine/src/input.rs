@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::origin::Origin;
 use crate::reads::waiting::Read;
+use crate::repair::Reading;
 use crate::restore::LoadedState;
 
 /// One input.
@@ -91,7 +92,14 @@ pub enum Input {
     /// The server is to be shut down, and transfers its leadership first. It may be shut down as soon as
     /// [`Engine::is_handing_over`](crate::Engine::is_handing_over) returns false.
     HandOver,
-    /// A write, a sync or a read has failed for good; the text is the cause. The engine sends no more outputs
+    /// Answer to [`Output::Scrub`](crate::Output::Scrub): the bytes that were read. Zero ends the pass.
+    Scrubbed(u64),
+    /// Stored data is damaged, missing or unreadable; the text says where. If a read has met the damage, this
+    /// input takes the place of its answer.
+    Damaged(Reading, String),
+    /// Answer to [`Output::FinishRepair`](crate::Output::FinishRepair): whether all damaged files are gone.
+    RepairFinished(bool),
+    /// A write or a sync has failed for good; the text is the cause. The engine sends no more outputs
     /// for the disk. The process stays up, so that operators can read the cause in its status.
     DiskFailed(String),
     /// There was no room for the write with that number, and its batch is given back.

@@ -18,6 +18,7 @@
 //! | `readiness` | whether this member has caught up, and has its vote |
 //! | `disk_watch`, `elections` | whether the disk is slow or hangs, and why recent terms began |
 //! | `snapshots` | own and received snapshots, the disk space that they give back, and backups for clients |
+//! | `scrub`, `repair` | looking for damage in the background, and replacing damaged files by a snapshot |
 //! | `sizes` | the size of the state, and its quota |
 //! | `digests` | hashes of a program's own resources, in which the leader looks for a divergence |
 //!
@@ -58,7 +59,9 @@ mod output;
 mod overview;
 mod readiness;
 mod reads;
+mod repair;
 mod restore;
+mod scrub;
 mod sessions;
 mod setup;
 mod sizes;
@@ -78,6 +81,8 @@ pub use options::Options;
 pub use origin::Origin;
 pub use output::{Notice, Output, SpaceTask, StopReason};
 pub use reads::waiting::Read;
+pub use repair::Reading;
 pub use restore::{LoadedState, RetiredState, StateLoader};
+pub use scrub::{ScrubPace, ScrubStep};
 pub use stats::Stats;
 pub use storage::Recovered;

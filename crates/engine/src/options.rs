@@ -7,6 +7,7 @@ use atomix_protocol::access::Limit;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
 
 use crate::origin::Origin;
+use crate::scrub::ScrubPace;
 
 /// Settings of one server.
 #[derive(Clone, Debug)]
@@ -65,6 +66,8 @@ pub struct Options {
     pub releases_compactable: bool,
     /// Time without a write after which the server tests its disk. `None` for no tests.
     pub probe_interval: Option<Duration>,
+    /// How fast the server looks for damage in its files. `None` for no scrub.
+    pub scrub: Option<ScrubPace>,
     /// Hash of the program. Only servers with equal programs compare their states. With zero, this server
     /// compares with none.
     pub program: u64,
@@ -104,6 +107,7 @@ impl Options {
             snapshot_log_bytes: limits::SNAPSHOT_LOG_BYTES,
             releases_compactable: false,
             probe_interval: None,
+            scrub: None,
             limits: BTreeMap::new(),
             superusers: Vec::new(),
             certificate: Origin::default(),

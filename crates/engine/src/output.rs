@@ -17,6 +17,7 @@ use thiserror::Error;
 use crate::interventions::InterventionReport;
 use crate::reads::waiting::Read;
 use crate::restore::{RetiredState, StateLoader};
+use crate::scrub::ScrubStep;
 
 /// One output. The driver carries outputs out in order.
 pub enum Output {
@@ -67,6 +68,12 @@ pub enum Output {
     Compact(Index),
     /// Pass a task to the storage, on the storage thread. No report follows.
     Space(SpaceTask),
+    /// Verify the next part of the stored data, beside the storage thread; report `Scrubbed`.
+    Scrub(ScrubStep),
+    /// Begin the repair of damaged files, on the storage thread. No report follows.
+    BeginRepair,
+    /// Remove the files that a snapshot has replaced since, on the storage thread; report `RepairFinished`.
+    FinishRepair,
     /// Run the measurement beside the loop; report `Measured`.
     Measure(Measurement),
     /// Write this state into memory, beside the loop, because the disk has no room for it. The description
@@ -141,6 +148,9 @@ impl Output {
             | Output::Publish(_)
             | Output::Compact(_)
             | Output::Space(_)
+            | Output::Scrub(_)
+            | Output::BeginRepair
+            | Output::FinishRepair
             | Output::Measure(_)
             | Output::EncodeBackup(..)
             | Output::ReadChunk { .. }
@@ -298,6 +308,15 @@ pub enum Notice {
     },
     /// The damaged log is repaired through this index at least, and this server votes again.
     Repaired(Index),
+    /// This running server has found damage in its files, and replaces them.
+    FilesDamaged {
+        /// Description of the damage.
+        damage: String,
+        /// How many repairs have come right before this one.
+        repeats: u32,
+    },
+    /// A snapshot has replaced the damaged files.
+    FilesReplaced,
     /// A follower has lost entries that it had acknowledged, and has not reported damage. Its data directory
     /// may have been replaced by an older copy.
     Forgetful {
@@ -365,6 +384,9 @@ impl fmt::Debug for Output {
             Output::LoadSnapshot(meta) => write!(f, "LoadSnapshot({:?})", meta.last),
             Output::Restore(meta, _) => write!(f, "Restore({:?})", meta.last),
             Output::Space(task) => write!(f, "{task:?}"),
+            Output::Scrub(step) => write!(f, "Scrub({}B)", step.bytes),
+            Output::BeginRepair => write!(f, "BeginRepair"),
+            Output::FinishRepair => write!(f, "FinishRepair"),
             Output::Measure(_) => write!(f, "Measure"),
             Output::EncodeBackup(meta, _) => write!(f, "EncodeBackup({:?})", meta.last),
             Output::Retire(_) => write!(f, "Retire"),

@@ -7,7 +7,7 @@ use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKi
 use crate::forming::{Forming, bootstrap, joining};
 use crate::node::Node;
 use crate::node::membership::Membership;
-use crate::{access, disk, readiness};
+use crate::{access, disk, readiness, repair};
 
 const NO_VOTE_YET: &str = Status::NO_VOTE_YET;
 
@@ -30,7 +30,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
         client_address: node.options.client_address.clone(),
         joint: configuration.is_some_and(|configuration| configuration.outgoing_voters.is_some()),
         committed_configuration: node.roster.committed_index(),
-        damage: node.disk.damage.clone(),
+        damage: node.disk.damage.iter().chain(&node.disk.repair.damage).cloned().collect(),
         full: node.disk.full,
         ..Status::default()
     };
@@ -74,7 +74,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         let refusals = node.accounts.refusals.get(limit).copied().unwrap_or(0);
         (format!("{}_refusals_total", limit.name().replace('-', "_")), refusals)
     });
-    let own = own.into_iter().map(|(name, value)| (name.into(), value));
+    let own = own.into_iter().chain(repair::counters(node)).map(|(name, value)| (name.into(), value));
     own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()
 }
 
@@ -129,6 +129,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
         (Membership::Member { .. }, _) => {
             let notices = [
                 disk::notice(node),
+                node.disk.repair.notice(),
                 notice_of_address(node),
                 notice_of_role(node, forming),
                 readiness::behind(node),

@@ -5,6 +5,9 @@ use atomix_protocol::sizes::Space;
 use atomix_protocol::{Configuration, Entry, HardState, Identity, Index, LocalTime, WriteBatch};
 use bytes::Bytes;
 
+use crate::repair::Repair;
+use crate::scrub::Scrub;
+
 /// What a server found on its disk.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
@@ -33,6 +36,9 @@ pub struct Recovered {
 pub(crate) struct Disk {
     /// Damage found at the start.
     pub(crate) damage: Vec<String>,
+    /// Damage found since, and its repair.
+    pub(crate) repair: Repair,
+    pub(crate) scrub: Scrub,
     /// Set if the disk may have been restored from a copy before this process started.
     pub(crate) restored: Option<RestoredDisk>,
     /// Whether only the reserve is left.

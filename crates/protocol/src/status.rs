@@ -62,7 +62,7 @@ pub struct Status {
     /// again. The value is `REACH_UNKNOWN`, the greatest index, if the length of the lost
     /// part is unknown.
     pub abstains_until: Option<Index>,
-    /// Damage that the server found on its disk at its start, with the places, in words.
+    /// Damage that the server has found on its disk, at its start or since, with the places, in words.
     pub damage: Vec<String>,
     /// Whether the disk has only its reserve left. The server then accepts no commands.
     pub full: bool,
@@ -77,6 +77,8 @@ impl Status {
     pub const DISK_HANGS: &str = "the disk hangs";
     /// First words of the part of [`Status::notice`] that reports a slow disk.
     pub const DISK_IS_SLOW: &str = "the disk is slow";
+    /// First words of the part of [`Status::notice`] that reports damage that a running server has found.
+    pub const FILES_DAMAGED: &str = "files are damaged";
 
     /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
     /// a leader, has caught up with it, and has a disk that responds and has room. If it is to vote, it
@@ -103,6 +105,13 @@ impl Status {
     #[must_use]
     pub fn disk_is_slow(&self) -> bool {
         self.reports(Self::DISK_IS_SLOW)
+    }
+
+    /// Returns whether the running server has found damage in its files, and has not replaced them yet. It
+    /// serves and votes meanwhile, but a restart would lose data.
+    #[must_use]
+    pub fn has_damaged_files(&self) -> bool {
+        self.reports(Self::FILES_DAMAGED)
     }
 
     /// The notice carries these facts, because earlier programs would refuse a status with a new field.

@@ -129,6 +129,19 @@ impl Raft {
                 }
             }
             self.server.log.compact(self.compactable_index());
+        } else if last == server.snapshots.published_index() {
+            // The same state may have other bytes, for example if another version wrote the first snapshot.
+            if let State::Leader(leader) = &mut self.state {
+                for progress in leader.progress.values_mut() {
+                    if progress
+                        .sender()
+                        .is_some_and(|sender| sender.meta.last == meta.last && sender.meta != meta)
+                    {
+                        progress.give_up_snapshot();
+                    }
+                }
+            }
+            server.snapshots.published = Some(meta);
         }
     }
 }

@@ -44,6 +44,7 @@ pub enum Input {
         entries: Option<Vec<Entry>>,
     },
     /// A snapshot of this server's own state is durable and published. The log before it may be compacted.
+    /// It replaces a published snapshot that ends at the same entry.
     SnapshotPublished {
         /// The snapshot.
         meta: SnapshotMeta,
@@ -69,6 +70,12 @@ pub enum Input {
     /// Answer to [`Output::Install`](crate::Output::Install): the snapshot is published, and the state
     /// machine was restored from it.
     Installed {
+        /// The last entry in the snapshot.
+        last: EntryId,
+    },
+    /// The other answer to [`Output::Install`](crate::Output::Install): the snapshot could not be read again,
+    /// and the state machine is unchanged.
+    NotInstalled {
         /// The last entry in the snapshot.
         last: EntryId,
     },

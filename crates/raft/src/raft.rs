@@ -60,6 +60,7 @@ impl Raft {
             Input::SnapshotPublished { meta } => self.on_snapshot_published(meta),
             Input::ChunkWritten { last, outcome } => self.server.on_chunk_written(last, outcome),
             Input::Installed { last } => self.server.on_installed(now, last),
+            Input::NotInstalled { last } => self.server.on_not_installed(last),
             Input::NotWritten { token } => self.server.on_not_written(token),
             Input::Room(room) => self.server.on_room(room),
             Input::Fetched { to, from, entries } => {

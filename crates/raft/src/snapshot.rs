@@ -51,7 +51,7 @@ pub(crate) enum ReceiveStage {
     Left,
     /// Chunks arrive.
     Gathering,
-    /// The verified snapshot is replacing the state. This cannot be undone.
+    /// The verified snapshot is replacing the state. Only a failure to read it ends this early.
     Replacing,
 }
 
@@ -144,6 +144,14 @@ impl Server {
         };
         if !left {
             self.reply_install(from, term, last, answer);
+        }
+    }
+
+    /// Asks the leader to send a snapshot again that was damaged after its verification.
+    pub(crate) fn on_not_installed(&mut self, last: EntryId) {
+        let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
+        if let Some(receiver) = self.snapshots.receiver.take_if(ours) {
+            self.reply_install(receiver.from, receiver.term, last, InstallOutcome::Restart);
         }
     }
 

@@ -194,6 +194,20 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
         Notice::Repaired(index) => {
             info!(server, term, index = index.0, "the damaged log is repaired; this server votes again")
         }
+        Notice::FilesDamaged { damage, repeats: 0 } => warn!(
+            server,
+            term,
+            damage,
+            "stored data is damaged; this server has it in memory, and replaces the files by a snapshot: check the disk"
+        ),
+        Notice::FilesDamaged { damage, repeats } => error!(
+            server,
+            term,
+            damage,
+            repeats,
+            "stored data is damaged again soon after a repair; this server repairs it at growing intervals: replace the disk"
+        ),
+        Notice::FilesReplaced => info!(server, term, "the damaged files are replaced"),
         Notice::Forgetful { server: follower, address } => {
             warn!(
                 server,

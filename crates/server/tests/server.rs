@@ -1,5 +1,6 @@
 //! The server with a state machine of its own: how it starts, ends, and reports failures.
 
+mod damage;
 mod ending;
 mod load;
 mod monitoring;

@@ -4,6 +4,8 @@ use std::io;
 
 use atomix_storage::StorageError;
 
+use crate::names;
+
 /// One flat directory of files. [`FolderDisk`](crate::FolderDisk) is the real one. The simulator has its own,
 /// which can drop unsynced data in a simulated crash.
 ///
@@ -57,6 +59,15 @@ pub trait Disk: Send {
     /// The error of the operating system; `NotFound` if the file does not exist.
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
+    /// Like [`Disk::read_at`], which is the default implementation, but reads from the device. A cached copy
+    /// would hide a bad sector.
+    ///
+    /// # Errors
+    /// The error of the operating system; `NotFound` if the file does not exist.
+    fn read_uncached(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.read_at(name, offset, buffer)
+    }
+
     /// Writes all parts in order, starting at `offset`, in one system call where possible. Extends the file
     /// if necessary. The bytes are durable only after `sync`.
     ///
@@ -68,6 +79,7 @@ pub trait Disk: Send {
     ///
     /// # Errors
     /// The error of the operating system. Then no byte written since the last successful sync can be trusted.
+    /// `NotFound` if the file is no longer in the directory.
     fn sync(&mut self, name: &str) -> io::Result<()>;
 
     /// Makes names durable: created, renamed and removed files.
@@ -93,6 +105,41 @@ pub trait Disk: Send {
     /// # Errors
     /// The error of the operating system.
     fn fork(&self) -> io::Result<Box<dyn Disk>>;
+}
+
+/// Gives a name a new file of at least `length` bytes that begins with `content`, durably. A crash leaves the
+/// old file or the new one. Overwriting would not do: the system may have to read a bad sector for that.
+///
+/// # Errors
+/// [`StorageError::Full`] if there is no room; then the old file stays. Otherwise the device refused.
+pub(crate) fn replace(
+    disk: &mut dyn Disk,
+    name: &str,
+    length: u64,
+    content: &[u8],
+) -> Result<(), StorageError> {
+    let new = names::REPLACEMENT;
+    disk.allocate(new, length.max(content.len() as u64)).map_err(failed_or_full("create", new))?;
+    disk.write_at(new, 0, &[content]).map_err(failed_or_full("write", new))?;
+    disk.sync(new).map_err(failed("sync", new))?;
+    disk.rename(new, name).map_err(failed("rename to", name))?;
+    disk.sync_dir().map_err(failed("sync", "the data directory"))
+}
+
+/// Removes a file, unless it is lost already.
+///
+/// # Errors
+/// If the device refused.
+pub(crate) fn remove(disk: &mut dyn Disk, name: &str) -> Result<(), StorageError> {
+    match disk.remove(name) {
+        Err(error) if is_missing(&error) => Ok(()),
+        removed => removed.map_err(failed("remove", name)),
+    }
+}
+
+/// Whether an operation has failed because its file is not in the directory.
+pub(crate) fn is_missing(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
 }
 
 /// Turns an I/O error into a message that names the operation and the file.

@@ -10,11 +10,13 @@
 //! | `options` | [`FileOptions`] |
 //! | `manifest` | identity, hard state and configuration, in two copies |
 //! | `log` | the writer of the log: appends batches, starts segments, compacts |
+//! | `mark` | the file that records how far the log was synced |
 //! | `spares` | segment files outside the log: a spare one, and the reserve for a full disk |
 //! | `batch` | the bytes of a batch |
 //! | `recovery` | decides what the files mean after a crash or damage, without changing them |
 //! | `snapshot` | writes, publishes and verifies snapshot files |
 //! | `reader` | reads log ranges and parts of snapshots on another thread |
+//! | `scrub` | verifies all files of a running server in small steps |
 //! | `catalog` | an index in memory of the positions of log entries |
 //! | `window` | reads segments record by record |
 //! | `format` | headers of segments, records and marks |
@@ -55,11 +57,13 @@ mod format;
 pub mod inspect;
 mod log;
 mod manifest;
+mod mark;
 mod names;
 mod options;
 mod read_only;
 mod reader;
 mod recovery;
+mod scrub;
 mod snapshot;
 mod spares;
 mod storage;

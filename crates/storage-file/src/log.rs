@@ -10,14 +10,28 @@ use parking_lot::Mutex;
 
 use crate::batch::{BatchPosition, EncodedBatch, batch_bytes, entry_bytes};
 use crate::catalog::Catalog;
-use crate::disk::{failed, failed_or_full};
-use crate::format::{HEADER, MARK_BYTES, Mark, SegmentHeader, first_seed};
-use crate::recovery::{Survey, Tail};
+use crate::disk::{failed, is_missing};
+use crate::format::{HEADER, Mark, SegmentHeader, first_seed};
+use crate::mark::MarkFile;
+use crate::recovery::{Segment, Survey, Tail};
 use crate::spares::Spares;
 use crate::{Disk, FileOptions, names};
 
 /// Zeros that overwrite the remains of a torn batch.
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
+
+/// A segment of the log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    pub(crate) number: u64,
+    /// Length of the file.
+    pub(crate) length: u64,
+    /// End of the last durable batch.
+    pub(crate) end: u64,
+}
+
+/// The segments of the log, ascending. A segment leaves the list before its file goes.
+pub(crate) type Segments = Arc<Mutex<VecDeque<Extent>>>;
 
 /// The writer of the log.
 pub(crate) struct Log {
@@ -28,8 +42,9 @@ pub(crate) struct Log {
     next_segment: u64,
     /// Number of the next batch, if that batch starts the log.
     first_batch: u64,
-    /// Numbers and lengths of the segments of the log, ascending.
-    segments: VecDeque<(u64, u64)>,
+    pub(crate) segments: Segments,
+    /// Segments with a lower number may be damaged, so their files are not reused.
+    trusted_from: u64,
     /// Damaged segments. They are kept until a leader has sent their entries again.
     abandoned: Vec<(u64, u64)>,
     /// Whether nothing was written since recovery found a damaged end. Then the next start would find the
@@ -39,8 +54,7 @@ pub(crate) struct Log {
     pub(crate) ends_early: bool,
     /// A truncation that found no room. It is written with the next entries.
     deferred: Option<EntryId>,
-    /// Length of the mark file; zero if it does not exist.
-    mark_bytes: u64,
+    pub(crate) mark: MarkFile,
     scratch: Vec<u8>,
 }
 
@@ -66,26 +80,26 @@ impl Log {
             tail.length = tail.offset;
             tail.next_batch = survey.ending.batches + 1;
         }
-        let reached = if restarts { 0 } else { survey.scanned.reached };
-        let segments: VecDeque<(u64, u64)> =
-            survey.log_segments[..reached].iter().map(|segment| (segment.number, segment.length)).collect();
+        let segments = if restarts { VecDeque::new() } else { extents(survey) };
         let dead = |number: &u64| !damaged && survey.ending.headerless.contains(number);
         let others = survey.segments.iter().map(|segment| (segment.number, segment.length));
-        let others = others.filter(|(number, _)| !segments.iter().any(|(held, _)| held == number));
+        let others = others.filter(|(number, _)| !segments.iter().any(|held| held.number == *number));
         let (dead, abandoned): (Vec<_>, Vec<_>) = others.partition(|(number, _)| dead(number));
-        let last = abandoned.iter().chain(&segments).map(|(number, _)| *number).max().unwrap_or(0);
+        let numbers = abandoned.iter().map(|(number, _)| *number);
+        let last = numbers.chain(segments.iter().map(|segment| segment.number)).max().unwrap_or(0);
         let mut log = Log {
             spares,
             catalog: Arc::new(Mutex::new(catalog)),
             tail,
             next_segment: last.max(survey.manifest().segment) + 1,
             first_batch: survey.ending.batches + 1,
-            segments,
+            segments: Arc::new(Mutex::new(segments)),
+            trusted_from: 0,
             abandoned,
             ends_damaged: damaged,
             ends_early: false,
             deferred: None,
-            mark_bytes: survey.listing.mark.unwrap_or(0),
+            mark: MarkFile::resume(survey.listing.mark),
             scratch: Vec::new(),
         };
         for (number, length) in dead {
@@ -137,7 +151,7 @@ impl Log {
         }
         if unsure || remains > tail.offset {
             disk.sync(&name).map_err(failed("sync", &name))?;
-            match self.ensure_mark(disk) {
+            match self.mark.ensure(disk, &mut self.spares) {
                 // The next write also needs the mark, and waits for room.
                 Err(StorageError::Full(_)) => return Ok(()),
                 result => result?,
@@ -175,7 +189,7 @@ impl Log {
 
     /// Returns the number of the oldest segment; zero if there is none.
     pub(crate) fn oldest_segment(&self) -> u64 {
-        self.segments.front().map_or(0, |(oldest, _)| *oldest)
+        self.segments.lock().front().map_or(0, |oldest| oldest.number)
     }
 
     /// Returns the number of the next segment.
@@ -201,7 +215,9 @@ impl Log {
     /// Returns whether the newest segment should end early. A log that is being repaired stays as it is.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk) -> bool {
         let is_sound = !self.ends_damaged && self.abandoned.is_empty() && self.deferred.is_none();
-        is_sound && self.tail.is_some_and(|tail| self.spares.may_end_early(disk, tail.length))
+        let is_worth =
+            |tail: Tail| tail.segment < self.trusted_from || self.spares.may_end_early(disk, tail.length);
+        is_sound && self.tail.is_some_and(is_worth)
     }
 
     /// Whether the next start would find the same damage again.
@@ -239,7 +255,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let last = self.check(batch);
         let bytes = batch_bytes(batch);
-        self.ensure_mark(disk)?;
+        self.mark.ensure(disk, &mut self.spares)?;
         let (tail, front) = match self.tail {
             Some(tail) if tail.offset + bytes <= tail.length && !self.ends_early => (tail, None),
             _ => self.roll(disk, identity, bytes)?,
@@ -250,11 +266,18 @@ impl Log {
         let encoded = EncodedBatch::new(place, tail.chain, front_bytes, batch, last, scratch);
         let name = names::segment(tail.segment);
         let at = tail.offset - front_bytes.len() as u64;
-        disk.write_at(&name, at, &encoded.parts()).map_err(failed("write", &name))?;
-        disk.sync(&name).map_err(failed("sync", &name))?;
-        if front.is_some() {
-            self.segments.push_back((tail.segment, tail.length));
+        let written = disk.write_at(&name, at, &encoded.parts());
+        match written.map(|()| disk.sync(&name)) {
+            Ok(Ok(())) => {}
+            Err(error) | Ok(Err(error)) if is_missing(&error) && front.is_none() => {
+                // The segment was removed. A repair replaces its entries, and this batch begins the next one.
+                self.tail = Some(Tail { length: tail.offset, ..tail });
+                return self.write(disk, identity, batch);
+            }
+            Err(error) => return Err(failed("write", &name)(error)),
+            Ok(Err(error)) => return Err(failed("sync", &name)(error)),
         }
+        self.extend(tail, tail.offset + encoded.length());
         let first_entry = tail.offset + encoded.entries_at;
         self.tail = Some(Tail {
             offset: tail.offset + encoded.length(),
@@ -269,6 +292,15 @@ impl Log {
         }
         self.accept(batch, place, first_entry);
         Ok(())
+    }
+
+    /// Records that the segment of `tail` is durable up to `end`.
+    fn extend(&self, tail: Tail, end: u64) {
+        let mut segments = self.segments.lock();
+        match segments.back_mut().filter(|newest| newest.number == tail.segment) {
+            Some(newest) => newest.end = end,
+            None => segments.push_back(Extent { number: tail.segment, length: tail.length, end }),
+        }
     }
 
     /// Checks that the batch continues the log. Returns the last entry of the log after the batch.
@@ -326,43 +358,13 @@ impl Log {
         }
     }
 
-    /// Creates the mark file with its full length, so that later marks need no room. On a full disk it takes
-    /// the room of spare files. Without the mark, a damaged last batch would look like a write that a crash
-    /// has torn.
-    ///
-    /// # Errors
-    /// [`StorageError::Full`] if there is no room.
-    fn ensure_mark(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
-        loop {
-            match self.extend_mark(disk) {
-                Err(StorageError::Full(_)) if self.spares.make_room(disk)? => {}
-                result => return result,
-            }
-        }
-    }
-
-    fn extend_mark(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
-        if self.mark_bytes == 0 {
-            disk.allocate(names::MARK, MARK_BYTES).map_err(failed_or_full("create", names::MARK))?;
-        } else if self.mark_bytes < MARK_BYTES {
-            // A crash came before the file had its full length. Marks that it already contains are kept.
-            let missing = &ZEROS[..(MARK_BYTES - self.mark_bytes) as usize];
-            let extended = disk.write_at(names::MARK, self.mark_bytes, &[missing]);
-            extended.map_err(failed_or_full("extend", names::MARK))?;
-        }
-        self.mark_bytes = self.mark_bytes.max(MARK_BYTES);
-        Ok(())
-    }
-
     /// Records the position up to which the log was synced. Also prepares the next segment in time.
     ///
     /// # Errors
     /// If the device refused.
     pub(crate) fn mark(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
-        let Some(tail) = self.tail else { return Ok(()) };
-        let last = self.catalog.lock().last();
-        let mark = Mark { segment: tail.segment, offset: tail.offset, batch: tail.next_batch - 1, last };
-        disk.write_at(names::MARK, mark.slot(), &[&mark.encode()]).map_err(failed("write", names::MARK))?;
+        let (Some(tail), Some(mark)) = (self.tail, self.synced()) else { return Ok(()) };
+        self.mark.write(disk, mark)?;
         // Prepare the next segment only when this one is half full. A server that runs briefly would
         // otherwise write a segment of zeros for nothing.
         if tail.offset > tail.length / 2 {
@@ -371,20 +373,31 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the bytes of the mark again, and syncs them. A sync alone may never reach the device. The same
-    /// bytes can't tear anything. Returns false if there is no mark yet.
-    ///
-    /// # Errors
-    /// [`StorageError::Full`] if the file system needs room to overwrite. Otherwise the device refused.
-    pub(crate) fn rewrite_mark(&self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        if self.mark_bytes < MARK_BYTES {
-            return Ok(false);
-        }
-        let mut bytes = vec![0; MARK_BYTES as usize];
-        let read = disk.read_at(names::MARK, 0, &mut bytes).map_err(failed("read", names::MARK))?;
-        disk.write_at(names::MARK, 0, &[&bytes[..read]]).map_err(failed_or_full("write", names::MARK))?;
-        disk.sync(names::MARK).map_err(failed_or_full("sync", names::MARK))?;
-        Ok(true)
+    /// Returns the position up to which the log is synced.
+    fn synced(&self) -> Option<Mark> {
+        let tail = self.tail?;
+        let last = self.catalog.lock().last();
+        Some(Mark { segment: tail.segment, offset: tail.offset, batch: tail.next_batch - 1, last })
+    }
+
+    /// See [`MarkFile::rewrite`].
+    pub(crate) fn rewrite_mark(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        self.mark.rewrite(disk, self.synced())
+    }
+
+    /// See [`MarkFile::repair`].
+    pub(crate) fn repair_mark(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        self.mark.repair(disk, self.synced())
+    }
+
+    /// Keeps the present segments from being reused, and lets the newest one end early.
+    pub(crate) fn distrust(&mut self) {
+        self.trusted_from = self.next_segment;
+    }
+
+    /// Whether a segment from before [`Log::distrust`] is still in the log.
+    pub(crate) fn has_distrusted(&self) -> bool {
+        self.segments.lock().front().is_some_and(|oldest| oldest.number < self.trusted_from)
     }
 
     /// Removes the oldest segments, as long as all their entries are at or before `through`. Does nothing
@@ -394,22 +407,41 @@ impl Log {
     /// # Errors
     /// If the device refused.
     pub(crate) fn compact(&mut self, disk: &mut dyn Disk, through: Index) -> Result<(), StorageError> {
-        // The pattern needs two segments, so the newest one always stays.
         while self.abandoned.is_empty()
-            && let [(oldest, length), _, ..] = self.segments.make_contiguous()[..]
+            && let Some(oldest) = self.take_oldest(through)
         {
-            let mut catalog = self.catalog.lock();
-            if catalog.last_until(oldest).index > through {
-                break;
+            if oldest.number < self.trusted_from {
+                self.spares.discard(disk, oldest.number)?;
+            } else {
+                self.spares.retire(disk, oldest.number, oldest.length)?;
             }
-            catalog.drop_until(oldest);
-            drop(catalog);
-            self.spares.retire(disk, oldest, length)?;
             // Sync after each removal. After several unsynced removals, a crash could undo any of them and
             // leave a gap in the sequence of segments.
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
-            self.segments.pop_front();
         }
         Ok(())
     }
+
+    /// Takes the oldest segment out of the log, if all its entries are at or before `through`. The newest
+    /// segment always stays.
+    fn take_oldest(&self, through: Index) -> Option<Extent> {
+        let mut segments = self.segments.lock();
+        let mut catalog = self.catalog.lock();
+        let is_newest = segments.len() == 1;
+        let oldest = segments
+            .pop_front_if(|oldest| !is_newest && catalog.last_until(oldest.number).index <= through)?;
+        catalog.drop_until(oldest.number);
+        Some(oldest)
+    }
+}
+
+/// Returns the segments whose batches recovery has accepted.
+fn extents(survey: &Survey) -> VecDeque<Extent> {
+    let reached = &survey.log_segments[..survey.scanned.reached];
+    // The header of each segment names the end of the one before.
+    let ends = reached.iter().skip(1).filter_map(Segment::header).map(|header| header.at);
+    let ends = ends.chain(survey.scanned.tail.map(|tail| tail.offset));
+    let extent =
+        |(segment, end): (&Segment, u64)| Extent { number: segment.number, length: segment.length, end };
+    reached.iter().zip(ends).map(extent).collect()
 }

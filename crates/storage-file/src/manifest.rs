@@ -4,14 +4,18 @@
 //! at least one copy intact. If one copy is damaged, nothing is lost, because the other one contains every
 //! acknowledged change.
 
+use std::sync::Arc;
+
 use atomix_protocol::{Configuration, EntryId, HardState, Identity, Index, WriteBatch, codec};
 use atomix_storage::StorageError;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::Disk;
-use crate::disk::{failed, failed_or_full};
+use crate::disk::{failed, failed_or_full, is_missing, replace};
 use crate::format::{Decoded, HEADER, ManifestHeader};
 use crate::names::{self, Listing};
+use crate::window::ReadFile;
 
 /// Initial length of a copy, so that it seldom needs new space.
 const COPY_BYTES: u64 = 16 << 10;
@@ -78,7 +82,9 @@ impl Copies {
         let mut copies = [Copy::Missing, Copy::Missing];
         for (copy, (name, length)) in copies.iter_mut().zip(names::MANIFESTS.iter().zip(listing.manifests)) {
             if let Some(length) = length {
-                *copy = read(disk, name, length)?;
+                let mut from_file =
+                    |at, buffer: &mut [u8]| disk.read_at(name, at, buffer).map_err(failed("read", name));
+                *copy = read(&mut from_file, length)?;
             }
         }
         Ok(Copies(copies))
@@ -109,8 +115,19 @@ impl Copies {
     }
 }
 
-fn read(disk: &mut dyn Disk, name: &str, length: u64) -> Result<Copy, StorageError> {
-    let mut read = |at, buffer: &mut [u8]| disk.read_at(name, at, buffer).map_err(failed("read", name));
+/// Checks that a copy on the device has this generation.
+///
+/// # Errors
+/// If it has not, or the device refused.
+pub(crate) fn verify(read_file: &mut ReadFile<'_>, name: &str, generation: u64) -> Result<(), StorageError> {
+    match read(read_file, u64::MAX)? {
+        Copy::Whole(found, _) if found == generation => Ok(()),
+        _ => Err(StorageError::Corrupt(format!("{name}: does not verify"))),
+    }
+}
+
+/// Reads a copy that has at most `length` bytes.
+fn read(read: &mut ReadFile<'_>, length: u64) -> Result<Copy, StorageError> {
     let mut header = [0; HEADER];
     if read(0, &mut header)? < HEADER {
         return Ok(Copy::Damaged { again: false });
@@ -134,6 +151,10 @@ fn read(disk: &mut dyn Disk, name: &str, length: u64) -> Result<Copy, StorageErr
     Ok(Copy::Whole(header.generation, Box::new(manifest)))
 }
 
+/// The generation that both copies durably contain. `None` during a change, and while a change waits for
+/// room.
+pub(crate) type Settled = Arc<Mutex<Option<u64>>>;
+
 /// The writer of the manifest.
 #[derive(Debug)]
 pub(crate) struct Manifests {
@@ -143,8 +164,8 @@ pub(crate) struct Manifests {
     exist: [bool; 2],
     /// Copy that is written first. Invariant: while it is being written, the other copy is valid.
     first: usize,
-    /// Whether both copies durably contain `current`.
-    settled: bool,
+    /// Set if both copies durably contain `current`. The scrub reads it on another thread.
+    pub(crate) settled: Settled,
     /// The copy that recovery used, its generation and its content. It is set until that copy is certainly on
     /// the disk: the process that wrote it may have ended before its sync.
     unsure: Option<(usize, u64, Manifest)>,
@@ -156,13 +177,15 @@ impl Manifests {
         let exist = [copies.0[0] != Copy::Missing, copies.0[1] != Copy::Missing];
         let Some((generation, manifest)) = copies.newest() else {
             let current = Manifest::default();
-            return Manifests { current, generation: 0, exist, first: 0, settled: false, unsure: None };
+            let settled = Settled::default();
+            return Manifests { current, generation: 0, exist, first: 0, settled, unsure: None };
         };
         let newest = |copy: &Copy| matches!(copy, Copy::Whole(of, _) if *of == generation);
         // The copy that recovery has used is overwritten last.
         let first = usize::from(newest(&copies.0[0]));
         let unsure = Some((1 - first, generation, manifest.clone()));
-        Manifests { current: manifest.clone(), generation, exist, first, settled: copies.agree(), unsure }
+        let settled = Arc::new(Mutex::new(copies.agree().then_some(generation)));
+        Manifests { current: manifest.clone(), generation, exist, first, settled, unsure }
     }
 
     pub(crate) fn current(&self) -> &Manifest {
@@ -175,13 +198,29 @@ impl Manifests {
     /// [`StorageError::Full`] if there was no room. Then one copy is valid, and has the old or the new
     /// content. Otherwise the device refused.
     pub(crate) fn store(&mut self, disk: &mut dyn Disk, manifest: Manifest) -> Result<(), StorageError> {
-        if manifest == self.current && self.settled {
+        if manifest == self.current && self.settled.lock().is_some() {
             return self.assure(disk);
         }
-        self.settled = false;
+        *self.settled.lock() = None;
         self.write(disk, &manifest)?;
-        self.settled = true;
+        *self.settled.lock() = Some(self.generation);
         self.current = manifest;
+        Ok(())
+    }
+
+    /// Replaces each copy that is missing or damaged.
+    ///
+    /// # Errors
+    /// [`StorageError::Full`] if there was no room. Otherwise the device refused.
+    pub(crate) fn repair(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        self.store(disk, self.current.clone())?;
+        for name in names::MANIFESTS {
+            let mut from_device =
+                |at, buffer: &mut [u8]| disk.read_uncached(name, at, buffer).map_err(failed("read", name));
+            if verify(&mut from_device, name, self.generation).is_err() {
+                replace(disk, name, COPY_BYTES, &encode(self.generation, &self.current))?;
+            }
+        }
         Ok(())
     }
 
@@ -205,7 +244,7 @@ impl Manifests {
     /// anything that follows.
     pub(crate) fn defer(&mut self, manifest: Manifest) {
         self.current = manifest;
-        self.settled = false;
+        *self.settled.lock() = None;
     }
 
     fn write(&mut self, disk: &mut dyn Disk, manifest: &Manifest) -> Result<(), StorageError> {
@@ -242,11 +281,21 @@ impl Manifests {
     }
 }
 
-/// Writes one copy, durably.
+/// Writes one copy, durably. Creates it again if it was removed.
 fn put(disk: &mut dyn Disk, name: &str, generation: u64, manifest: &Manifest) -> Result<(), StorageError> {
+    let bytes = encode(generation, manifest);
+    let written = disk.write_at(name, 0, &[&bytes]);
+    match written.map(|()| disk.sync(name)) {
+        Ok(Ok(())) => Ok(()),
+        Err(error) | Ok(Err(error)) if is_missing(&error) => replace(disk, name, COPY_BYTES, &bytes),
+        Err(error) => Err(failed_or_full("write", name)(error)),
+        Ok(Err(error)) => Err(failed("sync", name)(error)),
+    }
+}
+
+fn encode(generation: u64, manifest: &Manifest) -> Vec<u8> {
     let payload = codec::to_bytes(manifest);
     let length = u32::try_from(payload.len()).expect("a configuration is bounded far below 4 GiB");
     let header = ManifestHeader { generation, length, payload_crc: crc32c::crc32c(&payload) };
-    disk.write_at(name, 0, &[&header.encode(), &payload]).map_err(failed_or_full("write", name))?;
-    disk.sync(name).map_err(failed("sync", name))
+    [&header.encode()[..], &payload].concat()
 }

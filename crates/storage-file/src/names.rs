@@ -18,6 +18,8 @@ pub(crate) const RESERVE: &str = "reserve.seg";
 pub(crate) const MARK: &str = "mark";
 /// A snapshot that is being written, or that is finished but not published.
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
+/// The next content of a manifest copy or of the mark, while a damaged one is replaced.
+pub(crate) const REPLACEMENT: &str = "replacement.tmp";
 /// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
 /// directory too.
 pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
@@ -92,7 +94,7 @@ impl Listing {
 
 /// Whether a file with this name belongs to a server.
 pub(crate) fn is_ours(name: &str) -> bool {
-    [MARK, SPARE, RESERVE, UNPUBLISHED, UNFINISHED_RESTORE].contains(&name) || has_data(name)
+    [MARK, SPARE, RESERVE, UNPUBLISHED, REPLACEMENT, UNFINISHED_RESTORE].contains(&name) || has_data(name)
 }
 
 /// Returns whether a path is in a data directory, and has a name that only the server may use there. Another
@@ -110,7 +112,7 @@ fn has_our_extension(name: &str) -> bool {
 }
 
 /// Whether a file with this name holds votes, entries or state.
-pub(crate) fn has_data(name: &str) -> bool {
+fn has_data(name: &str) -> bool {
     MANIFESTS.contains(&name) || parse_segment(name).is_some() || is_snapshot(name)
 }
 

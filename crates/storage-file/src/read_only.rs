@@ -82,6 +82,6 @@ impl Storage for ReadOnlyStorage {
         let survey = self.survey.as_ref().expect("`recover` must be called before all other methods");
         let disk = self.disk.fork().map_err(failed("open", "the data directory"))?;
         let catalog = Arc::new(Mutex::new(survey.scanned.catalog.clone()));
-        Ok(Box::new(FileReader { disk, catalog, list: survey.snapshots.list.clone() }))
+        Ok(Box::new(FileReader { disk, catalog, list: survey.snapshots.list.clone(), scrub: None }))
     }
 }

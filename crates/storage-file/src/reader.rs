@@ -1,6 +1,5 @@
 //! Reads log ranges and parts of snapshots on another thread.
 
-use std::io;
 use std::sync::Arc;
 
 use atomix_protocol::{Entry, EntryId, EntryKind, Index};
@@ -9,8 +8,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::catalog::{Catalog, Location, POINT_BYTES};
-use crate::disk::failed;
+use crate::disk::{failed, is_missing};
 use crate::format::Kind;
+use crate::scrub::Scrub;
 use crate::snapshot::{PIECE, SnapshotList, data_at};
 use crate::window::Window;
 use crate::{Disk, names};
@@ -21,6 +21,8 @@ pub(crate) struct FileReader {
     pub(crate) disk: Box<dyn Disk>,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
     pub(crate) list: Arc<Mutex<SnapshotList>>,
+    /// `None` if no server uses the files.
+    pub(crate) scrub: Option<Scrub>,
 }
 
 /// A read request and its progress.
@@ -40,7 +42,7 @@ impl FileReader {
             let name = names::segment(segment);
             match disk.read_at(&name, offset, buffer) {
                 // The segment was compacted during the read. Treat it like the end of the file.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+                Err(error) if is_missing(&error) => Ok(0),
                 result => result.map_err(failed("read", &name)),
             }
         };
@@ -56,10 +58,9 @@ impl FileReader {
                 if is_gone {
                     return Ok(false);
                 }
-                let text = format!(
-                    "log segment {} at {at}: the record before entry {} does not verify",
-                    from.segment, request.next
-                );
+                let name = names::segment(from.segment);
+                let text =
+                    format!("{name} at {at}: the record before entry {} does not verify", request.next);
                 return Err(StorageError::Corrupt(text));
             };
             let header = record.header;
@@ -112,11 +113,14 @@ impl StorageReader for FileReader {
         let mut buffer = vec![0; usize::try_from(end - (offset - before)).unwrap_or(usize::MAX)];
         let name = names::snapshot(last);
         let read = match self.disk.read_at(&name, data_at(offset - before), &mut buffer) {
-            // Newer snapshots have replaced this one during the read.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if is_missing(&error) => 0,
             result => result.map_err(failed("read", &name))?,
         };
         if read < buffer.len() || !pieces.hold(offset - before, &buffer) {
+            // Another snapshot may have replaced this one during the read. That is no damage.
+            if !self.list.lock().has(&(last, Some(pieces))) {
+                return Ok(None);
+            }
             return Err(StorageError::Corrupt(format!(
                 "{name} at {}: the checksum does not match",
                 data_at(offset)
@@ -124,5 +128,9 @@ impl StorageReader for FileReader {
         }
         let before = usize::try_from(before).unwrap_or(usize::MAX);
         Ok(Some(Bytes::from(buffer).slice(before..before + wanted)))
+    }
+
+    fn scrub(&mut self, bytes: u64) -> Result<Option<u64>, StorageError> {
+        self.scrub.as_mut().map(|scrub| scrub.step(&mut *self.disk, bytes)).transpose()
     }
 }

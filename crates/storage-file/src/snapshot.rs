@@ -12,8 +12,9 @@ use atomix_protocol::{EntryId, codec};
 use atomix_storage::{SnapshotWriter, StorageError};
 use parking_lot::Mutex;
 
-use crate::disk::{failed, failed_or_full};
+use crate::disk::{failed, failed_or_full, remove};
 use crate::format::{Decoded, HEADER, check_preamble, field, preamble};
+use crate::window::ReadFile;
 use crate::{Disk, names};
 
 const MAGIC: [u8; 8] = *b"ATOMIXSN";
@@ -67,12 +68,15 @@ impl Pieces {
     }
 }
 
+/// The last entry of a published snapshot, and its pieces if they are known.
+pub(crate) type Published = (EntryId, Option<Arc<Pieces>>);
+
 /// Snapshots as the storage thread, the snapshot writer and the reader share them.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
     /// Published snapshots, the newest last. One without pieces was not verified by recovery. It is kept in
     /// case the newest one gets damaged. Invariant: at most two, ascending.
-    published: Vec<(EntryId, Option<Arc<Pieces>>)>,
+    published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<Pieces>)>,
 }
@@ -81,6 +85,17 @@ impl SnapshotList {
     /// Returns the pieces of a published snapshot.
     pub(crate) fn pieces(&self, last: EntryId) -> Option<Arc<Pieces>> {
         self.published.iter().find(|(id, _)| *id == last)?.1.clone()
+    }
+
+    /// Returns the published snapshots, the newest last.
+    pub(crate) fn published(&self) -> &[Published] {
+        &self.published
+    }
+
+    /// Whether a snapshot is still published, and no other one with the same name has replaced it.
+    pub(crate) fn has(&self, (last, pieces): &Published) -> bool {
+        let address = |pieces: &Option<Arc<Pieces>>| pieces.as_ref().map(Arc::as_ptr);
+        self.published.iter().any(|(id, present)| id == last && address(present) == address(pieces))
     }
 }
 
@@ -184,8 +199,7 @@ impl Snapshots {
         let list = self.list.lock();
         let kept = |file: &EntryId| list.published.iter().any(|(id, _)| id == file);
         for file in self.files.extract_if(.., |file| !kept(file)) {
-            let name = names::snapshot(file);
-            disk.remove(&name).map_err(failed("remove", &name))?;
+            remove(disk, &names::snapshot(file))?;
         }
         Ok(())
     }
@@ -218,6 +232,33 @@ pub(crate) fn verify(
     let name = names::snapshot(last);
     let mut read =
         |offset, buffer: &mut [u8]| disk.read_at(&name, offset, buffer).map_err(failed("read", &name));
+    let meta = match describe(&mut read, last, Some(length))? {
+        Decoded::Valid(meta) => meta,
+        Decoded::Foreign => return Ok(Decoded::Foreign),
+        Decoded::Invalid => return Ok(Decoded::Invalid),
+    };
+    let mut pieces = Pieces::default();
+    let mut data = vec![0; VERIFIED];
+    while pieces.size < meta.size {
+        let wanted = usize::try_from(meta.size - pieces.size).unwrap_or(usize::MAX).min(VERIFIED);
+        if read(data_at(pieces.size), &mut data[..wanted])? < wanted {
+            return Ok(Decoded::Invalid);
+        }
+        pieces.take(&data[..wanted]);
+    }
+    Ok(if pieces.crc() == meta.checksum { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
+}
+
+/// Verifies all of a snapshot's file but its data, and returns the description. `length` is that of the file,
+/// if it is known.
+///
+/// # Errors
+/// If the device refused.
+pub(crate) fn describe(
+    read: &mut ReadFile<'_>,
+    last: EntryId,
+    length: Option<u64>,
+) -> Result<Decoded<SnapshotMeta>, StorageError> {
     let mut header = [0; HEADER];
     if read(0, &mut header)? < HEADER {
         return Ok(Decoded::Invalid);
@@ -230,28 +271,18 @@ pub(crate) fn verify(
     let size = u64::from_le_bytes(field(&header, 16));
     let meta_length = u32::from_le_bytes(field(&header, 24));
     let meta_crc = u32::from_le_bytes(field(&header, 28));
-    if (HEADER as u64).saturating_add(size).saturating_add(meta_length.into()) != length {
+    if length.is_some_and(|length| data_at(size).saturating_add(meta_length.into()) != length) {
         return Ok(Decoded::Invalid);
     }
-    let mut meta = vec![0; meta_length as usize];
-    let got = read(HEADER as u64 + size, &mut meta)?;
-    if got < meta.len() || crc32c::crc32c(&meta) != meta_crc {
+    // One more byte shows that the file ends there.
+    let mut meta = vec![0; meta_length as usize + 1];
+    let got = read(data_at(size), &mut meta)?;
+    meta.pop();
+    if got != meta.len() || crc32c::crc32c(&meta) != meta_crc {
         return Ok(Decoded::Invalid);
     }
     let Ok(meta) = codec::from_bytes::<SnapshotMeta>(&meta) else { return Ok(Decoded::Foreign) };
-    if meta.last != last || meta.size != size {
-        return Ok(Decoded::Invalid);
-    }
-    let mut pieces = Pieces::default();
-    let mut data = vec![0; VERIFIED];
-    while pieces.size < size {
-        let wanted = usize::try_from(size - pieces.size).unwrap_or(usize::MAX).min(VERIFIED);
-        if read(data_at(pieces.size), &mut data[..wanted])? < wanted {
-            return Ok(Decoded::Invalid);
-        }
-        pieces.take(&data[..wanted]);
-    }
-    Ok(if pieces.crc() == meta.checksum { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
+    Ok(if meta.last == last && meta.size == size { Decoded::Valid(meta) } else { Decoded::Invalid })
 }
 
 fn encode_header(meta: &SnapshotMeta, encoded_meta: &[u8]) -> [u8; HEADER] {
@@ -298,12 +329,7 @@ impl FileSnapshotWriter {
 fn note(disk: &mut dyn Disk, result: io::Result<()>, what: &str) -> Result<(), StorageError> {
     let result = result.map_err(failed_or_full(what, names::UNPUBLISHED));
     if matches!(result, Err(StorageError::Full(_))) {
-        match disk.remove(names::UNPUBLISHED) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed("remove", names::UNPUBLISHED)(error));
-            }
-            _ => {}
-        }
+        remove(disk, names::UNPUBLISHED)?;
     }
     result
 }

@@ -5,7 +5,7 @@
 
 use atomix_storage::{Space, StorageError};
 
-use crate::disk::{failed, failed_or_full};
+use crate::disk::{failed, failed_or_full, is_missing, remove};
 use crate::names::{self, Listing};
 use crate::volume::Volume;
 use crate::{Disk, FileOptions};
@@ -199,8 +199,12 @@ impl Spares {
             return self.discard(disk, segment);
         }
         let name = names::segment(segment);
-        self.spare = true;
-        disk.rename(&name, names::SPARE).map_err(failed("rename", &name))
+        match disk.rename(&name, names::SPARE) {
+            Ok(()) => self.spare = true,
+            Err(error) if is_missing(&error) => {}
+            Err(error) => return Err(failed("rename", &name)(error)),
+        }
+        Ok(())
     }
 
     /// Deletes a segment. The change is not durable yet.
@@ -208,8 +212,7 @@ impl Spares {
     /// # Errors
     /// If the device refused.
     pub(crate) fn discard(&mut self, disk: &mut dyn Disk, segment: u64) -> Result<(), StorageError> {
-        let name = names::segment(segment);
-        disk.remove(&name).map_err(failed("remove", &name))
+        remove(disk, &names::segment(segment))
     }
 
     /// Deletes the spare segment or the reserve, to make room for something more important. Returns whether

@@ -1,5 +1,6 @@
 //! The storage itself, which combines manifest, log and snapshots.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use atomix_protocol::peer::SnapshotMeta;
@@ -7,12 +8,14 @@ use atomix_protocol::{Entry, Index, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Space, Storage, StorageError, StorageReader};
 
 use crate::disk::failed;
+use crate::format::MARK_BYTES;
 use crate::log::Log;
 use crate::manifest::{Manifest, Manifests};
 use crate::names;
 use crate::reader::FileReader;
 use crate::recovery::{Fit, Survey, Verdict};
-use crate::snapshot::{FileSnapshotWriter, Snapshots};
+use crate::scrub::Scrub;
+use crate::snapshot::{FileSnapshotWriter, Snapshots, data_at};
 use crate::{Disk, FileOptions};
 
 /// Stores all data of one server in the files of one directory.
@@ -212,10 +215,38 @@ impl OpenFiles {
         }
     }
 
+    /// Replaces damaged copies of the manifest and a damaged mark. Returns false if there was no room.
+    fn repair_small_files(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        match self.manifests.repair(disk).and_then(|()| self.log.repair_mark(disk)) {
+            Err(StorageError::Full(_)) => Ok(false),
+            repaired => repaired.map(|()| true),
+        }
+    }
+
+    /// Returns the names of the files that must exist, each with the length that it must have at least.
+    fn expected_files(&self) -> Vec<(String, u64)> {
+        let mut files = Vec::new();
+        if self.manifests.settled.lock().is_some() {
+            files.extend(names::MANIFESTS.map(|name| (name.to_owned(), 0)));
+        }
+        if self.log.mark.exists() {
+            files.push((names::MARK.to_owned(), MARK_BYTES));
+        }
+        for (last, pieces) in self.snapshots.list.lock().published() {
+            files.push((names::snapshot(*last), pieces.as_ref().map_or(0, |pieces| data_at(pieces.size))));
+        }
+        files.extend(
+            self.log.segments.lock().iter().map(|segment| (names::segment(segment.number), segment.length)),
+        );
+        files
+    }
+
     /// Removes log entries that neither the server nor the oldest snapshot needs.
     fn compact(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         match self.snapshots.oldest() {
             Some(oldest) => self.log.compact(disk, self.compactable.min(oldest.index)),
+            // A damaged segment without entries needs no snapshot.
+            None if self.log.has_distrusted() => self.log.compact(disk, Index::ZERO),
             None => Ok(()),
         }
     }
@@ -337,6 +368,33 @@ impl Storage for FileStorage {
         }
     }
 
+    fn find_damage(&mut self) -> Option<String> {
+        let open = self.open.as_mut()?;
+        if let Some(damage) = open.log.mark.damage.take() {
+            return Some(damage);
+        }
+        // The list fails without a free file descriptor, and if another thread removes a file meanwhile.
+        let files: BTreeMap<String, u64> = self.disk.list().ok()?.into_iter().collect();
+        open.expected_files().into_iter().find_map(|(name, least)| match files.get(&name) {
+            None => Some(format!("{name}: is missing")),
+            Some(length) => (*length < least).then(|| format!("{name} at {length}: the file is too short")),
+        })
+    }
+
+    fn begin_repair(&mut self) -> Result<(), StorageError> {
+        self.run(|disk, open| {
+            open.repair_small_files(disk)?;
+            open.log.distrust();
+            open.end_segment(disk)
+        })
+    }
+
+    fn finish_repair(&mut self) -> Result<bool, StorageError> {
+        self.reclaim()?;
+        // The removals may have made the room that was missing at the beginning.
+        self.run(|disk, open| Ok(open.repair_small_files(disk)? && !open.log.has_distrusted()))
+    }
+
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.run(|disk, open| {
             let disk = disk.fork().map_err(failed("open", "the data directory"))?;
@@ -350,7 +408,8 @@ impl Storage for FileStorage {
             let disk = disk.fork().map_err(failed("open", "the data directory"))?;
             let catalog = open.log.catalog().clone();
             let list = open.snapshots.list.clone();
-            Ok(Box::new(FileReader { disk, catalog, list }) as Box<dyn StorageReader>)
+            let scrub = Scrub::new(open.manifests.settled.clone(), open.log.segments.clone(), list.clone());
+            Ok(Box::new(FileReader { disk, catalog, list, scrub: Some(scrub) }) as Box<dyn StorageReader>)
         })
     }
 }

@@ -15,6 +15,9 @@ static ZEROS: [u8; WINDOW] = [0; WINDOW];
 /// Reads bytes of a segment at an offset. It returns fewer than requested only at the end of the file.
 pub(crate) type Read<'a> = dyn FnMut(u64, u64, &mut [u8]) -> Result<usize, StorageError> + 'a;
 
+/// Reads bytes of one file at an offset, in the same way.
+pub(crate) type ReadFile<'a> = dyn FnMut(u64, &mut [u8]) -> Result<usize, StorageError> + 'a;
+
 /// A section of one segment in memory, so that reading records does not need a system call for each.
 pub(crate) struct Window<'a, 'b> {
     read: &'a mut Read<'b>,

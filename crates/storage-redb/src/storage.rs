@@ -26,7 +26,7 @@ const COMPACTED_AT_ONCE: u64 = 16_384;
 
 /// Stores all data of one server in one database file.
 pub struct RedbStorage {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     list: Arc<Mutex<SnapshotList>>,
     /// Last entry of the log, or the entry after which an empty log continues. `None` before recovery.
     last: Option<EntryId>,
@@ -177,14 +177,29 @@ fn write_batch(
     Ok(())
 }
 
-/// Removes some entries from the start of the log. Returns the entry before the new start.
-fn compact_some(transaction: &WriteTransaction, through: Index) -> Result<EntryId, Problem> {
+/// Removes some entries from the start of the log, at most through the last entry of `snapshot`. Returns the
+/// entry before the new start.
+fn compact_some(
+    transaction: &WriteTransaction,
+    through: Index,
+    snapshot: EntryId,
+) -> Result<EntryId, Problem> {
     let begin = base(transaction)?;
     let mut log = transaction.open_table(LOG)?;
     let until = through.min(begin.index.plus(COMPACTED_AT_ONCE));
-    // If the log ends before that index, a truncation empties it later, not this function.
-    let Some(base) = id_at(&log, until)?.filter(|_| until > begin.index) else { return Ok(begin) };
-    log.retain_in(..=until.0, |_, _| false)?;
+    if until <= begin.index {
+        return Ok(begin);
+    }
+    let base = match id_at(&log, until) {
+        Ok(Some(base)) => base,
+        // If the log ends before that index, a truncation empties it later, not this function.
+        Ok(None) => return Ok(begin),
+        // The term of a damaged entry is unknown, but that of the snapshot's last entry is known.
+        Err(Problem::Ours(StorageError::Corrupt(_))) if through == snapshot.index => snapshot,
+        Err(Problem::Ours(StorageError::Corrupt(_))) => return Ok(begin),
+        Err(problem) => return Err(problem),
+    };
+    log.retain_in(..=base.index.0, |_, _| false)?;
     put(transaction, BASE, &base)?;
     Ok(base)
 }
@@ -235,13 +250,13 @@ impl Storage for RedbStorage {
         self.compactable = self.compactable.max(through);
         self.run(|this| {
             // The older snapshot is useful only together with the log behind it.
-            let Some(oldest) = this.list.lock().published.first().map(|meta| meta.last.index) else {
+            let Some(oldest) = this.list.lock().published.first().map(|meta| meta.last) else {
                 return Ok(());
             };
-            let through = through.min(oldest);
+            let through = through.min(oldest.index);
             let mut begin = None;
             loop {
-                let base = this.shared.write(0, |transaction| compact_some(transaction, through))?;
+                let base = this.shared.write(0, |transaction| compact_some(transaction, through, oldest))?;
                 if base.index >= through || begin.replace(base) == Some(base) {
                     return Ok(());
                 }

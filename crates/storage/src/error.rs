@@ -5,8 +5,9 @@ use thiserror::Error;
 /// Why a storage failed.
 ///
 /// After any error but [`StorageError::Full`] and [`StorageError::BadSnapshot`] the server stops using the
-/// storage; it never retries. The texts are for operators: they name the failed step, the file and the error
-/// of the operating system.
+/// storage; it never retries. The exception is a failed read of a [`StorageReader`](crate::StorageReader),
+/// which begins a repair. The texts are for operators: they name the failed step, the file and the error of
+/// the operating system.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StorageError {

@@ -46,7 +46,7 @@ pub struct Recovered {
 /// call changed nothing, apart from the exception described at [`write`](Storage::write), and the server may
 /// repeat it or call other methods. After any other error the server calls no method again and stops serving,
 /// because the change may or may not be durable. An implementation never repeats an operation that the device
-/// refused; above all, it never repeats a failed sync.
+/// refused; above all, it never repeats a failed sync. Errors of the [`StorageReader`] have their own rule.
 ///
 /// **End.** The storage, its snapshot writer and its reader are dropped in any order, on any thread. Nothing
 /// needs to be written then. As long as one of them exists, another process can't open the same data
@@ -201,6 +201,39 @@ pub trait Storage: Send {
         Ok(false)
     }
 
+    /// Describes a file that is missing or too short, or other damage that the storage has met and has worked
+    /// around. The server then begins a repair.
+    ///
+    /// The server calls this method about twice a second, so it should not read the stored data:
+    /// [`StorageReader::scrub`] does that. The default finds nothing.
+    fn find_damage(&mut self) -> Option<String> {
+        None
+    }
+
+    /// Begins the repair of damage that a running server has found. The stored state does not change.
+    ///
+    /// The server then publishes a snapshot that covers the present log, permits its compaction, and calls
+    /// [`finish_repair`](Storage::finish_repair). So the storage only restores what a snapshot does not
+    /// replace, such as term and vote, and keeps later entries apart from the present ones. The call may be
+    /// repeated. The default calls [`prepare_reclaim`](Storage::prepare_reclaim).
+    ///
+    /// # Errors
+    /// If the device refused for another reason than lack of room.
+    fn begin_repair(&mut self) -> Result<(), StorageError> {
+        self.prepare_reclaim()
+    }
+
+    /// Removes the snapshots and the log from before [`begin_repair`](Storage::begin_repair), and does not
+    /// reuse their space without a new allocation. Returns false if some of them must stay, for example for
+    /// lack of room. The server then repeats the whole repair later. The default calls
+    /// [`reclaim`](Storage::reclaim), and returns true.
+    ///
+    /// # Errors
+    /// If the device refused for another reason than lack of room.
+    fn finish_repair(&mut self) -> Result<bool, StorageError> {
+        self.reclaim().map(|()| true)
+    }
+
     /// Creates the object that writes snapshots on another thread. Only one exists at a time.
     ///
     /// # Errors
@@ -259,6 +292,10 @@ pub trait SnapshotWriter: Send {
 /// returns existed together at some moment during the call: consecutive entries of one log, or bytes of one
 /// snapshot. `None` means that the data is not there, or was removed during the call. That is a normal
 /// result; damage is an error.
+///
+/// [`StorageError::Corrupt`] and [`StorageError::Failed`] are not final, because a read changes nothing. A
+/// running server replaces the unreadable data by a snapshot ([`Storage::begin_repair`]), and goes on
+/// reading. Every other error stops it.
 pub trait StorageReader: Send {
     /// Reads the entries `from..=through`, as many as fit in `bytes` of [`Entry::weight`], but at least one.
     /// Returns `None` if `from` was compacted or does not exist. The leader then sends a snapshot instead.
@@ -283,4 +320,19 @@ pub trait StorageReader: Send {
     /// [`StorageError::Corrupt`] if the bytes are damaged; damaged bytes are never returned. Otherwise the
     /// device refused.
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError>;
+
+    /// Verifies about `bytes` more of the data that a restart needs, and returns how many bytes it has read.
+    /// The data should come from the device, because a cache hides bad sectors.
+    ///
+    /// Successive calls make one *pass* over all data. Zero means that the pass is complete. The call after
+    /// that, or after an error, begins the next pass.
+    ///
+    /// With `None`, the default, the server itself reads the newest snapshot and the log after it, through
+    /// the other two methods.
+    ///
+    /// # Errors
+    /// [`StorageError::Corrupt`] if data is damaged or missing. Otherwise the device refused.
+    fn scrub(&mut self, _bytes: u64) -> Result<Option<u64>, StorageError> {
+        Ok(None)
+    }
 }

@@ -122,8 +122,12 @@ impl Atomix {
             listed.extend(std::iter::repeat_n(server.clone(), times));
         }
         let mut servers = listed.iter();
+        let mut first_fault = None;
         loop {
-            let (server, backup) = self.begin(&mut servers, through).await?;
+            let (server, backup) = match self.begin(&mut servers, through).await {
+                Ok(begun) => begun,
+                Err(fault) => return Err(first_fault.unwrap_or(fault)),
+            };
             let drafting = target.clone();
             let target = target.clone();
             let draft = Arc::new(blocking(move || drafting.draft()).await?);
@@ -131,6 +135,11 @@ impl Atomix {
             match copy(backup, server, draft.file.try_clone()?).await {
                 Ok(_) => return Ok(blocking(move || target.publish(&draft)).await?),
                 Err(Fault::Server(_)) if servers.len() > 0 => {}
+                // The last server gets a second attempt. If its snapshot was damaged, it now takes another.
+                Err(fault @ Fault::Server(_)) if first_fault.is_none() => {
+                    first_fault = Some(fault);
+                    servers = std::slice::from_ref(server).iter();
+                }
                 Err(fault) => return Err(fault),
             }
         }

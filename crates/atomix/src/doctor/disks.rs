@@ -33,6 +33,10 @@ fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
         let remedy = "repair the disk and restart the server, or replace the server";
         return Some(Finding::new(Severity::Critical, Subject::DamagedDisk, &problem, remedy));
     }
+    if status.has_damaged_files() {
+        let remedy = "keep this server running until it has replaced the files; then check the disk";
+        return Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy));
+    }
     status.abstains_until?;
     let remedy = "keep the other servers running until the leader has repaired the log; then check the disk";
     Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy))
@@ -40,8 +44,9 @@ fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
 
 /// A repair takes a moment, so an operator seldom sees it. The disk may lose data again.
 fn repaired_damage(server: &ServerReport, status: &Status) -> Option<Finding> {
-    let first = status.damage.first().filter(|_| status.abstains_until.is_none())?;
-    let problem = format!("{} found damage at its start, which is repaired: {first}", server.address);
+    let first =
+        status.damage.first().filter(|_| status.abstains_until.is_none() && !status.has_damaged_files())?;
+    let problem = format!("{} has found damage, which is repaired: {first}", server.address);
     let remedy = "check the device and the kernel's log; this finding stays until the server's next start";
     Some(Finding::new(Severity::Advice, Subject::DamagedDisk, &problem, remedy))
 }

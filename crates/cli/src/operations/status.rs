@@ -263,7 +263,7 @@ fn as_text(answers: &[Answer]) -> String {
         if !status.notice.is_empty() {
             notes += &format!("{address}: {}\n", message(&status.notice));
         }
-        let found = if is_repaired(status) { "found damaged at its start, and repaired" } else { "damaged" };
+        let found = if is_repaired(status) { "found damaged, and repaired" } else { "damaged" };
         notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));
     }
     if let Some(note) = too_few_votes(answers) {
@@ -274,11 +274,10 @@ fn as_text(answers: &[Answer]) -> String {
     format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
 }
 
-/// Returns whether the cluster has repaired what a server found damaged at its start. Only an active member
-/// can be repaired.
+/// Returns whether all that a server has found damaged is repaired. Only an active member can be repaired.
 fn is_repaired(status: &Status) -> bool {
     let takes_part = !["forming", "joiner", "removed", "failed"].contains(&status.role.as_str());
-    takes_part && !status.damage.is_empty() && status.abstains_until.is_none()
+    takes_part && !status.damage.is_empty() && status.abstains_until.is_none() && !status.has_damaged_files()
 }
 
 /// Returns a note if too many voters are repairing to elect a leader. A server does not know that of the

@@ -20,10 +20,11 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
+use crate::repair::Reading;
 use crate::sizes::Measuring;
 use crate::snapshots::{self, Snapshots, backups};
 use crate::storage::Recovered;
-use crate::{disk, disk_watch, elections, limits};
+use crate::{disk, disk_watch, elections, limits, repair, scrub};
 
 /// One server.
 pub struct Engine {
@@ -130,6 +131,9 @@ impl Engine {
             }
             Input::TooLate(read) => self.reads.read_again(node, read),
             Input::HandOver => self.members.on_hand_over(node),
+            Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
+            Input::Damaged(reading, damage) => self.on_damaged(reading, damage),
+            Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),
             Input::DiskFailed(why) => self.on_disk_failed(&why),
             Input::NotWritten(token, batch) => disk::on_not_written(node, token, batch),
             Input::Room(room) => {
@@ -174,6 +178,8 @@ impl Engine {
             self.snapshots.next_deadline(node),
             self.measuring.next_deadline(node),
             disk_watch::next_deadline(node),
+            repair::next_deadline(node),
+            scrub::next_deadline(node),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -193,7 +199,9 @@ impl Engine {
         probing::dial_due(node);
         disk_watch::on_time(node);
         self.measuring.on_time(node);
+        repair::on_time(node);
         self.snapshots.on_time(node, self.leader.as_mut());
+        scrub::on_time(node, self.snapshots.newest());
         if self.digests.take_due(node) {
             match &mut self.leader {
                 Some(leader) => {
@@ -209,6 +217,24 @@ impl Engine {
     fn on_state_replaced(&mut self, index: Index) {
         self.digests = OwnDigests::new(index, Some(self.node.now));
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
+    }
+
+    /// Stored data is damaged. To the follower or client that needs it, the data is gone, as after a
+    /// compaction.
+    fn on_damaged(&mut self, reading: Reading, damage: String) {
+        use atomix_raft::Input as Consensus;
+        let node = &mut self.node;
+        repair::on_damaged(node, reading, damage);
+        match reading {
+            Reading::Entries { to, from } => node.consensus(Consensus::Fetched { to, from, entries: None }),
+            Reading::Chunk { to, last, offset } => {
+                node.consensus(Consensus::ChunkRead { to, last, offset, data: None })
+            }
+            Reading::Backup { link, offset, .. } => backups::on_backup_read(node, link, offset, None),
+            Reading::Received(last) => self.snapshots.on_unreadable(node, last),
+            Reading::Scrub => node.disk.scrub.on_damaged(node.now),
+            Reading::Nothing => {}
+        }
     }
 
     /// The disk has failed for good. This server transfers its leadership, as far as that works without a

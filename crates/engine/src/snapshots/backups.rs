@@ -1,5 +1,5 @@
-//! Backups: a client reads a published snapshot in parts. If the disk has no room for one, the client reads
-//! it from memory.
+//! Backups: a client reads a published snapshot in parts. If the disk has no room for one, or keeps
+//! damaging it, the client reads it from memory.
 
 use core::time::Duration;
 
@@ -96,12 +96,14 @@ impl Snapshots {
         match asked {
             BackupRequest::Begin(index) => {
                 let in_memory = self.backups.in_memory.as_ref().map(|(meta, ..)| meta);
-                let newest =
-                    self.newest.iter().chain(in_memory).find(|meta| meta.last.index >= index).cloned();
+                let repair = &node.disk.repair;
+                let on_disk = self.newest.iter().filter(|_| !repair.distrusts_snapshot());
+                let newest = on_disk.chain(in_memory).find(|meta| meta.last.index >= index).cloned();
+                let disk_has_none = repair.is_stalled() || self.retry_at.is_some_and(|at| node.now < at);
                 let answer = newest.map_or(BackupAnswer::NotYet, BackupAnswer::Begins);
                 if answer != BackupAnswer::NotYet {
                     self.note_read(node.now);
-                } else if self.retry_at.is_some_and(|at| node.now < at) {
+                } else if disk_has_none {
                     self.backups.encode(node, index);
                 } else {
                     self.wanted = Some((index, node.now + WAITS));
@@ -121,7 +123,7 @@ impl Snapshots {
     }
 }
 
-/// Sends a part that storage has read. `None` if a newer snapshot has replaced that one.
+/// Sends a part that storage has read. `None` if that snapshot is replaced or damaged.
 pub(crate) fn on_backup_read(node: &mut Node, link: LinkId, offset: u64, data: Option<Bytes>) {
     if node.links.client(link).is_none() {
         return;

@@ -15,6 +15,7 @@ use self::reclaiming::Reclaiming;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::{Notice, Output, StopReason};
+use crate::repair;
 use crate::restore::{LoadedState, RetiredState, StateLoader};
 
 /// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
@@ -35,6 +36,8 @@ enum Work {
     Installing(SnapshotMeta),
     /// A received snapshot is published, and is being read into a state.
     Loading(SnapshotMeta),
+    /// A received snapshot could not be read. At this time the leader is asked to send it again.
+    Unreadable(EntryId, LocalTime),
 }
 
 /// Snapshots of this server.
@@ -45,6 +48,9 @@ pub(crate) struct Snapshots {
     held: Vec<Output>,
     /// The newest published snapshot. The next one is due when the log has outgrown its size.
     newest: Option<SnapshotMeta>,
+    /// Last index of a received snapshot that is published, but could not be read. Storage refuses an older
+    /// one.
+    unreadable: Index,
     /// The index that a client's backup has to reach, and until when that request counts.
     wanted: Option<(Index, LocalTime)>,
     /// If the state could not be written, the log size at which the next attempt is due. Otherwise zero.
@@ -66,12 +72,27 @@ impl Snapshots {
 
     pub(crate) fn on_time(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         self.backups.expire(node.now);
+        if let Work::Unreadable(last, until) = self.work
+            && until <= node.now
+        {
+            self.work = Work::Nothing;
+            node.consensus(atomix_raft::Input::NotInstalled { last });
+        }
         self.begin(node, leader);
     }
 
+    pub(crate) fn newest(&self) -> Option<&SnapshotMeta> {
+        self.newest.as_ref()
+    }
+
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
-        let all =
-            self.reclaiming.deadlines().into_iter().chain(self.backups.deadlines()).chain([self.retry_at]);
+        let resend = if let Work::Unreadable(_, until) = self.work { Some(until) } else { None };
+        let all = self
+            .reclaiming
+            .deadlines()
+            .into_iter()
+            .chain(self.backups.deadlines())
+            .chain([self.retry_at, resend]);
         all.flatten().filter(|at| *at > node.now).min()
     }
 
@@ -94,13 +115,16 @@ impl Snapshots {
         let log_bytes = raft.bytes_since_snapshot();
         // Even a full disk waits for a backup that reads without a pause.
         let is_for_space = !self.backups.is_read(node.now) && self.reclaiming.is_due(node, log_bytes);
-        let is_due = log_bytes > limit || has_panic || replaces || is_wanted || is_for_space;
-        let waits_after_failure = log_bytes < self.failed || self.retry_at.is_some_and(|at| node.now < at);
+        let repairs = node.disk.repair.needs_snapshot(raft, node.now);
+        let is_due = log_bytes > limit || has_panic || replaces || is_wanted || is_for_space || repairs;
+        let waits_after_failure = log_bytes < self.failed
+            || applied < self.unreadable
+            || self.retry_at.is_some_and(|at| node.now < at);
         if !is_due || waits_after_failure || !matches!(self.work, Work::Nothing) {
             return;
         }
-        let may_take = raft.may_take_snapshot()
-            || (self.reclaiming.may_end_transfer(node, size) && !raft.is_installing());
+        let may_end_transfer = repairs || self.reclaiming.may_end_transfer(node, size);
+        let may_take = raft.may_take_snapshot() || (may_end_transfer && !raft.is_installing());
         if !may_take || !self.reclaiming.prepare(node) {
             return;
         }
@@ -109,6 +133,7 @@ impl Snapshots {
         // snapshot makes, or the commit of a follower that waits for this snapshot.
         if !node.disk.full
             && !replaces
+            && !repairs
             && let Some(leader) = leader
             && leader.fold_before_snapshot(node, first)
         {
@@ -126,6 +151,7 @@ impl Snapshots {
         );
         self.work = Work::Taking(meta.last);
         self.reclaiming.on_begun(node);
+        node.disk.repair.on_snapshot_begun();
         let source = node.table.snapshot(node.machine.as_ref());
         node.push(Output::TakeSnapshot(meta, source));
     }
@@ -148,6 +174,7 @@ impl Snapshots {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
             self.reclaiming.on_given_up(node);
+            node.disk.repair.on_snapshot_failed();
             let grown = node.raft.as_ref().map_or(0, atomix_raft::Raft::bytes_since_snapshot);
             // The next attempt will probably fail too, so it waits until the log has doubled.
             self.failed = (2 * grown).max(node.options.snapshot_log_bytes);
@@ -159,6 +186,7 @@ impl Snapshots {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
             self.reclaiming.on_given_up(node);
+            node.disk.repair.on_snapshot_failed();
             self.retry_at = Some(node.now + RETRY_PAUSE);
         }
     }
@@ -180,7 +208,7 @@ impl Snapshots {
                 self.reclaiming.on_given_up(node);
                 self.work = Work::Nothing;
             }
-            Work::Nothing | Work::Installing(_) | Work::Loading(_) => {}
+            Work::Nothing | Work::Installing(_) | Work::Loading(_) | Work::Unreadable(..) => {}
         }
         node.push(chunk);
     }
@@ -209,6 +237,7 @@ impl Snapshots {
                 }
                 compact(node);
                 self.reclaiming.on_published(node, size);
+                repair::on_published(node, last.index);
                 // Chunks of a received snapshot have waited for this publication.
                 for chunk in core::mem::take(&mut self.held) {
                     node.push(chunk);
@@ -222,6 +251,15 @@ impl Snapshots {
                 self.work = Work::Loading(meta);
             }
             other => self.work = other,
+        }
+    }
+
+    /// A received snapshot was damaged after its verification. The present state is unchanged.
+    pub(crate) fn on_unreadable(&mut self, node: &mut Node, last: EntryId) {
+        if matches!(&self.work, Work::Loading(meta) if meta.last == last) {
+            self.unreadable = last.index;
+            let pause = node.disk.repair.back_off(node.options.raft.election_timeout.1);
+            self.work = Work::Unreadable(last, node.now + pause);
         }
     }
 

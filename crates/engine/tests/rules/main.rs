@@ -6,6 +6,7 @@ mod bootstrap;
 mod certificates;
 mod chaos;
 mod clients;
+mod damaged_files;
 mod damaged_log;
 mod events;
 mod expiry;

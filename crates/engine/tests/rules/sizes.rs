@@ -242,7 +242,7 @@ fn d10_settings_that_would_outlast_their_session_count_as_data() {
     assert!(!Queue::COMMANDS_WITHOUT_DATA.contains(&Configure::NUMBER));
 }
 
-fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer, Bytes) {
+pub(crate) fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer, Bytes) {
     let mut frames = world.go_on(link, &[Frame::Request(ClientRequest::Backup(request))]).into_iter();
     let answer = frames.find_map(|frame| match frame {
         Frame::Response(ClientResponse::Backup(answer, bytes)) => Some((answer, bytes)),
@@ -251,7 +251,7 @@ fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer
     answer.expect("an answer")
 }
 
-fn begin_backup(world: &mut World, link: LinkId) -> SnapshotMeta {
+pub(crate) fn begin_backup(world: &mut World, link: LinkId) -> SnapshotMeta {
     let index = world.status(0).applied_index;
     let meta = (0..5).find_map(|_| match ask(world, link, BackupRequest::Begin(index)).0 {
         BackupAnswer::Begins(meta) => Some(meta),

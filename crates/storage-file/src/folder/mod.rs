@@ -2,9 +2,10 @@
 
 mod freeing;
 mod opening;
+mod uncached;
 mod unfinished;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -67,9 +68,8 @@ struct Folder {
     /// Open files. All forks share them, so that no fork continues to read a file that another fork has
     /// replaced.
     open: Mutex<BTreeMap<String, Arc<File>>>,
-    /// Files that must exist, unless another process has removed them. A name leaves this set before its file
-    /// goes.
-    expected: Mutex<BTreeSet<String>>,
+    /// Whether a copy of the manifest must exist, unless another process has removed it.
+    has_manifest: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -118,11 +118,13 @@ impl FolderDisk {
         let may_be_a_copy = atomix_storage::may_be_a_copy(&lock);
         let lock = Some(lock);
         let open = Mutex::default();
-        let expected = Mutex::default();
-        let folder = Folder { path: path.to_owned(), handle, _lock: lock, read_only: false, open, expected };
+        let has_manifest = AtomicBool::new(false);
+        let folder =
+            Folder { path: path.to_owned(), handle, _lock: lock, read_only: false, open, has_manifest };
         let mut disk = FolderDisk::new(Arc::new(folder), may_be_a_copy);
         let files = disk.list().map_err(|error| unusable("can't read the data directory", error))?;
-        disk.folder.expected.lock().extend(files.into_iter().map(|(name, _)| name));
+        let has_manifest = files.iter().any(|(name, _)| names::MANIFESTS.contains(&name.as_str()));
+        disk.folder.has_manifest.store(has_manifest, Ordering::Relaxed);
         Ok(disk)
     }
 
@@ -153,7 +155,8 @@ impl FolderDisk {
         }
         let path = path.to_owned();
         let open = Mutex::default();
-        let folder = Folder { path, handle, _lock: lock, read_only: true, open, expected: Mutex::default() };
+        let folder =
+            Folder { path, handle, _lock: lock, read_only: true, open, has_manifest: AtomicBool::new(false) };
         Ok(FolderDisk::new(Arc::new(folder), false))
     }
 
@@ -183,21 +186,34 @@ impl FolderDisk {
         }
     }
 
-    /// Returns the name of a file that the directory has lost. Detects the removal of `file` at once. Detects
-    /// a moved directory, and the removal of other files with data, within [`CHECK_INTERVAL`].
-    fn lost_file(&mut self, file: &File, name: &str) -> Option<String> {
-        let Ok(own @ (_, _, 1..)) = inode(Ok(file)) else { return Some(name.into()) };
-        if self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL) {
-            return None;
+    /// Checks that a file is still in the directory. Detects its removal at once, and a moved or emptied
+    /// directory within [`CHECK_INTERVAL`].
+    ///
+    /// # Errors
+    /// `NotFound` if only this file is lost. Another kind if the directory has lost its identity, because
+    /// then no later write would survive a restart.
+    fn check_in_place(&mut self, file: &File, name: &str) -> io::Result<()> {
+        let own = inode(Ok(file)).ok().filter(|(_, _, links)| *links > 0);
+        if own.is_some() && self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL) {
+            return Ok(());
         }
+        self.last_check = None;
+        let lost = |name: &str| format!("{name} is no longer in the data directory: it was moved or removed");
         let found = |name: &str| inode(Err(&self.folder.path.join(name))).ok();
-        if found(name) != Some(own) {
-            return Some(name.into());
+        let without_links = |(device, number, _)| (device, number);
+        if found("").map(without_links) != inode(Ok(&self.folder.handle)).ok().map(without_links) {
+            return Err(io::Error::other(lost(name)));
         }
-        let expected = self.folder.expected.lock();
-        let lost = expected.iter().find(|name| names::has_data(name) && found(name).is_none());
-        self.last_check = lost.is_none().then(Instant::now);
-        lost.cloned()
+        if self.folder.has_manifest.load(Ordering::Relaxed)
+            && names::MANIFESTS.iter().all(|name| found(name).is_none())
+        {
+            return Err(io::Error::other(lost("the manifest")));
+        }
+        if own.is_none() || found(name) != own {
+            return Err(io::Error::new(io::ErrorKind::NotFound, lost(name)));
+        }
+        self.last_check = Some(Instant::now());
+        Ok(())
     }
 
     /// Waits for the file of this name if it is being created in the background. Returns whether it is
@@ -245,6 +261,20 @@ fn open_when_possible(options: &OpenOptions, path: &Path) -> io::Result<File> {
             result => return result,
         }
     }
+}
+
+/// Fills the buffer from `offset` on, as far as the file reaches. Returns the number of bytes.
+fn read_all_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    let mut read = 0;
+    while read < buffer.len() {
+        match file.read_at(&mut buffer[read..], offset + read as u64) {
+            Ok(0) => break,
+            Ok(n) => read += n,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(read)
 }
 
 /// Returns device, inode and number of links of an open file, or of the file at a path.
@@ -316,7 +346,6 @@ impl Folder {
     fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         self.writable()?;
         self.open.lock().remove(name);
-        self.expected.lock().remove(name);
         let path = self.path.join(name);
         // Remove the old file instead of truncating it, because a fork may still read it.
         match std::fs::remove_file(&path) {
@@ -325,7 +354,7 @@ impl Folder {
         }
         let file = open_when_possible(OpenOptions::new().write(true).create_new(true).mode(0o600), &path)?;
         fill(&file).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
-        self.expected.lock().insert(name.to_owned());
+        self.has_manifest.fetch_or(names::MANIFESTS.contains(&name), Ordering::Relaxed);
         Ok(())
     }
 }
@@ -403,17 +432,11 @@ impl Disk for FolderDisk {
     }
 
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let file = self.folder.file(name)?;
-        let mut read = 0;
-        while read < buffer.len() {
-            match file.read_at(&mut buffer[read..], offset + read as u64) {
-                Ok(0) => break,
-                Ok(n) => read += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(read)
+        read_all_at(&*self.folder.file(name)?, offset, buffer)
+    }
+
+    fn read_uncached(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        uncached::read(&self.folder.path.join(name), offset, buffer)
     }
 
     fn write_at(&mut self, name: &str, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
@@ -442,8 +465,7 @@ impl Disk for FolderDisk {
         file.sync_data()?;
         // The sync succeeded, but a file that is no longer in the directory will be missing at the next
         // start.
-        let Some(lost) = self.lost_file(&file, name) else { return Ok(()) };
-        Err(io::Error::other(format!("{lost} is no longer in the data directory: it was moved or removed")))
+        self.check_in_place(&file, name)
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
@@ -453,10 +475,7 @@ impl Disk for FolderDisk {
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         self.folder.writable()?;
         let mut open = self.folder.open.lock();
-        let mut expected = self.folder.expected.lock();
         std::fs::rename(self.folder.path.join(from), self.folder.path.join(to))?;
-        expected.remove(from);
-        expected.insert(to.to_owned());
         open.remove(to);
         if let Some(file) = open.remove(from) {
             open.insert(to.to_owned(), file);
@@ -467,7 +486,8 @@ impl Disk for FolderDisk {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.folder.writable()?;
         self.folder.open.lock().remove(name);
-        self.folder.expected.lock().remove(name);
+        // A restore that starts again removes the manifest.
+        self.folder.has_manifest.fetch_and(!names::MANIFESTS.contains(&name), Ordering::Relaxed);
         let free_bytes = self.free_and_total_bytes().map_or(0, |(free, _)| free);
         self.freeing.remove(&self.folder.path.join(name), free_bytes)
     }

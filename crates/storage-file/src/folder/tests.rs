@@ -37,22 +37,44 @@ fn what_the_folder_has_lost_is_not_synced() {
 }
 
 #[test]
-fn a_sync_fails_after_another_file_with_data_was_removed() {
-    let segment = names::segment(1);
-    let snapshot = names::snapshot(atomix_protocol::EntryId::ZERO);
-    for removed in [names::MANIFESTS[0], &segment, &snapshot, names::RESERVE] {
+fn a_sync_tells_a_lost_file_from_a_lost_identity() {
+    use io::ErrorKind::{NotFound, Other};
+    let [first, second] = names::MANIFESTS;
+    for (removed, wanted) in [
+        (&[first, "another"][..], Ok(())),
+        (&["file"], Err(NotFound)),
+        (&[first, second], Err(Other)),
+        (&[first, second, "file"], Err(Other)),
+    ] {
         let place = tempfile::tempdir().unwrap();
-        std::fs::write(place.path().join(names::MANIFESTS[0]), "of an earlier start").unwrap();
+        std::fs::write(place.path().join(first), "of an earlier start").unwrap();
         let mut disk = FolderDisk::open(place.path()).unwrap();
-        for name in ["file", &segment, &names::segment(2), names::UNPUBLISHED, names::RESERVE] {
+        for name in ["file", "another", second] {
             disk.allocate(name, 100).unwrap();
         }
-        disk.rename(names::UNPUBLISHED, &snapshot).unwrap();
-        disk.remove(&names::segment(2)).unwrap();
-        std::fs::remove_file(place.path().join(removed)).unwrap();
-        let named = disk.sync("file").map_err(|error| error.to_string().contains(removed));
-        assert_eq!(named, if removed == names::RESERVE { Ok(()) } else { Err(true) }, "{removed}");
+        disk.write_at("file", 0, &[b"open"]).unwrap();
+        removed.iter().for_each(|name| std::fs::remove_file(place.path().join(name)).unwrap());
+        assert_eq!(disk.sync("file").map_err(|error| error.kind()), wanted, "{removed:?}");
     }
+}
+
+#[test]
+fn an_uncached_read_returns_any_range_of_the_file_that_has_the_name() {
+    let place = tempfile::tempdir().unwrap();
+    let mut disk = FolderDisk::open(place.path()).unwrap();
+    let content: Vec<u8> = (0..10_000u32).map(|at| (at % 251) as u8).collect();
+    disk.allocate("file", 0).unwrap();
+    disk.write_at("file", 0, &[&content]).unwrap();
+    for (offset, length) in
+        [(0, 64), (4_090, 10), (4_096, 4_096), (1, 20_000), (9_999, 5), (10_000, 1), (50_000, 9), (7, 0)]
+    {
+        let mut buffer = vec![0; length];
+        let read = disk.read_uncached("file", offset as u64, &mut buffer).unwrap();
+        let rest = content.get(offset..).unwrap_or_default();
+        assert_eq!(buffer[..read], rest[..length.min(rest.len())], "{length} bytes at {offset}");
+    }
+    std::fs::remove_file(place.path().join("file")).unwrap();
+    assert_eq!(disk.read_uncached("file", 0, &mut [0]).unwrap_err().kind(), io::ErrorKind::NotFound);
 }
 
 #[test]

@@ -240,3 +240,27 @@ fn a_value_that_rots_while_it_is_open_is_not_handed_out() {
         Err(error) => assert!(matches!(error, StorageError::Corrupt(_)), "{error:?}"),
     }
 }
+
+#[test]
+fn d11_a_repair_removes_any_damaged_entry_that_its_snapshot_covers() {
+    for at in [6, 15, 20] {
+        let (device, _) = used();
+        let (mut storage, ..) = start(&device);
+        let spoil = |transaction: &redb::WriteTransaction| {
+            transaction.open_table(LOG)?.insert(at, &b"nonsense"[..])?;
+            Ok(())
+        };
+        storage.shared.write(0, spoil).expect("writes");
+        let read = storage.reader().expect("a reader").entries(Index(at), Index(at), 1);
+        assert!(matches!(read, Err(StorageError::Corrupt(_))), "{read:?}");
+        storage.begin_repair().expect("begins");
+        storage.write(&batch(entries(21..=22))).expect("writes");
+        snapshot(&mut storage, id(1, 20), b"state");
+        storage.compact(Index(20)).expect("compacts");
+        assert_eq!(storage.finish_repair(), Ok(true));
+        assert_eq!(storage.reader().expect("a reader").entries(Index(at), Index(at), 1), Ok(None));
+        drop(storage);
+        let (_, recovered, found) = start(&device);
+        assert_eq!((found, recovered.abstention, recovered.damage), (entries(21..=22), None, vec![]), "{at}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix_engine::{Input, Output, Recovered, SpaceTask};
+use atomix_engine::{Input, Output, Reading, Recovered, SpaceTask};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, WriteBatch};
 use atomix_raft::ChunkOutcome;
@@ -24,6 +24,12 @@ pub(crate) struct Disk {
     /// Largest own snapshot that has room.
     pub(crate) snapshot_room: Option<usize>,
     pub(crate) space_tasks: Vec<SpaceTask>,
+    /// An entry that can't be read.
+    pub(crate) bad_entry: Option<Index>,
+    /// Whether the published snapshot can't be read.
+    pub(crate) has_bad_snapshot: bool,
+    /// How many further snapshots are damaged as soon as they are published.
+    pub(crate) spoils: u32,
     receiving: Vec<u8>,
     finished: BTreeMap<EntryId, (SnapshotMeta, Bytes)>,
 }
@@ -65,8 +71,20 @@ impl Disk {
         self.entries.extend(batch.entries);
     }
 
+    fn is_damaged(&self, reading: Reading) -> bool {
+        let bad_entry = self.bad_entry.filter(|bad| self.entries.iter().any(|entry| entry.id.index == *bad));
+        match reading {
+            Reading::Entries { from, .. } => Some(from) <= bad_entry,
+            Reading::Scrub => bad_entry.is_some() || self.has_bad_snapshot,
+            _ => self.has_bad_snapshot,
+        }
+    }
+
     /// Does what the engine has asked, and returns the answers.
     pub(crate) fn carry_out(&mut self, output: Output) -> Vec<Input> {
+        if let Some(reading) = output.reading().filter(|reading| self.is_damaged(*reading)) {
+            return vec![Input::Damaged(reading, DAMAGE.into())];
+        }
         match output {
             Output::Write(token, batch) => {
                 self.write(batch);
@@ -91,6 +109,8 @@ impl Disk {
             }
             Output::Publish(meta) => {
                 self.snapshot = Some(self.finished.remove(&meta.last).expect("a finished snapshot"));
+                self.has_bad_snapshot = self.spoils > 0;
+                self.spoils = self.spoils.saturating_sub(1);
                 vec![Input::Published(meta.last)]
             }
             Output::Compact(through) => {
@@ -117,6 +137,13 @@ impl Disk {
                 let (_, bytes) = self.snapshot.as_ref().expect("published");
                 vec![Input::Restored(meta.last, restoring.read(bytes))]
             }
+            Output::ReadBackup { link, last, offset, .. } => {
+                let whole = self.snapshot.as_ref().filter(|(here, _)| here.last == last);
+                let data = whole.map(|(_, whole)| whole.slice(usize::try_from(offset).expect("small")..));
+                vec![Input::BackupRead { link, offset, data }]
+            }
+            Output::Scrub(_) => vec![Input::Scrubbed(0)],
+            Output::FinishRepair => vec![Input::RepairFinished(true)],
             Output::Probe => vec![Input::Probed(true)],
             Output::Measure(measurement) => vec![Input::Measured(measurement.run())],
             Output::EncodeBackup(mut meta, mut source) => {
@@ -130,7 +157,7 @@ impl Disk {
                 self.space_tasks.push(task);
                 Vec::new()
             }
-            Output::Retire(_) => Vec::new(),
+            Output::BeginRepair | Output::Retire(_) => Vec::new(),
             other => panic!("not for the disk: {other:?}"),
         }
     }

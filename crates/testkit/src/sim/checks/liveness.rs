@@ -325,6 +325,9 @@ impl World {
         if self.belongs(server.number) && self.history.is_repairing(server.number) {
             return Some("is repairing");
         }
+        if let Some(problem) = self.unrepaired_damage(server) {
+            return Some(problem);
+        }
         if server.process.as_ref()?.threads.shortage.is_full {
             return Some("has no room");
         }

@@ -11,6 +11,7 @@ mod invariant;
 pub(crate) mod checkers;
 pub(crate) mod client_results;
 pub(crate) mod commit_durability;
+pub(crate) mod damage_repair;
 pub(crate) mod data_integrity;
 pub(crate) mod disk_recovery;
 pub(crate) mod election_safety;

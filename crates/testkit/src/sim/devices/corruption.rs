@@ -34,6 +34,27 @@ pub(crate) enum DamageTime {
     Read,
 }
 
+/// Damage of a file that a running server uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum LiveDamage {
+    Bytes(ByteDamage),
+    /// Reads of a sector fail until the next start, which finds noise there.
+    Unreadable,
+    Truncated,
+    Removed,
+}
+
+impl fmt::Display for LiveDamage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LiveDamage::Bytes(harm) => write!(f, "gets {harm}"),
+            LiveDamage::Unreadable => f.write_str("gets an unreadable sector"),
+            LiveDamage::Truncated => f.write_str("is cut short"),
+            LiveDamage::Removed => f.write_str("is removed"),
+        }
+    }
+}
+
 /// Selects one of several files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FilePosition {
@@ -86,6 +107,8 @@ pub(crate) struct Corruption {
     mark: bool,
     /// Whether the log may be damaged. Then the mark must not be.
     log: bool,
+    /// Files and offsets of the sectors that can't be read.
+    pub(crate) unreadable: Vec<(Inode, u64)>,
     /// Limit for the size of all files.
     quota: Option<u64>,
     /// Whether the disk tells its free space. Half of the limits make it do so from then on.
@@ -112,6 +135,39 @@ impl Image {
         let name = self.victim(part, random)?;
         self.harm(&name, part);
         Some(format!("{harm} in {name} at byte {}", self.file(&name)?.rot(harm, random)?))
+    }
+
+    /// Damages a random file of this kind under a running server. Returns a description, or `None` if there is
+    /// no such file.
+    pub(crate) fn damage_in_use(
+        &mut self,
+        part: FileKind,
+        harm: LiveDamage,
+        random: &mut Random,
+    ) -> Option<String> {
+        // The loss of an unfinished snapshot is a failed write.
+        let name = self.victim(part, random).filter(|name| self.may_harm(part) && !name.ends_with(".tmp"))?;
+        let inode = *self.names.get(&name)?;
+        // A power cut that undid these changes would bring a part of the file back.
+        let is_settled = !self
+            .pending
+            .iter()
+            .any(|one| one.changes(inode) && (part != FileKind::Mark || one.job.is_some()));
+        if !is_settled && matches!(harm, LiveDamage::Truncated | LiveDamage::Removed) {
+            return None;
+        }
+        self.harm(&name, part);
+        let file = self.file(&name)?;
+        match harm {
+            LiveDamage::Bytes(harm) => drop(file.rot(harm, random)?),
+            LiveDamage::Unreadable => {
+                let sector = file.rot(ByteDamage::Noise, random)?;
+                self.corruption.unreadable.push((inode, sector));
+            }
+            LiveDamage::Truncated => file.set_length(random.below(file.data.len() as u64 + 1)),
+            LiveDamage::Removed => self.unlink(&name),
+        }
+        Some(format!("{name} {harm}"))
     }
 
     /// Damages all copies of the manifest.
@@ -153,11 +209,15 @@ impl Image {
             (_, FilePosition::Last) => all.last()?.clone(),
         };
         self.harm(&name, part);
-        self.names.remove(&name);
-        self.durable_names.remove(&name);
-        self.pending.retain(|one| !matches!(&one.operation, Operation::Link { name: to, .. } if *to == name));
-        self.drop_unnamed();
+        self.unlink(&name);
         Some(format!("{name} is gone"))
+    }
+
+    fn unlink(&mut self, name: &str) {
+        self.names.remove(name);
+        self.durable_names.remove(name);
+        self.pending.retain(|one| !matches!(&one.operation, Operation::Link { name: to, .. } if to == name));
+        self.drop_unnamed();
     }
 
     /// A start has checked all files and repaired what it could.

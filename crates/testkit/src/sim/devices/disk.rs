@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::Operation::{Allocate, Link, Prepare, Sync, SyncDir, Unlink, Write};
 use crate::sim::devices::corruption::Corruption;
-use crate::sim::devices::file::File;
+use crate::sim::devices::file::{File, SECTOR};
 
 /// Limit of pending writes of one file. When it is exceeded, the oldest write becomes durable, as an
 /// operating system writes back in time.
@@ -329,7 +329,12 @@ impl Disk for SimDisk {
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut image = self.lock();
         image.may_fail(DiskCall::Read)?;
-        let Some(file) = image.files.get(&image.inode(name)?) else { return Ok(0) };
+        let inode = image.inode(name)?;
+        let is_read = |sector: u64| sector < offset + buffer.len() as u64 && offset < sector + SECTOR as u64;
+        if image.corruption.unreadable.iter().any(|(file, sector)| *file == inode && is_read(*sector)) {
+            return Err(io::Error::other("an unreadable sector"));
+        }
+        let Some(file) = image.files.get(&inode) else { return Ok(0) };
         let length = buffer.len().min(file.length.saturating_sub(offset) as usize);
         file.copy_to(offset, &mut buffer[..length]);
         Ok(length)

@@ -171,7 +171,7 @@ classes! {
     LeaderWriteFailure "D10" "leader's write fails" BOTH Single;
     /// A server can't store its vote.
     VoteWriteFailure "D11" "vote can't be kept" BOTH Single;
-    /// A server can't read its log or a snapshot for another server.
+    /// A server can't read its log or a snapshot, once.
     ReadFailure "D14" "read fails" BOTH Single;
     /// A bit or a sector of the log or its mark is damaged.
     LogCorruption "D4" "damaged log" BOTH Single;
@@ -182,6 +182,9 @@ classes! {
     /// One copy of the manifest is damaged, sometimes both. Without a whole copy, the server has no vote and
     /// joins again.
     ManifestCorruption "D7" "damaged manifest" BOTH Single;
+    /// A file of a running server gets bad or unreadable sectors, is cut short, or is removed. No crash
+    /// follows.
+    DamageInUse "D22" "damage under a running server" FULL Single;
     /// A file is missing.
     FileLoss "D8" "lost file" BOTH Single;
     /// A disk is full for a while.

@@ -1,7 +1,7 @@
 //! Decides which disks may be damaged, so that the cluster can always recover.
 //!
 //! A data directory is *sound* if it has all that its server acknowledged. It is not sound after damage until
-//! the next start, nor while the server is repairing its log. In every configuration that a server may use, a
+//! the next start or a complete pass of the scrub, nor while the server is repairing its log. In every configuration that a server may use, a
 //! majority of voters stays sound. Faults that would break this are skipped, and so are changes by operators.
 //!
 //! A few seeds ignore this rule. If such a run loses too much data, only safety is checked.

@@ -1,5 +1,6 @@
 //! Faults that damage a disk, and what follows. A server that has lost data does not vote until a leader has
-//! sent the data again. Meanwhile it may crash again or lose more.
+//! sent the data again. Meanwhile it may crash again or lose more. A whole server that finds the damage while
+//! it runs replaces the files instead.
 
 use atomix_engine::Output;
 use atomix_storage::StorageError;
@@ -33,7 +34,11 @@ impl World {
                 self.servers[server].damage.astray = Some((StrayWrite { part, way, seed: r.next() }, down));
             }
             _ if !self.may_harm(server) => self.trace_skip(server),
-            Damage::Rot { .. } if self.servers[server].process.is_none() => {}
+            Damage::Rot { .. } | Damage::InUse { .. } if self.servers[server].process.is_none() => {}
+            Damage::InUse { part, harm } => {
+                disk.lock().let_marks_settle();
+                self.note_harm(class, server, part, disk.lock().damage_in_use(part, harm, r));
+            }
             Damage::Rot { part, harm, when: DamageTime::Running, .. } => {
                 disk.lock().let_marks_settle();
                 self.note_harm(class, server, part, disk.lock().rot(part, harm, r));
@@ -78,7 +83,10 @@ impl World {
         self.coverage.fault(class);
         self.coverage.count(Situation::RotAgain, u64::from(self.history.is_repairing(server)));
         self.history.harmed(server);
-        self.servers[server].damage.manifest |= part == FileKind::Manifest;
+        let damage = &mut self.servers[server].damage;
+        damage.manifest |= part == FileKind::Manifest;
+        damage.ever = true;
+        damage.scrub.on_harm();
         true
     }
 

@@ -1,7 +1,7 @@
 //! Draws the single faults of each class.
 
 use super::{Class, ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target};
-use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, WriteError};
+use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, LiveDamage, WriteError};
 use crate::sim::devices::file::ByteDamage;
 use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::nodes::storage_threads::WriteKind;
@@ -124,6 +124,19 @@ fn of_files(
     match class {
         Class::LogCorruption => rot(if r.chance(0.1) { Mark } else { Log }, when),
         Class::SnapshotCorruption => rot(Snapshot, when),
+        Class::DamageInUse => damage(Damage::InUse {
+            part: one_of(r, &[Log, Log, Log, Log, Snapshot, Snapshot, Manifest, Mark]),
+            harm: one_of(
+                r,
+                &[
+                    LiveDamage::Bytes(harm),
+                    LiveDamage::Bytes(harm),
+                    LiveDamage::Unreadable,
+                    LiveDamage::Truncated,
+                    LiveDamage::Removed,
+                ],
+            ),
+        }),
         Class::MisdirectedWrite => damage(Damage::Astray {
             part: one_of(r, &[Log, Log, Log, Snapshot, Manifest]),
             way: one_of(

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Class;
-use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, WriteError};
+use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, LiveDamage, WriteError};
 use crate::sim::devices::file::ByteDamage;
 use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::nodes::storage_threads::WriteKind;
@@ -119,6 +119,8 @@ pub(crate) enum DiskFault {
 pub(crate) enum Damage {
     /// A file is damaged.
     Rot { part: FileKind, harm: ByteDamage, when: DamageTime, loss: CrashKind },
+    /// A file is damaged while its server runs, and the server must repair it without a restart.
+    InUse { part: FileKind, harm: LiveDamage },
     /// Both copies of the manifest are damaged during a downtime.
     Amnesia { harm: ByteDamage },
     /// A file is lost during a downtime.

@@ -21,6 +21,7 @@ use crate::sim::nodes::server::{Input, id_of};
 use crate::sim::nodes::storage_threads::{LOG, SNAPSHOTS, Task, WriteKind, recover};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
+use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Random, mix};
 use crate::sim::run::settings::{SECOND, Time};
 use crate::sim::run::world::World;
@@ -43,8 +44,12 @@ impl PlannedCrash {
             (Class::VoteWriteFailure, Task::Do(Output::Write(_, batch))) if vote(batch) => {
                 Some(if self.seed.is_multiple_of(2) { DiskCall::Write } else { DiskCall::Sync })
             }
-            // Probes are frequent, and would take most of these faults away from the other reads.
-            (Class::ReadFailure, Task::Do(Output::Probe)) if !self.seed.is_multiple_of(4) => None,
+            // Probes and the scrub are frequent, and would take most of these faults away from the other reads.
+            (Class::ReadFailure, Task::Do(Output::Probe | Output::Scrub(_)))
+                if !self.seed.is_multiple_of(4) =>
+            {
+                None
+            }
             (Class::ReadFailure, task) if task.moment().is_none() => Some(DiskCall::Read),
             _ => None,
         }
@@ -142,6 +147,17 @@ impl World {
         }
     }
 
+    /// A storage task has returned without an error. A failed read in it does not end the process.
+    pub(crate) fn look_for_failed_read(&mut self, server: Node) {
+        let at = &mut self.servers[server];
+        let has_failed =
+            |planned: &mut PlannedCrash| planned.class == Class::ReadFailure && at.disk.lock().failed;
+        if at.faults.failing.take_if(has_failed).is_some() {
+            at.damage.ever = true;
+            self.coverage.fault(Class::ReadFailure);
+        }
+    }
+
     /// A storage task has failed. If that was planned, the server stops, and its next process recovers.
     pub(crate) fn task_fails(&mut self, server: Node, lane: usize, error: &StorageError) -> Check {
         let epoch = self.servers[server].epoch;
@@ -159,7 +175,7 @@ impl World {
             )?;
             let wait = Random::of(armed.seed).exponential(self.settings.disk_latency.1);
             self.crash_after(wait, server, armed);
-        } else if is_damage && self.history.disk(server).harmed {
+        } else if is_damage && self.profile == Profile::Core && self.history.disk(server).harmed {
             self.trace.change(self.now, || format!("server {} stops: {error}", id_of(server)));
             self.coverage.count(Situation::ReadRefused, 1);
             self.relapse_after(self.settings.longest_election(), server, mix(epoch.into(), server as u64));

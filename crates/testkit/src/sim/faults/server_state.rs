@@ -2,6 +2,7 @@
 
 use atomix_protocol::Index;
 
+use crate::sim::checks::damage_repair::ScrubRecord;
 use crate::sim::devices::corruption::{FileKind, StrayWrite};
 use crate::sim::devices::disk::Image;
 use crate::sim::devices::file::ByteDamage;
@@ -78,6 +79,9 @@ pub(crate) struct DiskDamage {
     pub(crate) gap: bool,
     /// A copy of the manifest is damaged.
     pub(crate) manifest: bool,
+    /// Whether this disk was ever damaged, or has failed a read.
+    pub(crate) ever: bool,
+    pub(crate) scrub: ScrubRecord,
     /// The disk has too little room, and the server has not noticed yet.
     pub(crate) filled: bool,
 }

@@ -4,13 +4,14 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input as EngineInput, Stats as EngineStats};
+use atomix_engine::{Engine, Input as EngineInput, ScrubPace, Stats as EngineStats};
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::{
     Address, BootNonce, ClusterId, Configuration, Incarnation, LocalTime, Member, MemberKind, ServerId,
 };
 use atomix_raft::{Input as RaftInput, Raft, Recovered, Role, Stats as RaftStats};
 
+use crate::sim::checks::damage_repair::ScrubRecord;
 use crate::sim::devices::clock::{Clock, Timer};
 use crate::sim::devices::disk::SimDisk;
 use crate::sim::devices::network::Reach;
@@ -161,9 +162,11 @@ impl Server {
         now: Time,
         profile: Profile,
         settings: &Settings,
-        threads: Threads,
+        mut threads: Threads,
         found: DiskContent,
     ) -> Result<(), String> {
+        threads.reports_damage = profile == Profile::Full;
+        self.damage.scrub = ScrubRecord::default();
         let local = self.clock.read(now);
         let machine = match profile {
             Profile::Full => Machine::Full(Box::new(self.new_engine(local, settings, found)?)),
@@ -227,6 +230,8 @@ impl Server {
         options.handshake_timeout = settings.handshake_timeout;
         options.program = u64::from(self.version.map) << 16 | u64::from(self.version.lock) | 1 << 32;
         options.probe_interval = Some(4 * settings.election_timeout.1);
+        let election = settings.election_timeout.1;
+        options.scrub = Some(ScrubPace { bytes: 256 << 10, interval: election / 16, pause: 6 * election });
         options.read_wait = settings.read_wait;
         options.session_timeouts =
             (Duration::from_micros(LEAST_GRANTED), Duration::from_micros(settings.longest_granted));

@@ -231,7 +231,9 @@ impl World {
         self.trace_change(Actor::Server(server), |world| wording::notice(world, notice));
         match notice {
             Notice::SnapshotInstalled(_) => self.installed(),
-            Notice::Failed { told, .. } => {
+            Notice::FilesReplaced => self.coverage.count(Situation::FilesReplaced, 1),
+            Notice::Failed { told, why } => {
+                self.check_failure_has_cause(server, why)?;
                 self.coverage.count(Situation::LastWord, u64::from(told.is_some()))
             }
             Notice::Role { role, term, .. } => {
@@ -275,6 +277,9 @@ impl World {
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let syncs = process.threads.next(lane).map_or(0, Task::syncs);
+        if matches!(process.threads.next(lane), Some(Task::Do(Output::Scrub(_)))) {
+            at.damage.scrub.on_step(&at.disk.lock());
+        }
         let started = process.threads.start(lane);
         self.look_for_stray(server);
         self.look_for_room(server);
@@ -283,6 +288,7 @@ impl World {
             Ok(None) => return Ok(()),
             Err(error) => return self.task_fails(server, lane, &error),
         };
+        self.look_for_failed_read(server);
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let (least, mean) = self.settings.disk_latency;
@@ -312,6 +318,7 @@ impl World {
         if !foreign {
             self.checkers.on_task_done(&mut self.history, server, &running).at_server(server)?;
         }
+        running.reports.iter().try_for_each(|report| self.check_damage_report(server, report))?;
         self.start_lane(server, lane)?;
         for report in running.reports {
             self.count_room(server, &report);

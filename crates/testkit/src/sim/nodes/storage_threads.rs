@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 
-use atomix_engine::{Input, Output, SpaceTask};
+use atomix_engine::{Input, Output, Reading, SpaceTask};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, Index};
 use atomix_raft::ChunkOutcome;
@@ -34,8 +34,8 @@ pub(crate) enum Task {
 pub(crate) fn lane_of(output: &Output) -> Option<usize> {
     match output {
         Output::Write(..) | Output::Probe | Output::Publish(_) | Output::Compact(_) => Some(LOG),
-        Output::Space(_) => Some(LOG),
-        Output::Measure(_) | Output::EncodeBackup(..) => Some(READS),
+        Output::Space(_) | Output::BeginRepair | Output::FinishRepair => Some(LOG),
+        Output::Measure(_) | Output::EncodeBackup(..) | Output::Scrub(_) => Some(READS),
         Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
         Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
         Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
@@ -57,9 +57,11 @@ impl Task {
     /// The kind of write, if the task writes.
     pub(crate) fn moment(&self) -> Option<WriteKind> {
         match self {
-            Task::Do(Output::Write(..)) => Some(WriteKind::Write),
+            Task::Do(Output::Write(..) | Output::BeginRepair) => Some(WriteKind::Write),
             Task::Do(Output::Publish(_)) => Some(WriteKind::Publish),
-            Task::Do(Output::Compact(_) | Output::Space(SpaceTask::Reclaim)) => Some(WriteKind::Compact),
+            Task::Do(Output::Compact(_) | Output::Space(SpaceTask::Reclaim) | Output::FinishRepair) => {
+                Some(WriteKind::Compact)
+            }
             Task::Do(Output::TakeSnapshot(..) | Output::WriteChunk { .. }) => Some(WriteKind::Snapshot),
             _ => None,
         }
@@ -108,6 +110,8 @@ pub(crate) struct Threads {
     reader: Box<dyn StorageReader>,
     lanes: [Lane; LANES],
     pub(crate) shortage: Shortage,
+    /// Whether the server learns of damage and repairs it. Consensus alone can't, so its disk fails instead.
+    pub(crate) reports_damage: bool,
 }
 
 /// What the threads know of a full disk, and the work that waits for room.
@@ -154,6 +158,7 @@ impl Threads {
                 reader,
                 lanes: Default::default(),
                 shortage: Shortage::default(),
+                reports_damage: false,
             },
             found,
             job,
@@ -257,8 +262,14 @@ impl Threads {
                 self.storage.reclaim()?;
                 self.shortage.has_reclaimed = true;
             }
+            Task::Do(Output::BeginRepair) => self.storage.begin_repair()?,
+            Task::Do(Output::FinishRepair) => {
+                run.reports.push(Input::RepairFinished(self.storage.finish_repair()?))
+            }
             Task::Look => {
                 run.reports.extend(self.storage.space().map(Input::Space));
+                let damage = self.storage.find_damage().filter(|_| self.reports_damage);
+                run.reports.extend(damage.map(|damage| Input::Damaged(Reading::Nothing, damage)));
                 // The server repeats a refused write when it gets any such input.
                 let Shortage { is_full, refused, .. } = &mut self.shortage;
                 let room = self.storage.has_room()? && !*refused;
@@ -269,7 +280,15 @@ impl Threads {
                 *is_full = !room;
                 *refused = false;
             }
-            Task::Do(output) => run.reports.extend(self.answer(output, &mut run.content)?),
+            Task::Do(output) => {
+                let reading = output.reading().filter(|_| self.reports_damage);
+                match (reading, self.answer(output, &mut run.content)) {
+                    (Some(reading), Err(StorageError::Corrupt(damage) | StorageError::Failed(damage))) => {
+                        run.reports.push(Input::Damaged(reading, damage));
+                    }
+                    (_, answer) => run.reports.extend(answer?),
+                }
+            }
         }
         Ok(())
     }
@@ -309,6 +328,9 @@ impl Threads {
                     None => return self.hold(meta.last),
                 };
                 Input::ChunkWritten { last: meta.last, outcome }
+            }
+            Output::Scrub(step) => {
+                Input::Scrubbed(self.reader.scrub(step.bytes)?.expect("files have a scrub"))
             }
             Output::Measure(measurement) => Input::Measured(measurement.run()),
             Output::EncodeBackup(mut meta, mut source) => {
@@ -373,6 +395,8 @@ pub(crate) fn recover(
     disk: &SimDisk,
     segment_bytes: u64,
 ) -> Result<(FileStorage, DiskContent), StorageError> {
+    // A start refuses a directory with an unreadable sector, so the operator has had them remapped.
+    disk.lock().corruption.unreadable.clear();
     let mut storage = FileStorage::open(Box::new(disk.clone()), FileOptions { segment_bytes })?;
     let mut entries = Vec::new();
     let recovered = storage.recover(&mut |entry| entries.push(entry))?;

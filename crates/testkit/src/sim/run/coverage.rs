@@ -195,8 +195,14 @@ situations! {
     ManifestMended "manifest copy repaired" BOTH;
     /// Both copies of the manifest were damaged. The server joined again as a new one.
     IdentityLost "identity lost, directory emptied" BOTH;
-    /// A running server read damaged data and stopped.
-    ReadRefused "damage met by a running server" BOTH;
+    /// Consensus alone read damaged data and stopped.
+    ReadRefused "damage met by a running server" CORE;
+    /// A leader met damage while it read for a follower.
+    DamageReadForFollower "damage met by a read for a follower" FULL;
+    /// The scrub of a running server found damage.
+    DamageScrubbed "damage found by the scrub" FULL;
+    /// A running server replaced its damaged files.
+    FilesReplaced "damaged files replaced" FULL;
     /// A server lost data and began to repair its log.
     RepairBegun "repair begun" BOTH;
     /// A server was still repairing its log after a restart.

@@ -160,6 +160,7 @@ fn damage(how: Damage) -> String {
             };
             format!("{} gets {harm} {when}", file(part))
         }
+        Damage::InUse { part, harm } => format!("{} in use {harm}", file(part)),
         Damage::Amnesia { harm } => format!("both copies of the manifest get {harm}"),
         Damage::Lose { part, .. } => format!("{} is lost during a restart", file(part)),
         Damage::Astray { part, way } => format!("the next write to {} is {way}", file(part)),

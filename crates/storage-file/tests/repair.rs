@@ -1,0 +1,236 @@
+//! A running storage finds damage in its files, and a snapshot replaces them (D11).
+
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic")]
+
+mod support;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use atomix_protocol::{EntryId, Index};
+use atomix_storage::{Storage, StorageError, StorageReader};
+use atomix_storage_file::{Disk, FileOptions, FileStorage, FolderDisk};
+
+use crate::support::workload::{Model, SEGMENT, Step, append, entries, id, index, log, run, term, vote};
+use crate::support::{CrashDisk, Fate, Image, open};
+
+/// Two snapshots, and a log of several segments that ends with entry 10.
+fn steps() -> Vec<Step> {
+    [log(), vec![Step::Publish(id(term(1), index(2))), Step::Publish(id(term(2), index(5)))]].concat()
+}
+
+const LAST: EntryId = EntryId::new(atomix_protocol::Term(2), Index(10));
+
+/// A storage after [`steps`], with what a start must find.
+struct Running {
+    storage: FileStorage,
+    model: Model,
+}
+
+impl Running {
+    fn on(disk: Box<dyn Disk>) -> Running {
+        let mut storage = FileStorage::open(disk, FileOptions { segment_bytes: SEGMENT }).unwrap();
+        storage.recover(&mut |_| ()).unwrap();
+        let mut running = Running { storage, model: Model::default() };
+        steps().iter().for_each(|step| running.run(step));
+        running
+    }
+
+    fn run(&mut self, step: &Step) {
+        run(&mut self.storage, step).unwrap();
+        self.model.apply(step);
+    }
+
+    /// Does what a server does about damage. Entry 11 arrives meanwhile.
+    fn repair(&mut self) -> bool {
+        self.storage.begin_repair().unwrap();
+        self.run(&append(entries(2, 11..=11, 30)));
+        self.run(&Step::Publish(LAST));
+        self.run(&Step::Compact(LAST.index));
+        self.storage.finish_repair().unwrap()
+    }
+
+    fn finds_damage(&mut self) -> bool {
+        self.storage.find_damage().is_some() || pass(&mut *self.storage.reader().unwrap()).is_err()
+    }
+}
+
+/// Scrubs all files in small steps. Returns the bytes that were read.
+fn pass(reader: &mut dyn StorageReader) -> Result<u64, StorageError> {
+    let mut total = 0;
+    loop {
+        match reader.scrub(200)?.unwrap() {
+            0 => return Ok(total),
+            read => total += read,
+        }
+    }
+}
+
+fn flip(disk: &mut dyn Disk, name: &str, at: u64) {
+    let mut byte = [0];
+    disk.read_at(name, at, &mut byte).unwrap();
+    disk.write_at(name, at, &[&[byte[0] ^ 4]]).unwrap();
+    disk.sync(name).unwrap();
+}
+
+fn files_with_data(image: &Image) -> Vec<String> {
+    ["manifest", "log-", "snapshot-"].iter().flat_map(|prefix| image.named(prefix)).collect()
+}
+
+#[test]
+fn d11_the_scrub_finds_each_flipped_byte_that_a_start_would_find() {
+    let mut disk = CrashDisk::new(Image::default());
+    let mut running = Running::on(Box::new(disk.clone()));
+    let mut reader = running.storage.reader().unwrap();
+    assert!(pass(&mut *reader).unwrap() > 2 * SEGMENT);
+    let image = disk.image();
+    for name in files_with_data(&image) {
+        let mut found = 0;
+        for at in 0..image.used(&name) as u64 {
+            flip(&mut disk, &name, at);
+            let scrubbed = pass(&mut *reader);
+            let started = open(&CrashDisk::new(disk.image()), SEGMENT).unwrap();
+            assert!(scrubbed.is_err() || started.recovered.damage.is_empty(), "{name} at {at}");
+            if let Err(error) = scrubbed {
+                assert!(error.to_string().contains(&name), "{name} at {at}: {error}");
+                found += 1;
+            }
+            flip(&mut disk, &name, at);
+        }
+        // Only the zeros that align records have no checksum.
+        assert!(found > image.used(&name) * 9 / 10, "{found} in {name}");
+    }
+    assert!(!running.finds_damage());
+}
+
+/// The process may end anywhere. Then the start has all acknowledged entries, or withholds its vote.
+#[test]
+fn d11_a_repair_replaces_any_damaged_file_and_a_crash_in_it_loses_nothing_unnoticed() {
+    let harms: [fn(&mut CrashDisk, &str); 3] = [
+        |disk, name| flip(disk, name, 20),
+        |disk, name| flip(disk, name, 70),
+        |disk, name| disk.remove(name).and_then(|()| disk.sync_dir()).unwrap(),
+    ];
+    let sound = CrashDisk::new(Image::default());
+    drop(Running::on(Box::new(sound.clone())));
+    for (name, (number, harm)) in files_with_data(&sound.image())
+        .iter()
+        .flat_map(|name| harms.iter().enumerate().map(move |harm| (name, harm)))
+    {
+        let text = format!("harm {number} of {name}");
+        let mut disk = CrashDisk::new(Image::default());
+        let mut running = Running::on(Box::new(disk.clone()));
+        disk.sync("mark").unwrap();
+        harm(&mut disk, name);
+        assert!(running.finds_damage(), "{text}");
+        let begin = disk.operations().len();
+        assert!(running.repair() && !running.finds_damage(), "{text}");
+        let image = disk.image();
+        assert!(image.named("spare").is_empty(), "{text}: a damaged segment may be used again");
+        let found = open(&CrashDisk::new(image), SEGMENT).unwrap();
+        assert!(
+            running.model.is(&found) && found.recovered.damage.is_empty(),
+            "{text}: {:?}",
+            found.recovered
+        );
+        for (prefix, fate) in
+            (begin..=disk.operations().len()).flat_map(|at| [(at, Fate::Kept), (at, Fate::Dropped)])
+        {
+            let found = open(&CrashDisk::new(disk.crash(prefix, |_| fate)), SEGMENT).unwrap();
+            let recovered = &found.recovered;
+            let last = found
+                .entries
+                .last()
+                .map(|entry| entry.id)
+                .or(recovered.snapshot.as_ref().map(|meta| meta.last));
+            let is_safe = last >= Some(LAST) || recovered.abstention >= Some(LAST.index);
+            assert!(
+                is_safe && recovered.hard_state.term == term(1),
+                "{text}, crash at {prefix}: {recovered:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn d11_a_repair_without_room_is_incomplete_and_works_later() {
+    let mut disk = CrashDisk::new(Image::default());
+    let mut running = Running::on(Box::new(disk.clone()));
+    let newest = disk.image().named("log-").pop().unwrap();
+    flip(&mut disk, &newest, 70);
+    flip(&mut disk, "manifest-1", 70);
+    disk.fill(true);
+    assert_eq!((running.storage.begin_repair(), running.storage.finish_repair()), (Ok(()), Ok(false)));
+    disk.fill(false);
+    assert!(running.repair() && !running.finds_damage());
+    assert!(running.model.is(&open(&CrashDisk::new(disk.image()), SEGMENT).unwrap()));
+}
+
+#[test]
+fn d11_entries_that_the_snapshot_lacks_keep_their_damaged_segment() {
+    let mut disk = CrashDisk::new(Image::default());
+    let mut running = Running::on(Box::new(disk.clone()));
+    let newest = disk.image().named("log-").pop().unwrap();
+    flip(&mut disk, &newest, 70);
+    running.storage.begin_repair().unwrap();
+    running.run(&Step::Publish(id(term(2), index(9))));
+    running.run(&Step::Compact(index(9)));
+    assert_eq!(running.storage.finish_repair(), Ok(false));
+    assert!(disk.image().named("log-").contains(&newest));
+}
+
+fn on_folder(path: &Path) -> Running {
+    Running::on(Box::new(FolderDisk::open(path).unwrap()))
+}
+
+#[test]
+fn d11_writes_go_on_after_a_real_file_was_removed_or_cut_short() {
+    let sound = CrashDisk::new(Image::default());
+    drop(Running::on(Box::new(sound.clone())));
+    for name in files_with_data(&sound.image()).into_iter().chain(["mark".into()]) {
+        for removes in [true, false] {
+            let place = tempfile::tempdir().unwrap();
+            let mut running = on_folder(place.path());
+            assert!(!running.finds_damage());
+            let path = place.path().join(&name);
+            if removes {
+                std::fs::remove_file(path).unwrap();
+            } else {
+                std::fs::File::options().write(true).open(path).unwrap().set_len(10).unwrap();
+            }
+            assert!(running.finds_damage(), "{name} {removes}");
+            running.run(&vote(term(2)));
+            running.run(&support::workload::replace(LAST, Vec::new()));
+            assert_eq!(running.storage.probe(), Ok(true));
+            running.storage.find_damage();
+            assert!(running.repair() && !running.finds_damage(), "{name} {removes}");
+            let Running { storage, model } = running;
+            drop(storage);
+            let disk = Box::new(FolderDisk::open(place.path()).unwrap());
+            let mut storage = FileStorage::open(disk, FileOptions { segment_bytes: SEGMENT }).unwrap();
+            let mut found = Vec::new();
+            let recovered = storage.recover(&mut |entry| found.push(entry)).unwrap();
+            assert_eq!((recovered, found), (model.recovered.clone(), model.handed_out()), "{name} {removes}");
+        }
+    }
+}
+
+#[test]
+fn d11_the_scrub_takes_no_change_of_another_thread_for_damage() {
+    let place = tempfile::tempdir().unwrap();
+    let mut running = on_folder(place.path());
+    let mut reader = running.storage.reader().unwrap();
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| while pass(&mut *reader).map(|_| !is_done.load(Ordering::Relaxed)).unwrap() {});
+        let storage = &mut running.storage;
+        let written = (11..130).try_for_each(|at| {
+            let publish = Step::Publish(id(term(2), index(at - at % 2)));
+            let steps = [vote(term(at)), append(entries(2, at..=at, 400)), publish, Step::Compact(index(at))];
+            steps.iter().try_for_each(|step| run(storage, step))?;
+            storage.find_damage().map_or(Ok(()), |damage| Err(StorageError::Corrupt(damage)))
+        });
+        is_done.store(true, Ordering::Relaxed);
+        written.unwrap();
+    });
+}
