@@ -8,7 +8,8 @@
 //!   a crash, and silently returns to the previous transaction. An acknowledged write would be lost. With two
 //!   phases, redb reports the damage.
 //! - **Verification.** redb verifies every page when it opens the file, but not when it reads a page later.
-//!   So each value also has a CRC, and damaged values are never returned.
+//!   So each value also has a CRC, and damaged values are never returned. A running server replaces a damaged
+//!   entry or snapshot by a new snapshot. A read that the device refuses is final, like a failed write.
 //! - **Full disks.** redb accepts nothing after an I/O error. This crate then opens the file again; the
 //!   interrupted transaction has no effect. It also keeps some space in reserve.
 //!

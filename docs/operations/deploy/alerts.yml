@@ -25,6 +25,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a failed disk. Repair the disk, then restart the server."
+      - alert: AtomixDiskDamagesData
+        expr: atomix_files_damaged == 1 or increase(atomix_damage_found_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damage in its files. Check the device, and read `atomix status` before a restart."
       - alert: AtomixDiskHangs
         expr: atomix_disk_hangs == 1
         labels: {severity: critical}

@@ -24,13 +24,11 @@ const FETCHED: u64 = 90;
 const ATTEMPTS: usize = 50;
 /// How long a server runs on with a damaged file.
 const PROOF_OF_PROGRESS: Duration = Duration::from_millis(150);
-/// Part of the reason with which a server stops that has found damage.
-const CORRUPT: &str = "corrupt";
 const POLL: Duration = Duration::from_millis(5);
 
 impl Cluster {
-    /// Flips a bit of a file in use. The server finds the damage when it reads the file, or at its next
-    /// start, and never serves it.
+    /// Flips a bit of a file in use. The server never serves the damage, and never stops for it. It replaces
+    /// the file if it reads it, and otherwise finds the damage at its next start.
     pub(super) async fn flip_in_use(&mut self, number: usize) -> Result<()> {
         match number % 3 {
             0 => self.flip_and_go_on().await,
@@ -56,11 +54,12 @@ impl Cluster {
         self.load.progress(FETCHED).await?;
         let missed = |part: &Part| part.index > Some(last) && part.side != Side::Last;
         let entry = |part: &Part| matches!(part.class, Class::Payload | Class::RecordHeader);
+        let known = self.servers.status(leader).damage;
         let flip = self.flip_live(leader, |part| missed(part) && entry(part)).await?;
         self.catch_up(follower).await.context(format!("{flip:?} in use"))?;
         let Some(flip) = flip else { return self.end_reader(reader).await };
-        let found = self.servers.check_runs(leader).await.is_err();
-        let how = if found { "in use, found by a read" } else { "in use, found at the next start" };
+        let is_found = self.await_repair(leader, &known, &flip).await?;
+        let how = if is_found { "in use, found by a read and replaced" } else { "in use, not read" };
         self.look_back(flip, reader, how).await
     }
 
@@ -72,10 +71,28 @@ impl Cluster {
         let later = |status: &atomix::Status| status.snapshot_index.0 > from + 2 * FETCHED;
         self.servers.until(leader, "takes no snapshots", later).await?;
         let newest = [Class::SnapshotHeader, Class::SnapshotData, Class::SnapshotDescription];
+        let known = self.servers.status(leader).damage;
         let flip = self.flip_live(leader, |part| newest.contains(&part.class)).await?;
         let flip = flip.ok_or("there is no snapshot to flip")?;
         self.catch_up(follower).await.context(format!("{flip} in use"))?;
-        self.look_back(flip, reader, "in use, in a snapshot to be sent").await
+        let is_found = self.await_repair(leader, &known, &flip).await?;
+        let how = if is_found { "in use, in a snapshot to be sent, replaced" } else { "in use, not read" };
+        self.look_back(flip, reader, how).await
+    }
+
+    /// If a server has found more damage than the `known` one, waits until it has replaced the files, and
+    /// checks that they are sound. Returns whether it has found any.
+    async fn await_repair(&self, server: usize, known: &[String], flip: &Flip) -> Result<bool> {
+        if self.servers.fresh_status(server).await?.damage == known {
+            return Ok(false);
+        }
+        let is_repaired = |status: &atomix::Status| !status.has_damaged_files();
+        let status = self.servers.until(server, "does not replace its damaged files", is_repaired).await?;
+        ensure!(status.votes, "{flip} in use has cost the vote: {}", status.notice);
+        read_live(&self.servers.directory(server))
+            .await
+            .context(format!("{flip} in use, after its repair"))?;
+        Ok(true)
     }
 
     /// Stops a follower. Returns the leader and that follower.
@@ -107,13 +124,11 @@ impl Cluster {
         Ok(Some(flip))
     }
 
-    /// Stops the server, unless the damage has stopped it. Finds out what the flip has damaged, and starts
-    /// the server again.
+    /// Stops the server, which must still run. Finds out what the flip has damaged, and starts the server
+    /// again.
     async fn look_back(&mut self, flip: Flip, reader: Reader, how: &'static str) -> Result<()> {
         let place = format!("{flip} in use of {}", address(reader.server));
-        if let Err(problem) = self.servers.stop(reader.server, true).await {
-            ensure!(problem.to_string().contains(CORRUPT), "{place}: {problem}");
-        }
+        self.servers.stop(reader.server, true).await.context(&place)?;
         let (layout, hit) =
             undo(&flip, copy::read(&self.servers.directory(reader.server))?).context(&place)?;
         self.recover(reader, layout, hit.as_ref()).await.context(place)?;
