@@ -112,14 +112,18 @@ impl StorageReader for FileReader {
         let end = (offset + wanted as u64).next_multiple_of(PIECE as u64).min(pieces.size);
         let mut buffer = vec![0; usize::try_from(end - (offset - before)).unwrap_or(usize::MAX)];
         let name = names::snapshot(last);
-        let read = match self.disk.read_at(&name, data_at(offset - before), &mut buffer) {
-            Err(error) if is_missing(&error) => 0,
-            result => result.map_err(failed("read", &name))?,
-        };
-        if read < buffer.len() || !pieces.hold(offset - before, &buffer) {
+        let read = self.disk.read_at(&name, data_at(offset - before), &mut buffer);
+        if !read.as_ref().is_ok_and(|read| *read == buffer.len() && pieces.hold(offset - before, &buffer)) {
+            let mut list = self.list.lock();
             // Another snapshot may have replaced this one during the read. That is no damage.
-            if !self.list.lock().has(&(last, Some(pieces))) {
+            if !list.has(&(last, Some(pieces))) {
                 return Ok(None);
+            }
+            list.note_unreadable(last);
+            match read {
+                Err(error) if !is_missing(&error) => return Err(failed("read", &name)(error)),
+                Err(_) => return Err(StorageError::Corrupt(format!("{name}: is missing"))),
+                Ok(_) => {}
             }
             return Err(StorageError::Corrupt(format!(
                 "{name} at {}: the checksum does not match",

@@ -79,6 +79,8 @@ pub(crate) struct SnapshotList {
     published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<Pieces>)>,
+    /// Published snapshots of which a read has failed.
+    unreadable: Vec<EntryId>,
 }
 
 impl SnapshotList {
@@ -90,6 +92,13 @@ impl SnapshotList {
     /// Returns the published snapshots, the newest last.
     pub(crate) fn published(&self) -> &[Published] {
         &self.published
+    }
+
+    /// Records that a read of a published snapshot has failed.
+    pub(crate) fn note_unreadable(&mut self, last: EntryId) {
+        self.unreadable
+            .retain(|id| *id != last && self.published.iter().any(|(published, _)| published == id));
+        self.unreadable.push(last);
     }
 
     /// Whether a snapshot is still published, and no other one with the same name has replaced it.
@@ -168,6 +177,10 @@ impl Snapshots {
         let Some((_, pieces)) = list.finished.clone().filter(|(finished, _)| finished == meta) else {
             return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
         };
+        // A follower that could not read a received snapshot may get an older one from the next leader.
+        let SnapshotList { published, unreadable, .. } = &mut *list;
+        published.retain(|(id, _)| id.index <= last.index || !unreadable.contains(id));
+        unreadable.retain(|id| *id != last);
         if let Some(newest) = list.published.last().filter(|(newest, _)| newest.index > last.index) {
             return Err(StorageError::BadSnapshot(format!(
                 "the snapshot at {last} is older than the published one at {}",

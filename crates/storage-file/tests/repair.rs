@@ -179,6 +179,23 @@ fn d11_entries_that_the_snapshot_lacks_keep_their_damaged_segment() {
     assert!(disk.image().named("log-").contains(&newest));
 }
 
+#[test]
+fn d11_an_older_snapshot_replaces_a_received_one_only_if_that_is_unreadable() {
+    let mut disk = CrashDisk::new(Image::default());
+    let mut running = Running::on(Box::new(disk.clone()));
+    let received = id(term(3), index(50));
+    let older = id(term(3), index(40));
+    running.run(&Step::Publish(received));
+    assert!(matches!(run(&mut running.storage, &Step::Publish(older)), Err(StorageError::BadSnapshot(_))));
+    let name = disk.image().named("snapshot-").pop().unwrap();
+    flip(&mut disk, &name, 70);
+    assert!(running.storage.reader().unwrap().snapshot(received, 0, 10).is_err());
+    running.run(&Step::Publish(older));
+    running.run(&support::workload::replace(older, entries(3, 41..=42, 10)));
+    let found = open(&CrashDisk::new(disk.image()), SEGMENT).unwrap();
+    assert!(running.model.is(&found) && found.recovered.damage.is_empty(), "{:?}", found.recovered);
+}
+
 fn on_folder(path: &Path) -> Running {
     Running::on(Box::new(FolderDisk::open(path).unwrap()))
 }

@@ -129,6 +129,9 @@ pub trait Storage: Send {
     /// [`WriteBatch::truncate_after`] those that conflict with it. An implementation should keep the previous
     /// snapshot and the log behind it: if the newest snapshot is damaged, nothing is lost.
     ///
+    /// If the reader has failed to read a newer snapshot, an implementation should drop that one and accept
+    /// this one. The server has never used the newer one then, and would stop after a refusal.
+    ///
     /// # Errors
     /// - [`StorageError::BadSnapshot`]: no finished snapshot has this description, or a newer one is
     ///   published. Nothing has changed.

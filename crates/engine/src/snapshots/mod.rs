@@ -48,8 +48,8 @@ pub(crate) struct Snapshots {
     held: Vec<Output>,
     /// The newest published snapshot. The next one is due when the log has outgrown its size.
     newest: Option<SnapshotMeta>,
-    /// Last index of a received snapshot that is published, but could not be read. Storage refuses an older
-    /// one.
+    /// Last index of a received snapshot that is published, but could not be read. A storage may refuse an
+    /// older one.
     unreadable: Index,
     /// The index that a client's backup has to reach, and until when that request counts.
     wanted: Option<(Index, LocalTime)>,

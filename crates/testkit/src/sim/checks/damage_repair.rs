@@ -63,12 +63,18 @@ impl World {
             }
             Input::Damaged(reading, what) => {
                 damage.scrub.pass.take_if(|_| *reading == Reading::Scrub);
+                let is_harmed = damage.ever;
+                if let (Reading::Received(_), Some(raft)) = (reading, self.servers[server].raft()) {
+                    // The server has not acknowledged that snapshot, and may replace it by an older one.
+                    let in_use = self.history.ledger.id_at(raft.snapshot_index());
+                    self.history.disk_mut(server).snapshot = in_use.unwrap_or_default();
+                }
                 let for_follower = matches!(reading, Reading::Entries { .. } | Reading::Chunk { .. });
                 self.coverage.count(Situation::DamageReadForFollower, u64::from(for_follower));
                 self.coverage.count(Situation::DamageScrubbed, u64::from(*reading == Reading::Scrub));
                 check!(
                     Invariant::SelfRepair,
-                    damage.ever,
+                    is_harmed,
                     "server {} finds damage, and nothing was damaged: {what}",
                     id_of(server)
                 )
