@@ -142,6 +142,17 @@ pub(crate) fn is_missing(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
+/// Whether a write into a file of `length` bytes has failed because the file is gone, or because it was cut
+/// short and has no room to grow again. The device itself has refused nothing then.
+pub(crate) fn is_lost(disk: &mut dyn Disk, name: &str, length: u64, error: &io::Error) -> bool {
+    let is_short = |files: Vec<(String, u64)>| files.iter().any(|file| file.0 == name && file.1 < length);
+    is_missing(error) || (is_full(error) && disk.list().is_ok_and(is_short))
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Turns an I/O error into a message that names the operation and the file.
 pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
@@ -150,10 +161,11 @@ pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> Storag
 /// Like [`failed`], for operations that change nothing on a full disk. Their caller may try again when there
 /// is room.
 pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
-    move |error| match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+    move |error| {
+        if is_full(&error) {
             StorageError::Full(format!("can't {what} {name}: {error}"))
+        } else {
+            failed(what, name)(error)
         }
-        _ => failed(what, name)(error),
     }
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::batch::{BatchPosition, EncodedBatch, batch_bytes, entry_bytes};
 use crate::catalog::Catalog;
-use crate::disk::{failed, is_missing};
+use crate::disk::{failed, is_lost};
 use crate::format::{HEADER, Mark, SegmentHeader, first_seed};
 use crate::mark::MarkFile;
 use crate::recovery::{Segment, Survey, Tail};
@@ -269,8 +269,8 @@ impl Log {
         let written = disk.write_at(&name, at, &encoded.parts());
         match written.map(|()| disk.sync(&name)) {
             Ok(Ok(())) => {}
-            Err(error) | Ok(Err(error)) if is_missing(&error) && front.is_none() => {
-                // The segment was removed. A repair replaces its entries, and this batch begins the next one.
+            Err(error) | Ok(Err(error)) if front.is_none() && is_lost(disk, &name, tail.length, &error) => {
+                // A repair replaces the entries of this segment, and the batch begins the next one.
                 self.tail = Some(Tail { length: tail.offset, ..tail });
                 return self.write(disk, identity, batch);
             }

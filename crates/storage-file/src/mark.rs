@@ -3,7 +3,7 @@
 
 use atomix_storage::StorageError;
 
-use crate::disk::{failed, failed_or_full, is_missing, replace};
+use crate::disk::{failed, failed_or_full, is_lost, is_missing, replace};
 use crate::format::{HEADER, MARK_BYTES, Mark};
 use crate::spares::Spares;
 use crate::{Disk, names};
@@ -62,14 +62,16 @@ impl MarkFile {
     /// If the device refused.
     pub(crate) fn write(&mut self, disk: &mut dyn Disk, mark: Mark) -> Result<(), StorageError> {
         match disk.write_at(names::MARK, mark.slot(), &[&mark.encode()]) {
-            Err(error) if is_missing(&error) => match self.replace_after(disk, Some(mark), &error) {
-                // The batch is durable already. The next one waits until there is room for the file.
-                Err(StorageError::Full(_)) => {
-                    self.length = 0;
-                    Ok(())
+            Err(error) if is_lost(disk, names::MARK, MARK_BYTES, &error) => {
+                match self.replace_after(disk, Some(mark), &error) {
+                    // The batch is durable already. The next one waits until there is room for the file.
+                    Err(StorageError::Full(_)) => {
+                        self.length = 0;
+                        Ok(())
+                    }
+                    replaced => replaced,
                 }
-                replaced => replaced,
-            },
+            }
             written => written.map_err(failed("write", names::MARK)),
         }
     }

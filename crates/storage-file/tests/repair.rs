@@ -167,6 +167,23 @@ fn d11_a_repair_without_room_is_incomplete_and_works_later() {
 }
 
 #[test]
+fn d11_a_file_that_is_cut_short_on_a_full_disk_fails_no_write_for_good() {
+    for is_mark in [false, true] {
+        let mut disk = CrashDisk::new(Image::default());
+        let mut running = Running::on(Box::new(disk.clone()));
+        running.storage.begin_repair().unwrap();
+        let name = if is_mark { "mark".into() } else { disk.image().named("log-").pop().unwrap() };
+        disk.allocate(&name, 10).unwrap();
+        disk.fill(true);
+        running.run(&support::workload::replace(LAST, Vec::new()));
+        assert!(running.finds_damage(), "{name}");
+        disk.fill(false);
+        assert!(running.repair() && !running.finds_damage(), "{name}");
+        assert!(running.model.is(&open(&CrashDisk::new(disk.image()), SEGMENT).unwrap()), "{name}");
+    }
+}
+
+#[test]
 fn d11_entries_that_the_snapshot_lacks_keep_their_damaged_segment() {
     let mut disk = CrashDisk::new(Image::default());
     let mut running = Running::on(Box::new(disk.clone()));
