@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{ClusterId, InstanceId, LocalTime, Sequence, SessionId};
 use atomix_session::{
     Completion, CoreSession, EventSink, Locals, Session, SessionEnd, SessionState, Subscription, Task,
 };
@@ -114,6 +114,10 @@ impl Session for RunningSession {
 
     fn missing_right(&self) -> Option<MissingRight> {
         self.inner.missing_right()
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.inner.cluster()
     }
 
     fn settled_at(&self) -> LocalTime {

@@ -109,6 +109,7 @@ pub mod generated;
 pub mod grant;
 mod legacy;
 mod opaque;
+mod own_writes;
 mod path;
 pub mod permissions;
 pub mod prelude;
@@ -159,6 +160,8 @@ pub use crate::error::{CallError, ResourceError};
 #[expect(deprecated, reason = "programs of earlier releases use these names")]
 pub use crate::legacy::{Following, News, Renewed, Replaced};
 pub use crate::opaque::Opaque;
+#[doc(hidden)]
+pub use crate::own_writes::footprint;
 #[doc(hidden)]
 pub use crate::path::full_path;
 pub use crate::path::is_valid_path;

@@ -8,6 +8,7 @@ use atomix::{
 };
 use tokio::task::JoinSet;
 
+use super::rival::Rival;
 use super::{Test, until};
 
 type Map = DistributedMap<u32, i64>;
@@ -29,18 +30,19 @@ async fn attempts<T>(
     interfere: impl AsyncFn() -> Test,
 ) -> Result<Vec<T>, TransactionError> {
     let seen = Cell::new(Vec::new());
-    Transaction::run(async |txn| {
+    let rival = Rival::default();
+    let run = Transaction::run(async |txn| {
         let result = read(&txn).await?;
         let mut all = seen.take();
         if all.is_empty() {
-            interfere().await.expect("it interferes");
+            rival.interfere().await;
         }
         all.push(result);
         seen.set(all);
         map.within(&txn).put(&100, &0);
         Ok(())
-    })
-    .await?;
+    });
+    rival.beside(run, interfere).await?;
     Ok(seen.take())
 }
 
@@ -114,18 +116,22 @@ async fn a_read_after_an_own_addition_still_has_conflicts() -> Test {
 async fn a_closure_never_sees_half_of_another_transaction() -> Test {
     let (_cluster, _, map) = start().await?;
     let runs = Cell::new(0);
+    let rival = Rival::default();
     let seen = Transaction::run(async |txn| {
         let first = map.within(&txn).get(&1).await?;
         if runs.replace(runs.get() + 1) == 0 {
-            let other = Transaction::new();
-            map.within(&other).remove(&1).put(&2, &10);
-            other.commit().await?;
+            rival.interfere().await;
         }
         let second = map.within(&txn).get(&2).await?;
         assert_ne!(first, second, "the item is at both keys, or at none");
         Ok((first, second))
     });
-    assert_eq!((seen.await?, runs.get()), ((None, Some(10)), 2));
+    let move_item = async || {
+        let other = Transaction::new();
+        map.within(&other).remove(&1).put(&2, &10);
+        other.commit().await
+    };
+    assert_eq!((rival.beside(seen, move_item).await?, runs.get()), ((None, Some(10)), 2));
     Ok(())
 }
 

@@ -1,6 +1,8 @@
 //! Transactions on whole clusters. Their rights are tested in `security`.
 
 mod known_bugs;
+#[path = "../../programs/tests/situations/transactions/rival.rs"]
+mod rival;
 mod servers;
 mod sessions;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use atomix::{Atomix, ClientState, Cluster, EndingSession, QueueSettings, Transaction, TransactionError};
 
+use super::rival::Rival;
 use super::{Test, until};
 
 /// Returns a client that recovers, and one that ends its sessions.
@@ -32,16 +33,19 @@ async fn a_closure_goes_on_in_the_next_session_and_its_reads_still_count() -> Te
     from.set(5).await?;
     for (change, expected_runs) in [(0, 1), (1, 2)] {
         let runs = Cell::new(0);
-        Transaction::run(async |txn| {
+        let rival = Rival::default();
+        let run = Transaction::run(async |txn| {
             let number = from.within(&txn).get().await?;
             if runs.replace(runs.get() + 1) == 0 {
                 drop(lose_session(&client, &other).await);
-                other.long("/from").await.expect("opens").add_and_get(change).await.expect("done");
+                rival.interfere().await;
             }
             to.within(&txn).put(&0, &number);
             Ok(())
-        })
-        .await?;
+        });
+        rival
+            .beside(run, async || other.long("/from").await.expect("opens").add_and_get(change).await)
+            .await?;
         assert_eq!((to.get(&0).await?, runs.get()), (Some(5 + change), expected_runs));
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use atomix_protocol::envelope::OperationStatus;
 use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::stop::stop_reason;
-use atomix_protocol::{Index, codec};
+use atomix_protocol::{Effect, HasEffect, Index, codec};
 use atomix_session::{Completion, Outcome};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -17,6 +17,7 @@ use super::instance::OpenInstance;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::fencing::wire;
+use crate::own_writes::OwnWrite;
 use crate::receipts::Attempt;
 
 /// Returns the error of a reply that does not decode.
@@ -45,6 +46,8 @@ pub struct Call<T> {
     pub(crate) decode: fn(&[u8]) -> Result<T, EncodingError>,
     /// Set if the command has an idempotency key.
     pub(crate) attempt: Option<Attempt>,
+    /// Set if the closure of a transaction or of an update has made this write.
+    pub(crate) own_write: Option<Arc<OwnWrite>>,
     /// Keeps the instance open: a query could arrive behind the operation that closes it.
     pub(crate) _instance: Option<Arc<OpenInstance>>,
 }
@@ -57,12 +60,8 @@ impl<T: DeserializeOwned> Call<T> {
     pub async fn reply<E: From<ResourceError>>(self) -> Result<T, E> {
         Ok(self.await?.1)
     }
-}
 
-impl<T: DeserializeOwned> Future for Call<T> {
-    type Output = Result<(Index, T), ResourceError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+    fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<Result<(Index, T), ResourceError>> {
         let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
         let outcome = ready!(Pin::new(completion).poll(cx));
         let outcome = match &self.attempt {
@@ -71,6 +70,18 @@ impl<T: DeserializeOwned> Future for Call<T> {
         };
         let reply = own_reply(&outcome.body, self.kind, self.operation)?;
         Poll::Ready(Ok((outcome.index, (self.decode)(&reply).map_err(unreadable)?)))
+    }
+}
+
+impl<T: DeserializeOwned> Future for Call<T> {
+    type Output = Result<(Index, T), ResourceError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let result = ready!(self.poll_reply(cx));
+        if let Some(write) = self.own_write.take() {
+            write.ended(result.as_ref().map_or_else(HasEffect::effect, |_| Effect::Done));
+        }
+        Poll::Ready(result)
     }
 }
 

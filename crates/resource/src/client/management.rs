@@ -15,6 +15,8 @@ use atomix_session::Session;
 
 pub use super::sizes::sizes;
 use crate::error::ResourceError;
+use crate::own_writes::footprint::KeysWritten;
+use crate::own_writes::{Enclosing, Place};
 use crate::path::{full_path, is_valid_path};
 
 /// Outcome of a deletion.
@@ -47,6 +49,7 @@ pub fn delete(
     let path = &*full_path(path);
     let deletion = is_valid_path(path).then(|| {
         let delete = Envelope::Delete(DeleteResource { path: path.into(), force });
+        Enclosing::running().note(Place::new(&**session, &path.into()), KeysWritten::Unknown);
         session.submit(delete.encode(), &mut |_| ())
     });
     let path: Arc<str> = path.into();

@@ -14,6 +14,7 @@ use super::size::StateSize;
 use super::snapshot;
 use crate::encoding::Codec;
 use crate::fencing::FenceRefusal;
+use crate::own_writes::footprint::{KeysRead, KeysWritten};
 
 /// The replicated state of a resource: a deterministic state machine.
 ///
@@ -172,6 +173,19 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     #[doc(hidden)]
     fn is_removal(_command: u16, _body: &Bytes) -> bool {
         false
+    }
+
+    /// Returns what the reply of a query depends on. `None` stands for the whole state. Only clients call
+    /// this.
+    #[doc(hidden)]
+    fn keys_read(_query: u16, _body: &Bytes, _reply: Option<&[u8]>) -> Option<KeysRead> {
+        None
+    }
+
+    /// Returns what a command changes. Only clients call this.
+    #[doc(hidden)]
+    fn keys_written(command: u16, _body: &Bytes) -> KeysWritten {
+        if Self::COMMANDS_OF_READERS.contains(&command) { KeysWritten::Nothing } else { KeysWritten::Unknown }
     }
 
     /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas

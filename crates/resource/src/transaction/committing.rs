@@ -1,6 +1,6 @@
 //! Runs on clients: submits a draft, and interprets the decision of the servers.
 
-use atomix_protocol::Index;
+use atomix_protocol::{HasEffect, Index};
 use atomix_session::Completion;
 use bytes::Bytes;
 
@@ -22,7 +22,10 @@ type Submitted = (Completion, Option<Attempt>);
 
 impl Draft {
     /// Submits the draft immediately. `None` if there is nothing to ask: the reads were of one state.
-    pub(super) fn submit(&self) -> Result<Option<Submitted>, TransactionError> {
+    pub(super) fn submit(&mut self) -> Result<Option<Submitted>, TransactionError> {
+        if self.error.is_none() {
+            self.protect_enclosing()?;
+        }
         self.submit_for(KeyedRequest::current())
     }
 
@@ -54,14 +57,19 @@ impl Draft {
             Some(attempt) => self.targets.submit_keyed(request, attempt),
             None => self.targets.submit(request, self.bytes),
         };
+        self.nesting.writes.iter().for_each(|write| write.submitted());
         Ok(Some((completion, attempt)))
     }
 
     /// Waits for the outcome of [`Draft::submit`].
-    pub(super) async fn finish(
-        &mut self,
-        mut submitted: Option<Submitted>,
-    ) -> Result<Index, TransactionError> {
+    pub(super) async fn finish(&mut self, submitted: Option<Submitted>) -> Result<Index, TransactionError> {
+        let result = self.await_decision(submitted).await;
+        let effect = result.as_ref().map_or_else(HasEffect::effect, |_| atomix_protocol::Effect::Done);
+        self.nesting.writes.iter().for_each(|write| write.ended(effect));
+        result
+    }
+
+    async fn await_decision(&mut self, mut submitted: Option<Submitted>) -> Result<Index, TransactionError> {
         let mut comparisons = 0;
         while let Some((completion, attempt)) = submitted {
             let outcome = match &attempt {
@@ -156,6 +164,7 @@ impl Draft {
         };
         match (reply, effect) {
             (Err(error), _) => TransactionError::Failed(part, error),
+            (Ok(_), None) if let Some(refusal) = self.nesting.refusals.get(&position) => refusal.clone(),
             (Ok(_), None) => TransactionError::Unmet(part),
             (Ok(reply), Some(effect)) => TransactionError::Refused(
                 part,

@@ -11,12 +11,14 @@ use bytes::Bytes;
 
 use super::deferred::Slot;
 use super::error::{Label, Part, TransactionError};
+use super::nesting::Nesting;
 use super::reads::Reads;
 use super::targets::{Target, Targets};
 use super::wire::{Call, Condition, Expectation, MOST_PARTS};
 use crate::encoding::{Encoding, EncodingError};
 use crate::error::ResourceError;
 use crate::fencing::FencingToken;
+use crate::own_writes::ClosureLog;
 
 /// Fewest bytes that a part needs beside its arguments.
 const PART_BYTES: usize = 8;
@@ -73,6 +75,9 @@ pub(super) struct Draft {
     pub(super) awaits_delivery: bool,
     /// The task that runs the closure of this attempt. `None` if the program commits by itself.
     pub(super) runner: Option<Waker>,
+    /// The log of that closure.
+    pub(super) closure: Weak<ClosureLog>,
+    pub(super) nesting: Nesting,
 }
 
 /// A draft, as its transaction and its reads share it. Lock order: the draft, then the session.

@@ -24,7 +24,7 @@ pub enum TransactionError {
     /// A resource has refused an effect. For example, a queue is full, or the task in hand is lost.
     #[error("not done: {0} was refused: {1}")]
     Refused(Part, Refusal),
-    /// Another client has changed what the transaction has read.
+    /// Another task or client has changed what the transaction has read.
     /// [`Transaction::run`](super::Transaction::run) returns this only after 30 s of such conflicts.
     #[error("not done: the result of {0} has changed since the transaction has read it")]
     Conflict(Part),

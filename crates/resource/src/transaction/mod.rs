@@ -72,6 +72,7 @@ mod draft;
 mod error;
 mod failures;
 mod guard;
+mod nesting;
 mod reads;
 mod registry;
 mod running;
@@ -113,14 +114,19 @@ impl Transaction {
     /// Runs a closure that reads, decides and writes, and commits its transaction. Returns the closure's
     /// value.
     ///
-    /// If another client changes what the closure has read, the closure runs again with a new transaction.
-    /// Its future may be dropped at any read for that. So it should change nothing outside its transaction.
+    /// If another task or client changes what the closure has read, the closure runs again with a new
+    /// transaction. Its future may be dropped at any read for that. So it should change nothing outside its
+    /// transaction: such a write takes effect by itself, and each run repeats it.
+    ///
+    /// The closure never runs again for a conflict that its own write has caused. A transaction within the
+    /// closure is refused if it would change what the closure has read.
     ///
     /// If this future is dropped during the commit, the commit still takes effect.
     ///
     /// # Errors
     /// The closure's error, which abandons the transaction. Otherwise as [`Transaction::commit`].
-    /// [`TransactionError::Conflict`] only after 30 s of conflicts.
+    /// [`TransactionError::Conflict`] only after 30 s of conflicts. [`ResourceError::PartlyDone`] in place of
+    /// a conflict if the closure has written outside its transaction.
     pub async fn run<T, F>(closure: impl FnMut(Transaction) -> F) -> Result<T, TransactionError>
     where
         F: Future<Output = Result<T, TransactionError>>,
@@ -157,7 +163,8 @@ impl Transaction {
     /// If the future is dropped, the transaction still takes effect.
     ///
     /// # Errors
-    /// The first part that fails: see [`TransactionError`]. *not done*; *unknown*.
+    /// The first part that fails: see [`TransactionError`]. *not done*; *unknown*. Within the closure of
+    /// [`Transaction::run`] or of an update, an effect fails if it would change what that closure has read.
     pub fn commit(self) -> impl Future<Output = Result<Index, TransactionError>> + Send + use<> {
         let mut shared = self.draft.lock();
         let submitted = if shared.runner.is_some() {
@@ -167,7 +174,7 @@ impl Transaction {
             Err(error)
         } else {
             drop(shared);
-            let draft = self.draft.take();
+            let mut draft = self.draft.take();
             draft.submit().map(|submitted| (draft, submitted))
         };
         async move {

@@ -23,6 +23,7 @@ use super::wire::{Call, Expectation, Failure, Reading};
 use crate::client::call::own_reply;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
+use crate::own_writes::{Moment, SeenRead};
 
 /// Identifies a read: the path, and the number and the arguments of the query.
 pub(super) type Key = (Arc<str>, u16, Bytes);
@@ -45,10 +46,12 @@ pub(super) struct Reads {
     known: BTreeMap<Key, Known>,
     /// Index of that state.
     pub(super) index: Index,
+    /// When the client asked for that state.
+    pub(super) asked_at: Moment,
     /// Whether that state is known to be out of date. The next read then asks for all replies again.
     pub(super) is_old: bool,
-    /// The request that is under way, with its reads in order.
-    request: Option<(Completion, Vec<Key>)>,
+    /// The request that is under way, with its reads in order, and the moment before it was sent.
+    request: Option<(Completion, Vec<Key>, Moment)>,
     /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
     /// other.
     waiters: Arc<Waiters>,
@@ -132,12 +135,9 @@ impl Draft {
                 (None, _) => {}
             }
             if !self.reads.is_old
-                && let Some(Known { call, reply: Some((reply, _)), is_seen, part, .. }) =
-                    self.reads.known.get_mut(key)
+                && let Some(reply) = self.show_reply(key)
             {
-                *is_seen = true;
-                let reply = own_reply(reply, self.targets.of(call).kind, call.operation.number);
-                return Poll::Ready(reply.map_err(|error| TransactionError::Failed(part.clone(), error)));
+                return Poll::Ready(reply);
             }
             if let Err(error) = ready!(self.poll_answer(cx)) {
                 self.fail(error);
@@ -145,21 +145,43 @@ impl Draft {
         }
     }
 
+    /// Returns the known reply of a read, and notes that the program has seen it. `None` if it needs a
+    /// request.
+    fn show_reply(&mut self, key: &Key) -> Option<Result<Bytes, TransactionError>> {
+        let Known { call, reply, is_seen, part, .. } = self.reads.known.get_mut(key)?;
+        let target = self.targets.of(call);
+        let reply = own_reply(&reply.as_ref()?.0, target.kind, call.operation.number);
+        if !*is_seen && let Some(closure) = self.closure.upgrade() {
+            let keys = (target.keys_read)(call.operation.number, &call.body, reply.as_deref().ok());
+            let asked_at = self.reads.asked_at;
+            let read = SeenRead { place: target.place(), keys, asked_at, part: Some(part.clone()) };
+            // The reply may be from the last attempt, and the closure may have written the key since.
+            if closure.has_outdated(&read) {
+                return None;
+            }
+            closure.add_read(read);
+        }
+        *is_seen = true;
+        Some(reply.map_err(|error| TransactionError::Failed(part.clone(), error)))
+    }
+
     /// Waits for the next answer, and takes its replies.
     fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransactionError>> {
         let Reads { known, request, waiters, .. } = &mut self.reads;
-        let (completion, _) = request.get_or_insert_with(|| {
+        let (completion, ..) = request.get_or_insert_with(|| {
             let read =
                 |known: &Known| (known.call.clone(), known.reply.as_ref().map(|(_, same)| same.clone()));
             let reading = Reading { conditions: Vec::new(), reads: known.values().map(read).collect() };
-            (self.targets.submit(Request::Reading(reading), self.bytes), known.keys().cloned().collect())
+            let asked_at = Moment::now();
+            let completion = self.targets.submit(Request::Reading(reading), self.bytes);
+            (completion, known.keys().cloned().collect(), asked_at)
         });
         waiters.add(cx.waker());
         let all = Waker::from(waiters.clone());
         let outcome = ready!(Pin::new(completion).poll(&mut Context::from_waker(&all)));
         // The answer may have arrived before the other tasks were woken.
         all.wake();
-        let keys = request.take().map(|(_, keys)| keys).unwrap_or_default();
+        let (keys, asked_at) = request.take().map(|(_, keys, asked_at)| (keys, asked_at)).unwrap_or_default();
 
         let parts = keys.iter().filter_map(|key| known.get(key)).map(|known| &known.part);
         let answer = decision_in(outcome, &self.targets, parts.clone(), &[]).and_then(|(index, decision)| {
@@ -190,6 +212,7 @@ impl Draft {
         }
         known.retain(|_, known| known.is_wanted || known.reply.is_some());
         self.reads.index = index;
+        self.reads.asked_at = asked_at;
         self.reads.is_old = false;
         Poll::Ready(conflict.map_or(Ok(()), |part| Err(TransactionError::Conflict(part))))
     }

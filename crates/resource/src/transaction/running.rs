@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use rand::{Rng, SeedableRng};
 use super::Transaction;
 use super::draft::{Draft, SharedDraft};
 use super::error::TransactionError;
+use crate::error::ResourceError;
+use crate::own_writes::ClosureLog;
 use crate::turns::Updates;
 
 /// Time after which no further attempt begins. It counts from the first conflict, or from the first turn.
@@ -31,16 +33,21 @@ where
     let mut conflicts = Conflicts::default();
     let queue = OnceLock::new();
     let mut turn = None;
+    let log = Arc::<ClosureLog>::default();
     loop {
+        log.begin_attempt(draft.reads.asked_at);
         draft.runner = Some(Waker::noop().clone());
+        draft.closure = Arc::downgrade(&log);
         let shared = SharedDraft::new(draft);
-        let result = until_conflict(&shared, closure(Transaction { draft: shared.clone() })).await;
+        let attempt = log.enter(|| closure(Transaction { draft: shared.clone() }));
+        let result = until_conflict(&shared, &log, attempt).await;
         draft = shared.take();
         let error = match (result, draft.error.clone()) {
             (_, Some(conflict @ TransactionError::Conflict(_))) => conflict,
             (Some(Err(error)), _) => return Err(error),
             (Some(Ok(value)), _) => {
                 let submitted = draft.submit()?;
+                log.end_attempt();
                 match draft.finish(submitted).await {
                     Ok(_) => return Ok(value),
                     Err(conflict @ TransactionError::Conflict(_)) => conflict,
@@ -49,6 +56,8 @@ where
             }
             (None, _) => unreachable!("only a conflict ends an attempt early"),
         };
+        log.end_attempt();
+        log.allow_retry(error.part()).map_err(TransactionError::from)?;
         // Closures of one client that collide wait for each other. Otherwise their attempts would grow with
         // the square of their number.
         if turn.is_none()
@@ -61,18 +70,33 @@ where
             conflicts = Conflicts::default();
         }
         if !conflicts.outlast(&mut draft).await {
-            return Err(error.into());
+            return Err(last_conflict(error, &log).into());
         }
         draft = draft.for_next_attempt();
     }
 }
 
+/// Returns the error of a closure whose time for attempts is over.
+fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionError {
+    let Some(part) = conflict.part().filter(|_| log.has_written()) else { return conflict };
+    let text = format!(
+        "the transaction has written nothing, because the result of {part} kept changing; but each run of \
+         its closure may have repeated its writes outside the transaction; make them a part of the \
+         transaction with `within`, or move them out of the closure"
+    );
+    ResourceError::PartlyDone(text).into()
+}
+
 /// Runs an attempt. `None` if a read has found a conflict, which drops the attempt.
-async fn until_conflict<F: Future>(draft: &SharedDraft, attempt: F) -> Option<F::Output> {
+async fn until_conflict<F: Future>(
+    draft: &SharedDraft,
+    log: &Arc<ClosureLog>,
+    attempt: F,
+) -> Option<F::Output> {
     let mut attempt = pin!(attempt);
     poll_fn(|cx| {
         draft.lock().runner = Some(cx.waker().clone());
-        match attempt.as_mut().poll(cx) {
+        match log.enter(|| attempt.as_mut().poll(cx)) {
             Poll::Ready(result) => Poll::Ready(Some(result)),
             Poll::Pending if matches!(draft.lock().error, Some(TransactionError::Conflict(_))) => {
                 Poll::Ready(None)

@@ -371,6 +371,7 @@ impl<R: Resource> Scope<'_, R> {
         let mut draft = self.transaction.draft.lock();
         let part = self.part(&mut draft, label);
         let id = EffectId(part.number());
+        draft.nesting.enclosing = draft.nesting.enclosing.and(&self.handle.enclosing());
         if let Some(token) = fence.or(self.handle.fence()) {
             draft.require_held(
                 Part::new(part.number(), "fenced".into(), Some(self.target.path.clone())),

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use atomix_protocol::InstanceId;
 use atomix_protocol::client::Consistency;
 use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session, SessionError};
+use bytes::Bytes;
 
 use super::wire::{Call, Commit, Condition, Reading};
 use crate::client::handle::refusal;
 use crate::client::instance::InstanceRef;
+use crate::own_writes::Place;
+use crate::own_writes::footprint::{KeysRead, KeysWritten};
 use crate::receipts::Attempt;
 
 /// What a transaction keeps of a handle.
@@ -21,6 +24,17 @@ pub(crate) struct Target {
     pub(crate) is_patient: bool,
     pub(crate) path: Arc<str>,
     pub(crate) kind: &'static str,
+    pub(crate) keys_read: KeysReadBy,
+    pub(crate) keys_written: fn(u16, &Bytes) -> KeysWritten,
+}
+
+/// See [`Resource::keys_read`](crate::Resource::keys_read).
+type KeysReadBy = fn(u16, &Bytes, Option<&[u8]>) -> Option<KeysRead>;
+
+impl Target {
+    pub(super) fn place(&self) -> Place {
+        Place::new(&*self.instance.current().session, &self.path)
+    }
 }
 
 /// A request whose calls name the position of their target in place of an instance. A later session has

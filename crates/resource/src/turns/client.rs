@@ -19,6 +19,7 @@ use super::state::LONGEST_HOLD_MS;
 use super::{KeyHash, Turn, TurnRequest};
 use crate::client::handle::Handle;
 use crate::error::ResourceError;
+use crate::own_writes::ClosureLog;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::Resource;
 
@@ -120,8 +121,16 @@ impl Updates {
             queue.updates.insert(ticket, (!is_first).then_some(sender));
             (ticket, is_first)
         };
-        let update =
-            Update { updates: self, session, key, ticket, attempts: 0, attempted_at: now, turn: None };
+        let update = Update {
+            updates: self,
+            session,
+            key,
+            ticket,
+            attempts: 0,
+            attempted_at: now,
+            turn: None,
+            closure: Arc::default(),
+        };
         if is_first {
             return update;
         }
@@ -162,6 +171,8 @@ pub struct Update<'a> {
     attempted_at: LocalTime,
     /// Ends the turn, or withdraws its request.
     turn: Option<Subscription>,
+    /// What the program's closure has read and written.
+    closure: Arc<ClosureLog>,
 }
 
 impl Update<'_> {
@@ -171,7 +182,7 @@ impl Update<'_> {
     /// If nothing is written, this read alone decides the result. So it is linearizable.
     ///
     /// # Errors
-    /// As [`Handle::query`].
+    /// As [`Update::read_without_turn`].
     pub async fn read<R, G, P>(
         &mut self,
         handle: &Handle<R>,
@@ -183,6 +194,7 @@ impl Update<'_> {
         G: Operation,
         P: Operation<Reply = (G::Reply, bool)>,
     {
+        self.note_read(handle, get)?;
         if self.attempts == 0 && self.may_have_turns() {
             match handle.query(probe, Consistency::Linearizable).await {
                 Ok((_, (held, false))) => {
@@ -198,19 +210,43 @@ impl Update<'_> {
             self.begin_attempt();
             return Ok(handle.query(get, Consistency::Linearizable).await?.1);
         }
-        self.read_without_turn(handle, get).await
+        self.read_after_pause(handle, get).await
     }
 
     /// Reads the key for the next attempt at a resource without turns. After a failed write, this pauses
     /// first.
     ///
     /// # Errors
-    /// As [`Handle::query`].
+    /// As [`Handle::query`]. [`ResourceError::PartlyDone`] if the last attempt has failed because the
+    /// program's closure has written the key itself.
     pub async fn read_without_turn<R, G>(
         &mut self,
         handle: &Handle<R>,
         get: &G,
     ) -> Result<G::Reply, ResourceError>
+    where
+        R: Resource + Answer<G>,
+        G: Operation,
+    {
+        self.note_read(handle, get)?;
+        self.read_after_pause(handle, get).await
+    }
+
+    /// Calls the program's closure with the result of the last read.
+    pub fn decide<T>(&self, call: impl FnOnce() -> T) -> T {
+        self.closure.enter(call)
+    }
+
+    /// Notes the read of the next attempt, unless the closure has made the last one fail.
+    fn note_read<R: Resource>(&self, handle: &Handle<R>, get: &impl Operation) -> Result<(), ResourceError> {
+        self.closure.allow_retry(None)?;
+        let read = handle.read_of_update(get);
+        self.closure.begin_attempt(read.asked_at);
+        self.closure.add_read(read);
+        Ok(())
+    }
+
+    async fn read_after_pause<R, G>(&mut self, handle: &Handle<R>, get: &G) -> Result<G::Reply, ResourceError>
     where
         R: Resource + Answer<G>,
         G: Operation,
@@ -232,6 +268,7 @@ impl Update<'_> {
     /// Ends the turn. Call this right after submitting the write, so that the next turn begins without a
     /// further round trip.
     pub fn end_turn(&mut self) {
+        self.closure.end_attempt();
         self.turn = None;
     }
 

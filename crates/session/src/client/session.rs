@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{ClusterId, Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -74,6 +74,12 @@ pub trait Session: Send + Sync + 'static {
 
     /// Returns the right that the latest refused request has lacked, if a server has named it.
     fn missing_right(&self) -> Option<MissingRight> {
+        None
+    }
+
+    /// Returns the id of the session's cluster, if it has one.
+    #[doc(hidden)]
+    fn cluster(&self) -> Option<ClusterId> {
         None
     }
 

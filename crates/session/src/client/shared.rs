@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{ClusterId, Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -459,6 +459,10 @@ impl Session for CoreSession {
 
     fn missing_right(&self) -> Option<MissingRight> {
         self.shared.lock().core.missing_right().cloned()
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.shared.lock().core.cluster()
     }
 
     fn settled_at(&self) -> LocalTime {

@@ -1,9 +1,10 @@
 //! The replicated state of a number. Each addition is one command, so it counts once.
 
+use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
-    QueryContext, Resource, SessionId, Slice, StateSize,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
+    Participants, QueryContext, Resource, SessionId, Slice, StateSize,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,21 @@ impl Resource for Long {
 
     fn state_size(&self) -> Option<StateSize> {
         Some(StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len()))
+    }
+
+    fn keys_read(_: u16, _: &Bytes, _: Option<&[u8]>) -> Option<KeysRead> {
+        Some(KeysRead::entries(Keys::ONLY))
+    }
+
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        // In postcard, an addition of zero is one byte.
+        let is_zero = body[..] == [0];
+        match command {
+            Add::NUMBER if !is_zero => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
+            // A number has no version, so a `Set` of the same one changes nothing.
+            Set::NUMBER => KeysWritten::Unknown,
+            _ => KeysWritten::Nothing,
+        }
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {

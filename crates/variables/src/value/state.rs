@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
+use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
@@ -60,6 +61,22 @@ impl Resource for Value {
         };
         changed_reply::<Set>(command, reply, without_value)
             .or_else(|| changed_reply::<SetKeeping>(command, reply, without_value))
+    }
+
+    fn keys_read(_: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        Some(KeysRead::entries(Keys::ONLY).with_reply(reply))
+    }
+
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
+        let set = set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)));
+        let Some((value, when)) = set else { return KeysWritten::Nothing };
+        let condition = match when {
+            When::Always => Precondition::Always,
+            When::Absent => Precondition::Absent,
+            When::Version(_) => Precondition::Matching,
+        };
+        KeysWritten::of_key(Bytes::new(), value.is_some(), condition)
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {

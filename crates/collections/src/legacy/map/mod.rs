@@ -2,6 +2,7 @@
 //!
 //! Maps that were created by the first release keep this kind. New maps are tables.
 
+mod footprint;
 pub(crate) mod handle;
 pub mod op;
 mod state;

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
+use atomix_resource::footprint::{KeysRead, KeysWritten};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::footprint;
 use super::op::{
     Clear, ContainsKey, Entries, Entry, Get, Len, MOST_WATCHES, MapEvent, MapOperations, MapRefusal, Page,
     Put, PutIfAbsent, Remove, RemoveIf, Replace, ReplaceIf, Scope, Unwatch, Watch,
@@ -61,6 +63,14 @@ impl Resource for MapState {
     type Operations = MapOperations;
     type Configuration = ();
     type Event = MapEvent;
+
+    fn keys_read(query: u16, body: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        footprint::keys_read(query, body, reply)
+    }
+
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        footprint::keys_written(command, body)
+    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

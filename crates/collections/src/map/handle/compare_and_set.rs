@@ -48,8 +48,9 @@ assert_eq!(map.update("visits", |_| None).await?, None);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as
-    /// [`DistributedMap::put`].
+    /// [`MapError::Unreadable`] if the present value does not decode: nothing changed.
+    /// [`PartlyDone`](atomix_resource::ResourceError::PartlyDone) if `change` itself has written the key: it
+    /// is not called again for that. Otherwise as [`DistributedMap::put`].
     pub async fn update<Q>(
         &self,
         key: &Q,
@@ -169,7 +170,8 @@ assert!(map.remove_value("a", &1).await?);
         let mut update = self.backend.begin_update(&self.updates, &key).await;
         loop {
             let held = self.backend.get_to_update(&mut update, key.clone()).await?;
-            let next = decide(&key, held.as_ref()).map_err(|error| error.of_call_that_is(Effect::NotDone))?;
+            let next = update.decide(|| decide(&key, held.as_ref()));
+            let next = next.map_err(|error| error.of_call_that_is(Effect::NotDone))?;
             let (value, result) = match next {
                 Next::Write(value, result) => (value, result),
                 Next::Keep(result) => return Ok(result),

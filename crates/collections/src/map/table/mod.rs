@@ -4,6 +4,7 @@
 //! servers remove it. Clients can watch all keys, one key or a range. A client that is too slow to watch
 //! loses its watches, not its session.
 
+mod footprint;
 pub mod op;
 mod span;
 pub(crate) mod spans;

@@ -15,10 +15,11 @@ mod tasks;
 mod waiting;
 
 use atomix_resource::fencing::FenceRefusal;
+use atomix_resource::footprint::KeysWritten;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Caller, Context, Deletion, Index, InstanceId, Operation, Participants, Resource,
+    BadConfiguration, Bytes, Caller, Context, Deletion, Index, InstanceId, Operation, Participants, Resource,
     Sequence, SessionId, Slice, StateSize, TimerId,
 };
 use imbl::{OrdMap, OrdSet};
@@ -133,6 +134,15 @@ impl Resource for Queue {
         let requests =
             self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
         Some(StateSize::new(self.len(), bytes).with_requests(requests))
+    }
+
+    fn keys_written(command: u16, _: &Bytes) -> KeysWritten {
+        // The other commands of readers remove or return an item.
+        if matches!(command, Watch::NUMBER | Unwatch::NUMBER) {
+            KeysWritten::Nothing
+        } else {
+            KeysWritten::Unknown
+        }
     }
 
     fn create(settings: Option<QueueSettings>) -> Result<Self, BadConfiguration> {

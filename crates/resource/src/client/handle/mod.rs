@@ -4,6 +4,7 @@
 //! effect in the order of the calls, and outcomes come in that order. A query may see a later command. If the
 //! future is dropped, the reply is lost, but the operation still takes effect.
 
+mod closures;
 mod sending;
 
 use std::fmt;
@@ -26,6 +27,7 @@ use super::opening::{LEVEL_TIMEOUT, Opening};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
+use crate::own_writes::Enclosing;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
 
@@ -83,6 +85,8 @@ pub struct Handle<R> {
     /// Whether commands use reserved room.
     is_reserved: bool,
     sharing: Sharing,
+    /// The closures that have opened or cloned this handle, perhaps for a task that they spawn.
+    enclosing: Enclosing,
     state: PhantomData<fn() -> R>,
 }
 
@@ -121,6 +125,7 @@ impl<R: Resource> Handle<R> {
             fence: None,
             is_reserved: false,
             sharing,
+            enclosing: Enclosing::running(),
             state: PhantomData,
         }
     }
@@ -199,6 +204,7 @@ impl<R: Resource> Handle<R> {
         Handle {
             fence: self.fence,
             is_reserved: self.is_reserved,
+            enclosing: self.enclosing(),
             ..Handle::new(self.instance_ref.clone(), self.client.clone(), self.path.clone(), self.sharing)
         }
     }
@@ -255,6 +261,10 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
+        self.noting(command, || self.submit_command(command))
+    }
+
+    fn submit_command<O: Operation>(&self, command: &O) -> Call<O::Reply> {
         if let Some(call) = self.keyed_call(command, self.fence.map(Form::Wrapped)) {
             return call;
         }
@@ -264,7 +274,7 @@ impl<R: Resource> Handle<R> {
                 submit(session, is_reserved, command, &mut |_| ())
             });
         }
-        self.command_numbered(command, |_| ())
+        self.submit_numbered(command, |_| ())
     }
 
     /// Submits a command immediately, and passes its sequence number to `numbered`. The resource knows the
@@ -275,11 +285,19 @@ impl<R: Resource> Handle<R> {
     pub fn command_numbered<O: Operation>(
         &self,
         command: &O,
-        mut numbered: impl FnMut(Sequence),
+        numbered: impl FnMut(Sequence),
     ) -> Call<O::Reply>
     where
         R: Apply<O>,
     {
+        self.noting(command, || self.submit_numbered(command, numbered))
+    }
+
+    fn submit_numbered<O: Operation>(
+        &self,
+        command: &O,
+        mut numbered: impl FnMut(Sequence),
+    ) -> Call<O::Reply> {
         self.call(command, |session, encoded| {
             let command = self.in_form(self.fence.map(Form::Wrapped), encoded);
             submit(session, self.is_reserved, command, &mut numbered)
@@ -299,11 +317,13 @@ impl<R: Resource> Handle<R> {
         R: Apply<Fenced<O>>,
     {
         let command = Fenced { token: guard.fencing_token(), operation };
-        if let Some(call) = self.keyed_call(&command, Some(Form::Marked)) {
-            return call;
-        }
-        self.call(&command, |session, encoded| {
-            session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
+        self.noting(&command, || {
+            if let Some(call) = self.keyed_call(&command, Some(Form::Marked)) {
+                return call;
+            }
+            self.call(&command, |session, encoded| {
+                session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
+            })
         })
     }
 
@@ -355,7 +375,9 @@ impl<R: Resource> Handle<R> {
         if let Ok(encoded) = self.encode(instance.id, command) {
             // A former holder must still be able to end its watches, and to give back what it has.
             let fence = self.fence.filter(|_| !R::COMMANDS_OF_READERS.contains(&O::NUMBER));
+            let own_write = self.note(command);
             instance.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
+            own_write.inspect(|write| write.submitted());
         }
     }
 
@@ -436,6 +458,7 @@ impl<R> Clone for Handle<R> {
             instance_ref: self.instance_ref.clone(),
             client: self.client.clone(),
             path: self.path.clone(),
+            enclosing: self.enclosing.and_running(),
             ..*self
         }
     }

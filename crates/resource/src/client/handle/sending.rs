@@ -113,6 +113,8 @@ impl<R: Resource> Handle<R> {
             is_patient: self.patient_client().is_some(),
             path: self.path.clone(),
             kind: R::KIND,
+            keys_read: R::keys_read,
+            keys_written: R::keys_written,
         }
     }
 
@@ -196,6 +198,7 @@ impl<R: Resource> Handle<R> {
             operation: O::NUMBER,
             decode: CodecOf::<R>::decode,
             attempt: None,
+            own_write: None,
             _instance: Some(instance).filter(|instance| instance.can_be_closed()),
         }
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::{InstanceId, LocalTime, Sequence, SessionId};
+use atomix_protocol::{ClusterId, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 use tokio::sync::watch;
 
@@ -419,6 +419,10 @@ impl Session for RecoveringSession {
 
     fn missing_right(&self) -> Option<MissingRight> {
         self.current().missing_right()
+    }
+
+    fn cluster(&self) -> Option<ClusterId> {
+        self.current().cluster()
     }
 
     fn settled_at(&self) -> LocalTime {

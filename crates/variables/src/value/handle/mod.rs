@@ -297,8 +297,9 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
     /// does: see [`DistributedValue::keeping_ttl`].
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed. Otherwise as
-    /// [`DistributedValue::set`].
+    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed.
+    /// [`ResourceError::PartlyDone`] if `change` itself has written the value: it is not called again for
+    /// that. Otherwise as [`DistributedValue::set`].
     pub async fn update(
         &self,
         mut change: impl FnMut(Option<T>) -> Option<T>,
@@ -351,7 +352,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
         let mut update = self.updates.begin(self.handle.session(), &[]).await;
         loop {
             let held = update.read(&self.handle, &Get {}, &GetToUpdate {}).await?;
-            let (write, result) = decide(held.as_ref().map(|held| &held.value))?;
+            let (write, result) = update.decide(|| decide(held.as_ref().map(|held| &held.value)))?;
             let Some(value) = write else { return Ok(result) };
             let when = held.map_or(When::Absent, |held| When::Version(held.version));
             let write = self.write(Ok(value), when);

@@ -11,7 +11,7 @@ use atomix_sim::Result;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Numbers, refusal, two_handles};
+use super::{Numbers, Rival, refusal, two_handles};
 
 async fn set_both(map: &Numbers, number: i64) -> std::result::Result<(), TransactionError> {
     let txn = Transaction::new();
@@ -26,17 +26,18 @@ async fn m8_a_closure_never_sees_two_states() -> Result {
     set_both(&other, 1).await?;
     let seen = RefCell::new(Vec::new());
     let attempts = Cell::new(0);
-    Transaction::run(async |txn| {
+    let rival = Rival::default();
+    let run = Transaction::run(async |txn| {
         let a = own.within(&txn).get("a").await?;
         if attempts.replace(attempts.get() + 1) == 0 {
-            set_both(&other, 2).await?;
+            rival.interfere().await;
         }
         // Not even an error shows the conflict.
         let b = own.within(&txn).get("b").await;
         seen.borrow_mut().push((a, b));
         Ok(())
-    })
-    .await?;
+    });
+    rival.beside(run, async || set_both(&other, 2).await).await?;
     assert_eq!((attempts.get(), seen.take()), (2, vec![(Some(2), Ok(Some(2)))]));
     Ok(())
 }
@@ -128,15 +129,16 @@ async fn reads_one_by_one_end_beside_a_writer_that_never_rests() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (_, own, other) = two_handles(&cluster).await?;
     let attempts = Cell::new(0);
-    Transaction::run(async |txn| {
+    let rival = Rival::default();
+    let run = Transaction::run(async |txn| {
         attempts.set(attempts.get() + 1);
         for key in 0..20 {
             own.within(&txn).get(&key.to_string()).await?;
-            other.put("0", &key).await.expect("it succeeds");
+            rival.interfere().await;
         }
         Ok(())
-    })
-    .await?;
+    });
+    rival.beside(run, async || other.put("0", &1).await).await?;
     // Each attempt begins with the replies of the last one, and so gets one key further.
     assert_eq!(attempts.get(), 20);
     Ok(())
@@ -146,15 +148,16 @@ async fn reads_one_by_one_end_beside_a_writer_that_never_rests() -> Result {
 async fn endless_conflicts_end_as_not_done_and_name_the_read() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (_, own, other) = two_handles(&cluster).await?;
+    let rival = Rival::default();
     let run = Transaction::run(async |txn| {
         own.within(&txn).get("hot").await?;
         own.within(&txn).put("written", &1);
         sleep(Duration::from_secs(5)).await;
-        other.put("hot", &1).await.expect("it succeeds");
+        rival.interfere().await;
         Ok(())
     });
     assert_eq!(
-        refusal(run.await),
+        refusal(rival.beside(run, async || other.put("hot", &1).await).await),
         "not done: the result of part 1 (`get` of \"hot\" at /map) has changed since the transaction has read it"
     );
     assert!(!own.contains_key("written").await?);
@@ -213,17 +216,22 @@ async fn a_conflict_in_a_large_range_is_no_error() -> Result {
     }
     // First all pages change. Then a new key shifts them, so the pages of two attempts exceed the limit.
     let attempts = Cell::new(0);
+    let rival = Rival::default();
     let run = Transaction::run(async |txn| {
         let keys = map.within(&txn).entries().await?.len();
         map.within(&txn).put(&99, "written");
-        match attempts.replace(attempts.get() + 1) {
-            0 => (1..=50).for_each(|key| drop(map.put(&key, &"y".repeat(200_000)))),
-            1 => drop(map.put(&0, &"z".repeat(200_000))),
-            _ => {}
+        if attempts.replace(attempts.get() + 1) < 2 {
+            rival.interfere().await;
         }
         Ok(keys)
     });
-    assert_eq!((run.await?, attempts.get()), (51, 3));
+    let change = async || {
+        for key in if attempts.get() == 1 { 1..=50 } else { 0..=0 } {
+            map.put(&key, &"y".repeat(200_000)).await?;
+        }
+        <Result>::Ok(())
+    };
+    assert_eq!((rival.beside(run, change).await?, attempts.get()), (51, 3));
     Ok(())
 }
 

@@ -4,10 +4,14 @@ mod builders;
 mod closures;
 mod limits;
 mod model;
+mod own_writes;
+mod rival;
 mod tasks;
 
 use atomix::{Atomix, DistributedMap, TransactionError};
 use atomix_sim::Result;
+
+use self::rival::Rival;
 
 type Numbers = DistributedMap<String, i64>;
 

@@ -12,6 +12,7 @@ use std::mem;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fenceable, Fences, Guarded};
+use atomix_resource::footprint::{KeysRead, KeysWritten};
 use atomix_resource::parts::Deadlines;
 use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use self::entries::Entries;
 use self::page::page;
 use self::publishing::Watches;
+use super::footprint;
 use super::op::{
     Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, Len, Range, RemoveRange, Renew, Scope,
     TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
@@ -129,6 +131,14 @@ impl<K: TableKind> Resource for Table<K> {
         };
         changed_reply::<Write>(command, reply, |reply| reply.map(without_value))
             .or_else(|| changed_reply::<WriteKeeping>(command, reply, |reply| reply.map(without_value)))
+    }
+
+    fn keys_read(query: u16, body: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        footprint::keys_read(query, body, reply)
+    }
+
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        footprint::keys_written(command, body)
     }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {

@@ -1,0 +1,206 @@
+//! The keys that an operation reads or writes, so that a client can predict a conflict.
+//!
+//! A kind without keys counts as one key. Of a program's own kind nothing is known, so each of its commands
+//! may change each of its queries.
+
+use bytes::Bytes;
+
+/// Some encoded keys of a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Keys {
+    /// One key.
+    One(Bytes),
+    /// The keys from the first one on. They are smaller than the second one, if there is one.
+    Range(Bytes, Option<Bytes>),
+}
+
+impl Keys {
+    /// All keys.
+    pub const ALL: Keys = Keys::Range(Bytes::new(), None);
+    /// The key of a kind that has only one.
+    pub const ONLY: Keys = Keys::One(Bytes::new());
+
+    fn overlap(&self, other: &Keys) -> bool {
+        let is_below = |key: &Bytes, end: &Option<Bytes>| end.as_ref().is_none_or(|end| key < end);
+        match (self, other) {
+            (Keys::One(one), Keys::One(other)) => one == other,
+            (Keys::One(key), Keys::Range(from, to)) | (Keys::Range(from, to), Keys::One(key)) => {
+                from <= key && is_below(key, to)
+            }
+            (Keys::Range(from, to), Keys::Range(other_from, other_to)) => {
+                let first = from.max(other_from);
+                is_below(first, to) && is_below(first, other_to)
+            }
+        }
+    }
+}
+
+/// What the reply of a query depends on.
+#[derive(Clone, Debug)]
+pub struct KeysRead {
+    /// The keys.
+    pub keys: Keys,
+    /// Whether each write of an entry changes the reply. Otherwise only a key that comes or goes does.
+    pub sees_entries: bool,
+    /// Whether the key is present, if the query is about one and the reply is known.
+    pub is_present: Option<bool>,
+    /// Number of the kind's query that takes a key and replies whether it is present, both in postcard.
+    pub presence_query: Option<u16>,
+}
+
+impl KeysRead {
+    /// Describes a read of entries with their versions.
+    #[must_use]
+    pub fn entries(keys: Keys) -> Self {
+        KeysRead { keys, sees_entries: true, is_present: None, presence_query: None }
+    }
+
+    /// Describes a read that depends only on which keys are present.
+    #[must_use]
+    pub fn presence(keys: Keys) -> Self {
+        KeysRead { sees_entries: false, ..Self::entries(keys) }
+    }
+
+    /// Adds a reply, which is an `Option` or a `bool` in postcard if the query is about one key.
+    #[must_use]
+    pub fn with_reply(self, reply: Option<&[u8]>) -> Self {
+        let reply = reply.filter(|_| matches!(self.keys, Keys::One(_)));
+        KeysRead { is_present: reply.map(|reply| reply.first() == Some(&1)), ..self }
+    }
+}
+
+/// What a command changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeysWritten {
+    /// Nothing that a query shows.
+    Nothing,
+    /// Perhaps anything.
+    Unknown,
+    /// It sets these keys, if they meet the condition.
+    Sets(Keys, Precondition),
+    /// It removes these keys, if they meet the condition.
+    Removes(Keys, Precondition),
+}
+
+/// What a key must hold for a command to write it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precondition {
+    /// Anything or nothing.
+    Always,
+    /// Nothing.
+    Absent,
+    /// Something.
+    Present,
+    /// A certain entry, which the client can't compare.
+    Matching,
+}
+
+/// Whether a write changes the result of a read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Influence {
+    None,
+    /// It does, unless the presence of the key is this one before the write.
+    Unless {
+        key: Bytes,
+        is_present: bool,
+    },
+    Possible,
+    Certain,
+}
+
+impl KeysWritten {
+    /// Describes a command that sets one key, or removes it if it has no value.
+    #[must_use]
+    pub fn of_key(key: Bytes, has_value: bool, condition: Precondition) -> Self {
+        match has_value {
+            true => KeysWritten::Sets(Keys::One(key), condition),
+            false => KeysWritten::Removes(Keys::One(key), condition),
+        }
+    }
+
+    /// Returns the bytes of the keys.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            KeysWritten::Nothing | KeysWritten::Unknown => 0,
+            KeysWritten::Sets(keys, _) | KeysWritten::Removes(keys, _) => match keys {
+                Keys::One(key) => key.len(),
+                Keys::Range(from, to) => from.len() + to.as_ref().map_or(0, Bytes::len),
+            },
+        }
+    }
+
+    /// Predicts the effect on a read of the same resource. Without `read`, the query may depend on anything.
+    pub(super) fn influence_on(&self, read: Option<&KeysRead>) -> Influence {
+        let (keys, condition, is_removal, read) = match (self, read) {
+            (KeysWritten::Nothing, _) => return Influence::None,
+            (KeysWritten::Unknown, _) | (_, None) => return Influence::Possible,
+            (KeysWritten::Sets(keys, condition), Some(read)) => (keys, *condition, false, read),
+            (KeysWritten::Removes(keys, condition), Some(read)) => (keys, *condition, true, read),
+        };
+        if !keys.overlap(&read.keys) {
+            return Influence::None;
+        }
+        let changes = |was_present: bool| {
+            let may_write = match condition {
+                Precondition::Always => true,
+                Precondition::Absent => !was_present,
+                Precondition::Present | Precondition::Matching => was_present,
+            };
+            let comes_or_goes = was_present == is_removal;
+            may_write && (comes_or_goes || was_present && read.sees_entries)
+        };
+        let if_present = changes(read.is_present.unwrap_or(true));
+        let if_absent = changes(read.is_present.unwrap_or(false));
+        match (if_present, if_absent, keys) {
+            (false, false, _) => Influence::None,
+            (true, true, _) if condition == Precondition::Matching => Influence::Possible,
+            (true, true, _) => Influence::Certain,
+            (_, _, Keys::One(key)) => Influence::Unless { key: key.clone(), is_present: if_absent },
+            (_, _, Keys::Range(..)) => Influence::Possible,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Precondition::{Absent, Always, Matching, Present};
+    use super::*;
+
+    fn key(key: &'static str) -> Bytes {
+        key.into()
+    }
+
+    #[test]
+    fn a_write_changes_only_the_reads_that_can_see_it() {
+        let put = |condition| KeysWritten::of_key(key("k"), true, condition);
+        let remove = KeysWritten::of_key(key("k"), false, Always);
+        let clear = KeysWritten::Removes(Keys::ALL, Always);
+        let get = |name, found| KeysRead::entries(Keys::One(key(name))).with_reply(Some(&[found]));
+        let contains = |found| KeysRead::presence(Keys::One(key("k"))).with_reply(Some(&[found]));
+        let range = |from, to| KeysRead::entries(Keys::Range(key(from), Some(key(to))));
+        let unless = |is_present| Influence::Unless { key: key("k"), is_present };
+        let cases = [
+            (put(Always), get("k", 0), Influence::Certain),
+            (put(Always), get("k", 1), Influence::Certain),
+            (put(Always), get("l", 1), Influence::None),
+            (put(Absent), get("k", 1), Influence::None),
+            (put(Present), get("k", 0), Influence::None),
+            (put(Matching), get("k", 1), Influence::Possible),
+            (put(Always), contains(1), Influence::None),
+            (put(Always), contains(0), Influence::Certain),
+            (put(Always), KeysRead::presence(Keys::ALL), unless(true)),
+            (put(Always), range("k", "l"), Influence::Certain),
+            (put(Always), range("a", "k"), Influence::None),
+            (remove.clone(), get("k", 0), Influence::None),
+            (remove.clone(), contains(1), Influence::Certain),
+            (remove, range("a", "z"), unless(false)),
+            (clear.clone(), get("k", 0), Influence::None),
+            (clear.clone(), get("k", 1), Influence::Certain),
+            (clear, range("a", "z"), Influence::Possible),
+            (KeysWritten::Removes(Keys::Range(key("z"), None), Always), range("a", "z"), Influence::None),
+        ];
+        for (write, read, influence) in cases {
+            assert_eq!(write.influence_on(Some(&read)), influence, "{write:?} on {read:?}");
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The reads of a closure, and the writes that it has made outside its transaction.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use atomix_protocol::{ClusterId, Effect, SessionId};
+use atomix_session::Session;
+
+use super::footprint::{Influence, KeysRead, KeysWritten};
+use crate::error::ResourceError;
+use crate::transaction::Part;
+
+/// Most memory for the writes in one log. Beyond it, the closure counts as the possible cause of any
+/// conflict.
+const WRITE_BYTES: usize = 16 << 20;
+
+/// Orders the reads and the outside writes of this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment(u64);
+
+static LAST_MOMENT: AtomicU64 = AtomicU64::new(0);
+
+impl Moment {
+    const NEVER: Moment = Moment(u64::MAX);
+
+    pub(crate) fn now() -> Self {
+        Moment(LAST_MOMENT.load(Ordering::SeqCst))
+    }
+
+    fn next() -> Self {
+        Moment(LAST_MOMENT.fetch_add(1, Ordering::SeqCst) + 1)
+    }
+}
+
+/// A resource, and the session that uses it.
+#[derive(Clone)]
+pub(crate) struct Place {
+    cluster: Option<ClusterId>,
+    session: SessionId,
+    path: Arc<str>,
+}
+
+impl Place {
+    pub(crate) fn new(session: &dyn Session, path: &Arc<str>) -> Self {
+        Place { cluster: session.cluster(), session: session.id(), path: path.clone() }
+    }
+}
+
+/// A read whose result the closure has got.
+pub(crate) struct SeenRead {
+    pub(crate) place: Place,
+    /// `None` if the result may depend on anything in the resource.
+    pub(crate) keys: Option<KeysRead>,
+    /// When the client asked for the result.
+    pub(crate) asked_at: Moment,
+    /// `None` for the read of an update.
+    pub(crate) part: Option<Part>,
+}
+
+impl SeenRead {
+    fn influence_of(&self, place: &Place, keys: &KeysWritten) -> Influence {
+        let is_same_resource = place.cluster == self.place.cluster && place.path == self.place.path;
+        if is_same_resource { keys.influence_on(self.keys.as_ref()) } else { Influence::None }
+    }
+}
+
+impl fmt::Display for SeenRead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.part {
+            Some(part) => write!(f, "the result of {part}"),
+            None => write!(f, "the value that `update` has read at {}", self.place.path.escape_debug()),
+        }
+    }
+}
+
+/// A write that a closure has made outside its transaction.
+pub(crate) struct OwnWrite {
+    place: Place,
+    keys: KeysWritten,
+    /// The [`Moment`] by which its session had it.
+    submitted_at: AtomicU64,
+    /// The [`Moment`] by which its outcome had arrived.
+    answered_at: AtomicU64,
+    is_not_done: AtomicBool,
+}
+
+impl OwnWrite {
+    pub(super) fn new(place: Place, keys: KeysWritten) -> Arc<Self> {
+        let [submitted_at, answered_at] = [Moment::NEVER.0; 2].map(AtomicU64::new);
+        Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done: AtomicBool::new(false) })
+    }
+
+    pub(crate) fn submitted(&self) {
+        self.submitted_at.store(Moment::next().0, Ordering::SeqCst);
+    }
+
+    /// Notes the outcome. After an unknown one, the write may take effect at any later time.
+    pub(crate) fn ended(&self, effect: Effect) {
+        match effect {
+            Effect::NotDone => self.is_not_done.store(true, Ordering::SeqCst),
+            Effect::Done => self.answered_at.store(Moment::next().0, Ordering::SeqCst),
+            Effect::Unknown => {}
+        }
+    }
+
+    fn may_be_done(&self) -> bool {
+        !self.is_not_done.load(Ordering::SeqCst)
+    }
+
+    fn answered_at(&self) -> Moment {
+        Moment(self.answered_at.load(Ordering::SeqCst))
+    }
+
+    /// Returns the moment from which the requests of a read see this write.
+    fn visible_at(&self, read: &SeenRead) -> Moment {
+        if read.place.session == self.place.session {
+            Moment(self.submitted_at.load(Ordering::SeqCst))
+        } else {
+            self.answered_at()
+        }
+    }
+
+    /// Returns whether this write has changed the result of a read since the client asked for it.
+    fn influence_on(&self, read: &SeenRead) -> Influence {
+        let may_follow = self.may_be_done() && self.visible_at(read) > read.asked_at;
+        if may_follow { read.influence_of(&self.place, &self.keys) } else { Influence::None }
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.keys.bytes()
+    }
+}
+
+/// The log of one closure, through all its attempts. Lock order: a draft, then this.
+#[derive(Default)]
+pub(crate) struct ClosureLog(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    /// The reads of the present attempt.
+    reads: Vec<SeenRead>,
+    /// Whether the attempt has submitted its commit, or was abandoned. A later write can't harm it any more.
+    is_attempt_over: bool,
+    writes: Vec<Arc<OwnWrite>>,
+    /// Memory of the writes, also of those for which there was no room.
+    write_bytes: usize,
+    /// Whether a write has left `writes` because it is done.
+    has_earlier_writes: bool,
+}
+
+impl ClosureLog {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        // No code of the program runs under this lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins an attempt. None of its results was asked for before `asked_at`.
+    pub(crate) fn begin_attempt(&self, asked_at: Moment) {
+        let entries = &mut *self.entries();
+        entries.reads.clear();
+        entries.is_attempt_over = false;
+        for write in entries.writes.extract_if(.., |write| write.answered_at() <= asked_at) {
+            entries.write_bytes -= write.bytes();
+            entries.has_earlier_writes = true;
+        }
+    }
+
+    pub(crate) fn end_attempt(&self) {
+        self.entries().is_attempt_over = true;
+    }
+
+    pub(crate) fn add_read(&self, read: SeenRead) {
+        self.entries().reads.push(read);
+    }
+
+    pub(super) fn add_write(&self, write: Arc<OwnWrite>) {
+        let mut entries = self.entries();
+        entries.write_bytes = entries.write_bytes.saturating_add(write.bytes());
+        if entries.write_bytes <= WRITE_BYTES {
+            entries.writes.push(write);
+        }
+    }
+
+    /// Returns whether a write outside the transaction may have taken effect.
+    pub(crate) fn has_written(&self) -> bool {
+        let entries = self.entries();
+        entries.has_earlier_writes
+            || entries.write_bytes > WRITE_BYTES
+            || entries.writes.iter().any(|write| write.may_be_done())
+    }
+
+    /// Returns whether a result lacks a write of the closure, which a new request would see.
+    pub(crate) fn has_outdated(&self, read: &SeenRead) -> bool {
+        let is_missed = |write: &Arc<OwnWrite>| {
+            write.visible_at(read) != Moment::NEVER && write.influence_on(read) != Influence::None
+        };
+        self.entries().writes.iter().any(is_missed)
+    }
+
+    /// Calls `found` with each read of the running attempt that a write could change.
+    pub(crate) fn find_threatened(
+        &self,
+        place: &Place,
+        keys: &KeysWritten,
+        mut found: impl FnMut(&SeenRead, Influence),
+    ) {
+        let entries = self.entries();
+        for read in entries.reads.iter().filter(|_| !entries.is_attempt_over) {
+            match read.influence_of(place, keys) {
+                Influence::None => {}
+                influence => found(read, influence),
+            }
+        }
+    }
+
+    /// Decides after a conflict whether the closure may run again. `changed` is the part that the servers
+    /// have named. They name only the first one, so a certain change of another read counts too.
+    ///
+    /// # Errors
+    /// If a write of the closure has caused a conflict, or may have.
+    pub(crate) fn allow_retry(&self, changed: Option<&Part>) -> Result<(), ResourceError> {
+        let entries = self.entries();
+        let mut suspect = None;
+        for read in &entries.reads {
+            let is_named = read.part.as_ref() == changed;
+            if is_named && entries.write_bytes > WRITE_BYTES {
+                suspect = Some(read);
+            }
+            for write in &entries.writes {
+                match write.influence_on(read) {
+                    Influence::Certain => return Err(own_conflict(read, "has")),
+                    Influence::Possible | Influence::Unless { .. } if is_named => suspect = Some(read),
+                    _ => {}
+                }
+            }
+        }
+        suspect.map_or(Ok(()), |read| Err(own_conflict(read, "may have")))
+    }
+}
+
+fn own_conflict(read: &SeenRead, has: &str) -> ResourceError {
+    let (whole, remedy) = match read.part {
+        Some(_) => ("transaction", "make the write a part of the transaction with `within`"),
+        None => ("update", "return the new value from the closure"),
+    };
+    ResourceError::PartlyDone(format!(
+        "the closure's own write outside its {whole} {has} changed {read}; that write stays, the {whole} has \
+         written nothing, and the closure is not run again; {remedy}, or move the write out of the closure"
+    ))
+}

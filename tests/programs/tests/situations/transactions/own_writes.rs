@@ -1,0 +1,322 @@
+//! Closures that write outside their transaction: by plain calls, or by nested transactions.
+
+use std::cell::Cell;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use atomix::resource::prelude::*;
+use atomix::{Error, ResourceError, Transaction, TransactionError};
+use atomix_sim::Result;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::{Numbers, Rival, refusal, two_handles};
+
+type Outcome<T = ()> = std::result::Result<T, Error>;
+
+/// Adds one to a key, in a transaction of its own.
+async fn raise(map: &Numbers, key: &str) -> std::result::Result<(), TransactionError> {
+    Transaction::run(async |txn| {
+        let map = map.within(&txn);
+        map.put(key, &(map.get(key).await?.unwrap_or(0) + 1));
+        Ok(())
+    })
+    .await
+}
+
+/// Runs a closure that does `body`, and then writes the key `done`. Returns the result, and the number of
+/// runs.
+async fn run(map: &Numbers, body: impl AsyncFn(&Transaction) -> Outcome) -> (Outcome, u32) {
+    let runs = Cell::new(0);
+    let result = Transaction::try_run(async |txn| {
+        runs.set(runs.get() + 1);
+        body(&txn).await?;
+        map.within(&txn).put("done", &1);
+        Ok(())
+    })
+    .await;
+    (result, runs.get())
+}
+
+/// As [`run`], with a read of the key `a` before `body`.
+async fn after_read(map: &Numbers, body: impl AsyncFn() -> Outcome) -> (Outcome, u32) {
+    run(map, async |txn| {
+        map.within(txn).get("a").await?;
+        body().await
+    })
+    .await
+}
+
+#[track_caller]
+fn assert_own_conflict<T: Debug>((result, runs): (Outcome<T>, u32)) {
+    let error = result.expect_err("the closure has caused a conflict");
+    assert!(error.is_unknown() && error.to_string().contains("the closure's own write"), "{error}");
+    assert_eq!(runs, 1);
+}
+
+#[track_caller]
+fn assert_refused((result, runs): (Outcome, u32)) {
+    let error = result.expect_err("the nested transaction is refused");
+    assert!(error.is_not_done() && error.to_string().contains("nested in a closure"), "{error}");
+    assert_eq!(runs, 1);
+}
+
+#[tokio::test]
+async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    let outer = Transaction::run(async |txn| {
+        own.within(&txn).get("a").await?;
+        raise(&own, "a").await
+    });
+    assert_eq!(
+        refusal(outer.await),
+        "not done: part 2 (`put` of \"a\" at /map): this transaction is nested in a closure, and would cause \
+         a conflict there by changing the result of part 1 (`get` of \"a\" at /map); add its parts to the \
+         closure's transaction with `within`, or commit it outside the closure"
+    );
+    let by_hand = async || {
+        let txn = Transaction::new();
+        own.within(&txn).put("b", &1).put("a", &1);
+        Ok(txn.commit().await.map(drop)?)
+    };
+    assert_refused(after_read(&own, by_hand).await);
+    assert_refused(after_read(&own, async || Ok(raise(&other, "a").await?)).await);
+    let two_levels_down = async || run(&own, async |_| Ok(raise(&own, "a").await?)).await.0;
+    assert_refused(after_read(&own, two_levels_down).await);
+    let spawned = async || {
+        let map = own.clone();
+        Ok(tokio::spawn(async move { raise(&map, "a").await }).await.expect("no panic")?)
+    };
+    assert_refused(after_read(&own, spawned).await);
+    assert_eq!(own.entries().await?, []);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_refusal_after_an_earlier_write_is_partly_done() -> Result {
+    let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
+    let (result, runs) = after_read(&map, async || {
+        raise(&map, "b").await?;
+        Ok(raise(&map, "a").await?)
+    })
+    .await;
+    let error = result.expect_err("the second one is refused");
+    assert!(error.is_unknown() && error.to_string().contains("earlier writes stay"), "{error}");
+    assert_eq!((runs, map.entries().await?), (1, vec![("b".into(), 1)]));
+    Ok(())
+}
+
+#[tokio::test]
+async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (atomix, own, other) = two_handles(&cluster).await?;
+    let (result, runs) = after_read(&own, async || Ok(own.put("a", &1).await.map(drop)?)).await;
+    assert_eq!(
+        result.as_ref().expect_err("a conflict").to_string(),
+        "partly done: the closure's own write outside its transaction has changed the result of part 1 \
+         (`get` of \"a\" at /map); that write stays, the transaction has written nothing, and the closure \
+         is not run again; make the write a part of the transaction with `within`, or move the write out \
+         of the closure"
+    );
+    assert_own_conflict((result, runs));
+    let not_awaited = async || {
+        drop(own.put("a", &2));
+        Ok(())
+    };
+    assert_own_conflict(after_read(&own, not_awaited).await);
+    assert_own_conflict(after_read(&own, async || Ok(other.put("a", &3).await.map(drop)?)).await);
+    assert_own_conflict(after_read(&own, async || Ok(own.update("a", |_| Some(4)).await.map(drop)?)).await);
+    let guard = atomix.lock("/lock").await?.lock().await?;
+    let fenced = own.fenced(&guard);
+    assert_own_conflict(after_read(&own, async || Ok(fenced.put("a", &5).await.map(drop)?)).await);
+    let spawned = async || {
+        let map = own.clone();
+        Ok(tokio::spawn(async move { map.put("a", &6).await }).await.expect("no panic").map(drop)?)
+    };
+    assert_own_conflict(after_read(&own, spawned).await);
+    let found_by_a_later_read = async |txn: &Transaction| {
+        own.within(txn).entries().await?;
+        own.clear().await?;
+        Ok(own.within(txn).get("b").await.map(drop)?)
+    };
+    assert_own_conflict(run(&own, found_by_a_later_read).await);
+    assert_eq!(own.entries().await?, []);
+    Ok(())
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Tally(u64);
+
+#[resource(kind = "situations/tally", handle = pub(self) DistributedTally)]
+impl Tally {
+    #[command(1)]
+    fn raise(&mut self) {
+        self.0 += 1;
+    }
+
+    #[query(2)]
+    fn count(&self) -> u64 {
+        self.0
+    }
+}
+
+#[tokio::test]
+async fn each_kind_of_resource_is_protected() -> Result {
+    let cluster = atomix_sim::cluster(1).registry(|registry| registry.with::<Tally>()).await?;
+    let (atomix, map, _) = two_handles(&cluster).await?;
+    /// Checks a plain write, and then a nested one.
+    macro_rules! check {
+        ($handle:expr, $read:ident($($key:expr)?), $write:ident($($first:expr),*),
+         $nested:ident($($second:expr),*)) => {
+            let handle = $handle.await?;
+            let plain = async |txn: &Transaction| {
+                handle.within(txn).$read($($key)?).await?;
+                handle.$write($($first),*).await?;
+                Ok(())
+            };
+            assert_own_conflict(run(&map, plain).await);
+            let nested = async |txn: &Transaction| {
+                handle.within(txn).$read($($key)?).await?;
+                let inner = Transaction::new();
+                handle.within(&inner).$nested($($second),*);
+                Ok(inner.commit().await.map(drop)?)
+            };
+            assert_refused(run(&map, nested).await);
+        };
+    }
+    check!(atomix.long("/long"), get(), add_and_get(1), add(1));
+    check!(atomix.value::<u8>("/value"), get(), set(&1), clear());
+    check!(atomix.set::<u8>("/set"), len(), add(&1), add(&2));
+    check!(atomix.multimap::<u8, u8>("/multimap"), get(&1), put(&1, &1), remove(&1, &1));
+    check!(atomix.queue::<u8>("/queue"), len(), push(&1), pop());
+    check!(atomix.get::<DistributedTally>("/tally"), count(), raise(), raise());
+    Ok(())
+}
+
+#[tokio::test]
+async fn writes_that_cause_no_conflict_pass() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (atomix, own, other) = two_handles(&cluster).await?;
+    let same_path_elsewhere: Numbers = atomix_sim::atomix().await.map("/map").await?;
+    let second: Numbers = atomix.map("/second").await?;
+    own.put("present", &0).await?;
+    let body = async |txn: &Transaction| {
+        let map = own.within(txn);
+        raise(&own, "before").await?;
+        assert_eq!(map.get("before").await?, Some(1));
+        map.get("a").await?;
+        map.range("m".."n").await?;
+        map.contains_key("present").await?;
+        raise(&own, "b").await?;
+        raise(&second, "a").await?;
+        raise(&same_path_elsewhere, "a").await?;
+        map.len().await?;
+        // Neither the presence of this key nor the number of keys changes.
+        raise(&own, "present").await?;
+        raise(&other, "present").await?;
+        let removal = Transaction::new();
+        own.within(&removal).remove("a").remove("middle");
+        Ok(removal.commit().await.map(drop)?)
+    };
+    assert_eq!(run(&own, body).await, (Ok(()), 1));
+    assert_eq!(own.get("present").await?, Some(2));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_real_conflict_is_retried_beside_harmless_writes() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    for rivals_map in [&own, &other] {
+        let (rival, runs) = (Rival::default(), Cell::new(0));
+        let body = async |txn: &Transaction| {
+            // The second run has the replies of the first one, which lack this write.
+            runs.set(runs.get() + 1);
+            other.put("mine", &runs.get()).await?;
+            assert_eq!(own.within(txn).get("mine").await?, Some(runs.get()));
+            own.within(txn).get("a").await?;
+            own.put("b", &1).await?;
+            if runs.get() == 1 {
+                rival.interfere().await;
+            }
+            Ok(own.within(txn).get("c").await.map(drop)?)
+        };
+        let outcome = rival.beside(run(&own, body), async || raise(rivals_map, "a").await).await;
+        assert_eq!(outcome, (Ok(()), 2));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_real_conflict_does_not_hide_an_own_one() -> Result {
+    let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
+    let rival = Rival::default();
+    let body = async |txn: &Transaction| {
+        map.within(txn).get("a").await?;
+        map.within(txn).get("b").await?;
+        rival.interfere().await;
+        Ok(map.put("b", &1).await.map(drop)?)
+    };
+    assert_own_conflict(rival.beside(run(&map, body), async || map.put("a", &1).await).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn transactions_that_are_joined_in_one_task_retry() -> Result {
+    let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
+    let three =
+        async || Ok(tokio::try_join!(raise(&map, "b"), raise(&map, "b"), raise(&map, "b")).map(drop)?);
+    three().await?;
+    assert_eq!(after_read(&map, three).await, (Ok(()), 1));
+    assert_eq!(map.get("b").await?, Some(6));
+    Ok(())
+}
+
+#[tokio::test]
+async fn endless_conflicts_after_outside_writes_are_partly_done() -> Result {
+    let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
+    let rival = Rival::default();
+    let body = async || {
+        raise(&map, "b").await?;
+        sleep(Duration::from_secs(10)).await;
+        rival.interfere().await;
+        Ok(())
+    };
+    let (result, runs) = rival.beside(after_read(&map, body), async || map.put("a", &1).await).await;
+    let error = result.expect_err("the conflicts never end");
+    assert!(error.is_unknown() && error.to_string().contains("may have repeated its writes"), "{error}");
+    assert_eq!(map.get("b").await?, Some(runs.into()));
+    Ok(())
+}
+
+#[tokio::test]
+async fn m8_an_update_does_not_run_again_for_its_own_write() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let (map, value) = (atomix.map::<u8, u8>("/map").await?, atomix.value::<u8>("/value").await?);
+    let runs = Cell::new(0);
+    let counted = |write: &dyn Fn()| {
+        runs.set(runs.get() + 1);
+        assert!(runs.get() < 10, "the closure runs again and again");
+        write();
+        Some(9)
+    };
+    let result = map.update(&1, |_| counted(&|| drop(map.put(&1, &1)))).await;
+    assert_own_conflict((result.map_err(Error::from), runs.take()));
+    let result = value.update(|_| counted(&|| drop(value.set(&1)))).await;
+    assert_own_conflict((result.map_err(Error::from), runs.take()));
+    assert_eq!((map.get(&1).await?, value.get().await?), (Some(1), Some(1)));
+
+    let mut nested = None;
+    let with_nested = |_| {
+        let txn = Transaction::new();
+        map.within(&txn).put(&1, &2);
+        nested = Some(txn.commit());
+        counted(&|| drop(map.put(&2, &2)))
+    };
+    assert_eq!((map.update(&1, with_nested).await?, runs.take()), (Some(9), 1));
+    let refused = nested.expect("the closure has run").await.expect_err("it would cause a conflict");
+    assert!(matches!(refused, TransactionError::Failed(_, ResourceError::Declined(_))), "{refused}");
+    assert_eq!(map.entries().await?, [(1, 9), (2, 2)]);
+    Ok(())
+}
