@@ -18,6 +18,7 @@ use crate::disk::SimDisk;
 use crate::faults::{PendingCrash, Trap};
 use crate::journal::Journal;
 use crate::network::{Network, Packet};
+use crate::runtime::Parts;
 
 pub(crate) type Random = Xoshiro256PlusPlus;
 /// Microseconds since the run began.
@@ -106,6 +107,7 @@ pub(crate) struct Machine {
     pub(crate) life: u32,
     pub(crate) has_power: bool,
     pub(crate) paused_until: Option<Time>,
+    pub(crate) stalls: Stalls,
     pub(crate) clock: Clock,
     /// Total time that the clock has missed.
     pub(crate) missed: watch::Sender<Duration>,
@@ -125,9 +127,18 @@ pub(crate) struct Machine {
     pub(crate) program: Random,
 }
 
+/// The times until which a part of a process stands still.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Stalls {
+    pub(crate) tasks_until: Time,
+    pub(crate) main_until: Time,
+}
+
 /// Blocking work of a process.
 pub(crate) struct Thread {
     pub(crate) life: Life,
+    /// Whether its steps take the time of the disk.
+    pub(crate) uses_disk: bool,
     /// `None` during a step, and after the last one.
     pub(crate) work: Option<Box<dyn Blocking>>,
     pub(crate) due: Option<Time>,
@@ -162,6 +173,7 @@ impl State {
             life: 0,
             has_power: true,
             paused_until: None,
+            stalls: Stalls::default(),
             clock: Clock { since: self.now, shown, rate: 1.0 },
             missed: watch::Sender::default(),
             disk: SimDisk::default(),
@@ -236,10 +248,18 @@ impl State {
         }
     }
 
+    /// Returns the parts of a machine's process that can run now.
+    pub(crate) fn running_parts(&self, machine: usize) -> Parts {
+        let Stalls { tasks_until, main_until } = self.machines[machine].stalls;
+        Parts { tasks: tasks_until <= self.now, main: main_until <= self.now }
+    }
+
     /// Plans the next step of a thread after the time that its disk needs.
     pub(crate) fn wake_thread(&mut self, thread: usize) {
         let life = self.threads[thread].life;
-        if self.is_alive(life) {
+        if self.is_alive(life) && !self.threads[thread].uses_disk {
+            self.plan_thread(thread, self.now);
+        } else if self.is_alive(life) {
             let machine = &mut self.machines[life.machine];
             let slow = machine.slow_disk_until.saturating_sub(self.now).min(SECOND);
             let due = self.now + machine.devices.random_range(100..3 * MILLISECOND + slow);
@@ -255,6 +275,7 @@ impl State {
         ended.life += 1;
         ended.has_power = !loses_power;
         ended.paused_until = None;
+        ended.stalls = Stalls::default();
         ended.pending_crash = None;
         ended.disk = ended.disk.copy();
         if loses_power {

@@ -2,17 +2,22 @@
 //!
 //! The programs use only the public API. They check what the page of each resource promises.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use atomix::resource::Registry;
-use atomix::{Atomix, ReplicaBuilder};
+use atomix::{Atomix, ReplicaBuilder, Session};
 use atomix_sim::{Process, Result, Simulation, World, mark};
 
 /// The machines on which [`deploy`] starts the program.
 pub const PROGRAMS: [&str; 3] = ["alice", "bob", "carol"];
 /// The default of clients.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Duration of a step in [`in_steps`].
+const STEP: Duration = Duration::from_millis(250);
 
 /// Runs a scenario for the seeds below `seeds`, and prints how often each mark was reached.
 ///
@@ -21,6 +26,30 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 #[track_caller]
 pub fn simulate(marks: &[&str], seeds: u64, scenario: impl FnOnce(&mut World) + Send) {
     println!("{}", Simulation::seeds(0..seeds).must_reach(marks).check(scenario));
+}
+
+/// Runs `work` under a grant, beside steps that go on while the runtime's tasks and timers stand still.
+///
+/// # Panics
+/// If it is polled although `is_valid` is false.
+pub async fn in_steps<F: Future>(process: Process, is_valid: impl Fn() -> bool, work: F) -> F::Output {
+    let mut work = pin!(work);
+    let mut steps = pin!(async {
+        loop {
+            process.blocking_job(STEP).await;
+        }
+    });
+    poll_fn(move |cx| {
+        assert!(is_valid(), "a step of work begins under an invalid grant");
+        let _: Poll<()> = steps.as_mut().poll(cx);
+        work.as_mut().poll(cx)
+    })
+    .await
+}
+
+/// Returns whether the cluster certainly keeps a session. No grant of the session is valid otherwise.
+pub fn is_confirmed(session: &dyn Session) -> bool {
+    session.valid_until() > session.now()
 }
 
 /// Starts a cluster, and the program on three machines.

@@ -142,7 +142,8 @@ assert_eq!(guard.valid_for(), Duration::ZERO);
             }
 
             /// Resolves when this is lost: the session has ended, it was revoked, or `valid_for` has reached
-            /// zero. Several tasks can wait for it.
+            /// zero. Several tasks can wait for it. It is on time on any thread that runs, also while the
+            /// client's runtime stands still.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 loopback.expire(session.id());
@@ -166,8 +167,8 @@ assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
                 self.0.loss()
             }
 
-            /// Runs a future as long as this is held. When it is lost, the future is dropped before this
-            /// resolves.
+            /// Runs a future as long as this is held, and checks that before each poll. When this is lost,
+            /// the future is dropped before the call resolves.
             ///
             /// The future can be dropped between two of its steps, after the first has taken effect. So pass
             /// the token or epoch along with each effect, and have it checked there.
@@ -178,7 +179,8 @@ loopback.expire(session.id());
 assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
 "#)]
             /// # Errors
-            /// [`Lost`], also if this was lost before the call. Then the future is not polled.
+            /// [`Lost`], also if this was lost during the future's last poll, or before the call. Then the
+            /// future is not polled.
             pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
                 self.0.run(work).await
             }

@@ -12,6 +12,8 @@
 //! - The machine was suspended. On Linux the guard is void as soon as the machine resumes. Elsewhere, call
 //!   `valid_for`: `lost` may resolve late.
 //! - The process was stopped or was slow. `valid_for` is right at the moment of the call.
+//! - The client's runtime stands still. [`LockGuard::run`] checks the guard before each poll, and `lost`
+//!   resolves on time on any other thread.
 //!
 //! This case is not safe: a virtual machine was paused or moved by its host. Its clock stood still, so
 //! `valid_for` can be positive while another client holds the lock. On Linux the guard ends when the wall

@@ -19,6 +19,8 @@ mod wire;
 pub use self::client::hold::{Hold, Loss, Lost, WeakHold};
 pub use self::client::pending::{Pending, Queued};
 pub use self::client::requests::{Denied, Granting, Requests};
+#[doc(hidden)]
+pub use self::client::running::run_while_valid;
 pub use self::state::capacity::{Capacity, Exclusive, Permits};
 pub use self::state::grants::Grants;
 pub use self::wire::{GrantEvent, Refusal, Verdict, Wait};

@@ -60,7 +60,10 @@ impl World {
     pub(super) fn begin(&mut self, injection: Injection) {
         let Injection { fault, machine, until, detail, drawn_until } = injection;
         state().journal.has_faults = true;
-        let needs_process = matches!(fault, Fault::Pause | Fault::PauseVm | Fault::EndSession);
+        let needs_process = matches!(
+            fault,
+            Fault::Pause | Fault::PauseVm | Fault::EndSession | Fault::StallTasks | Fault::StallMain
+        );
         if needs_process && self.slots[machine].running.is_none() {
             return;
         }
@@ -68,6 +71,18 @@ impl World {
         match fault {
             Fault::Pause => state().pause(machine, until, "is paused", ""),
             Fault::PauseVm => state().pause_vm(machine, until),
+            Fault::StallTasks => {
+                let mut state = state();
+                state.announce(machine, "its spawned tasks and its timers stand still", until);
+                let stalled_until = &mut state.machines[machine].stalls.tasks_until;
+                *stalled_until = until.max(*stalled_until);
+            }
+            Fault::StallMain => {
+                let mut state = state();
+                state.announce(machine, "its main future stands still", until);
+                let stalled_until = &mut state.machines[machine].stalls.main_until;
+                *stalled_until = until.max(*stalled_until);
+            }
             Fault::PauseAtCall => {
                 let mut state = state();
                 let time = until - state.now;

@@ -59,6 +59,14 @@ pub enum Fault {
     EndSession,
     /// An operator asks the leader to hand over: to the server on this machine, or else to any other.
     ChangeLeader,
+    /// The spawned tasks of the process and all its tokio timers stand still, and the program's main future
+    /// goes on. So it is under `#[tokio::main]` while other tasks block all worker threads. The client sends
+    /// no keep-alives meanwhile. Services, streams and
+    /// [`Process::blocking_job`](crate::Process::blocking_job) still wake the main future.
+    StallTasks,
+    /// The program's main future stands still, as if it blocked its thread, and the spawned tasks go on. So
+    /// the client keeps its session and its grants.
+    StallMain,
 }
 
 impl Fault {
@@ -77,6 +85,8 @@ impl Fault {
         Fault::FullDisk,
         Fault::EndSession,
         Fault::ChangeLeader,
+        Fault::StallTasks,
+        Fault::StallMain,
     ];
 
     fn needs_server(self) -> bool {
@@ -158,7 +168,9 @@ impl World {
         let servers = state().servers.clone();
         let can_hit = |machine: &usize| match (self.slots[*machine].kind, fault) {
             (Kind::Visitor | Kind::Service, _) => false,
-            (Kind::Server, Fault::PauseAtCall | Fault::EndSession) => false,
+            (Kind::Server, Fault::PauseAtCall | Fault::EndSession | Fault::StallTasks | Fault::StallMain) => {
+                false
+            }
             (_, Fault::EndSession) => !servers.is_empty(),
             _ => !fault.needs_server() || servers.contains(machine),
         };

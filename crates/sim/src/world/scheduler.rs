@@ -136,9 +136,10 @@ impl World {
         }
         self.slots[machine].has_run = true;
         let Some(running) = &self.slots[machine].running else { return };
+        let parts = state().running_parts(machine);
         let returned = self.as_process(running.life, |shown| {
             // Formatting and dropping an error run code of the program.
-            running.runtime.run(shown).map(|result| result.map_err(|error| error.to_string()))
+            running.runtime.run(shown, parts).map(|result| result.map_err(|error| error.to_string()))
         });
         match returned {
             Some(result) => self.exit(machine, result),
@@ -233,7 +234,8 @@ impl World {
                 if state().is_alive(life) && state().machines[life.machine].devices.random_ratio(1, odds) {
                     // The tasks of a real process run beside its disk. So what the job has reported so far
                     // gets out.
-                    drop(runtime.run(shown));
+                    let parts = state().running_parts(life.machine);
+                    drop(runtime.run(shown, parts));
                     state().carry_out_crash(life.machine, Some(change));
                 }
             };

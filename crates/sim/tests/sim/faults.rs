@@ -41,6 +41,43 @@ fn drawn_faults_reach_all_kinds_and_the_hard_situations() {
 }
 
 #[test]
+fn a_stall_stops_only_a_part_of_a_process() {
+    // Which of them count: a spawned task, the main future by timers, and the main future by blocking jobs.
+    for (fault, expected) in
+        [(Fault::StallTasks, [false, false, true]), (Fault::StallMain, [true, false, false])]
+    {
+        check(move |world| {
+            let counts = Rc::new(RefCell::new([0; 3]));
+            let shared = counts.clone();
+            world.processes(["alice"], async move |process| {
+                let count = async move |counts: Rc<RefCell<[u32; 3]>>, part: usize| loop {
+                    let begun = Instant::now();
+                    if part == 2 {
+                        process.blocking_job(SECOND / 10).await
+                    } else {
+                        sleep(SECOND / 10).await
+                    }
+                    assert!(begun.elapsed() >= SECOND / 11, "the clock stands still");
+                    counts.borrow_mut()[part] += 1;
+                };
+                let of_task = shared.clone();
+                tokio::task::spawn_local(async move { count(of_task, 0).await });
+                tokio::join!(count(shared.clone(), 1), count(shared.clone(), 2)).0
+            });
+            let counting = |world: &mut World| {
+                counts.take();
+                world.run_for(SECOND);
+                counts.take().map(|count| count > 0)
+            };
+            assert_eq!(counting(world), [true; 3]);
+            world.inject("alice", fault, SECOND + SECOND / 10);
+            assert_eq!(counting(world), expected, "{fault:?}");
+            assert_eq!(counting(world), [true; 3]);
+        });
+    }
+}
+
+#[test]
 fn pauses_and_drift_change_what_a_process_sees_of_time() {
     let cases = [(Fault::Pause, 9_990..10_030), (Fault::PauseVm, 1_000..1_030), (Fault::Drift, 1_000..1_030)];
     for (fault, seen) in cases {

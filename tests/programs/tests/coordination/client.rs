@@ -63,8 +63,9 @@ pub(crate) fn exercise<M: 'static>(
     let model = Rc::new(model);
     let shared = (run.clone(), model.clone());
     deploy(world, async move |process: Process, atomix: Atomix| -> Result {
-        let recovers = atomix.session().await?.client().is_some();
-        program(&Client { process, atomix, recovers, run: shared.0.clone() }, &shared.1).await
+        let all_sessions = atomix.session().await?;
+        let recovers = all_sessions.client().is_some();
+        program(&Client { process, atomix, all_sessions, recovers, run: shared.0.clone() }, &shared.1).await
     });
     world.run_with_faults(Duration::from_secs(20));
 
@@ -91,6 +92,8 @@ pub(crate) fn exercise<M: 'static>(
 pub(crate) struct Client {
     pub(crate) process: Process,
     pub(crate) atomix: Atomix,
+    /// Stands for the present session, also after a recovery.
+    pub(crate) all_sessions: Arc<dyn Session>,
     pub(crate) recovers: bool,
     run: Rc<Run>,
 }
@@ -111,7 +114,8 @@ impl Client {
     /// Connects again within this start of the program. The new client does not recover.
     pub(crate) async fn reconnect(&self) -> Result<Client> {
         let atomix = self.process.atomix().await?;
-        Ok(Client { process: self.process, atomix, recovers: false, run: self.run.clone() })
+        let all_sessions = atomix.session().await?;
+        Ok(Client { process: self.process, atomix, all_sessions, recovers: false, run: self.run.clone() })
     }
 
     /// Repeats a step until the programs rest.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix::coordination::group::{MemberChange, MemberStream, Status, Task, Tasks};
 use atomix::{Atomix, DistributedMembershipGroup, GroupError, GroupMember, Session};
-use atomix_programs::simulate;
+use atomix_programs::{in_steps, is_confirmed, simulate};
 use atomix_sim::{Result, mark, now};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -324,14 +324,17 @@ async fn list_and_remove(client: &Client, model: &Model, group: &Group) -> Resul
 
 async fn serve(client: &Client, model: &Model, group: &Group) {
     let ledger = model.ledger.clone();
+    let process = client.process;
+    let session = client.all_sessions.clone();
     let tasks = Tasks::new().on(move |Echo { message, earliest }| {
         assert!(now() >= earliest, "task {} runs before {earliest:?}", message.number);
         ledger.handle(&message);
         mark("group.serve");
-        async move {
+        let session = session.clone();
+        in_steps(process, move || is_confirmed(&*session), async move {
             sleep(Duration::from_millis(message.number % 8 * 20)).await;
             message
-        }
+        })
     });
     let tasks = tasks.on(async |Fetch { hangs }| {
         if hangs {

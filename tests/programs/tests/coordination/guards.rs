@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use atomix::coordination::{Lost, Permit, ReadGuard, Token};
 use atomix::{Leadership, LockError, LockGuard};
+use atomix_programs::in_steps;
 use atomix_sim::{Result, mark, now};
 use tokio::time::sleep;
 use tracing::info;
@@ -144,11 +145,13 @@ impl<G: Guard> Held<'_, G> {
     /// Does `work` under the guard, keeps the guard for a drawn time, and gives it back.
     pub(crate) async fn hold(self, client: &Client, work: impl AsyncFnOnce(&Self) -> Result) -> Result {
         let time = if client.one_in(15) { client.millis(0..1_500) } else { client.millis(0..200) };
-        let working = self.guard.run(async {
+        let working = async {
             work(&self).await?;
             sleep(time).await;
             <Result>::Ok(())
-        });
+        };
+        // Each layer would double the size of the future.
+        let working = self.guard.run(Box::pin(in_steps(client.process, || self.is_valid(), working)));
         let outcome = tokio::select! {
             biased;
             () = self.watch() => unreachable!(),

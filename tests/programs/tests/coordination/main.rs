@@ -20,5 +20,6 @@ mod locks;
 mod resizing;
 mod revocations;
 mod shards;
+mod stalls;
 mod succession;
 mod topic;

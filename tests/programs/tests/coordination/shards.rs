@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix::shards::{Departure, HandlerResult, MOST_SHARDS, Shard, ShardId};
 use atomix::{DistributedMap, Fencing, FencingToken, Transaction};
-use atomix_programs::simulate;
+use atomix_programs::{in_steps, simulate};
 use atomix_sim::{Fault, Process, Result, World, mark, now};
 use tokio::time::{sleep, timeout};
 
@@ -274,7 +274,10 @@ async fn program(process: Process, model: &Model, recovers: bool) -> Result {
     loop {
         until_wanted(true).await;
         let member = shards.member(MACHINES[machine], &machine).grace(GRACE).stop_timeout(SECOND / 2);
-        let handler = async |shard| work(process, model, machine, &progress, &shard).await;
+        let handler = async |shard: Shard| {
+            let working = work(process, model, machine, &progress, &shard);
+            in_steps(process, || !shard.valid_for().is_zero(), working).await
+        };
         let ended = member.run_until(until_wanted(false), handler).await;
         assert!(ended.is_ok() || !recovers, "a member that recovers has ended: {ended:?}");
         ended?;

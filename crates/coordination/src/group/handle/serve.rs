@@ -165,6 +165,17 @@ impl Drop for Server {
     }
 }
 
+/// Why a driver has stopped polling tasks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    /// No task is woken.
+    Idle,
+    /// It is time to yield, and tasks may be left.
+    HasMore,
+    /// The cluster has not confirmed the session in time.
+    Suspended,
+}
+
 /// Starts, polls and stops the tasks in a pool.
 #[derive(Clone)]
 struct Driver {
@@ -183,7 +194,8 @@ impl Driver {
         let mut tick = None;
         loop {
             changes.mark_unchanged();
-            let has_more = self.round();
+            let round = self.round();
+            let has_more = round == Round::HasMore;
             let (is_over, is_idle) = {
                 let state = self.pool.lock();
                 (state.is_over, state.schedule.is_idle())
@@ -191,7 +203,8 @@ impl Driver {
             if is_over || can_retire() {
                 return;
             }
-            if is_idle {
+            // Nothing signals that the session is valid again, so the next tick looks.
+            if is_idle && round != Round::Suspended {
                 tick = None;
             } else if tick.is_none() {
                 tick = Some(session.sleep_until(session.now() + TICK));
@@ -216,16 +229,22 @@ impl Driver {
         }
     }
 
-    /// Polls the woken tasks, until it is time to yield. Returns whether some may be left.
-    fn round(&self) -> bool {
+    /// Polls the woken tasks, until it is time to yield.
+    fn round(&self) -> Round {
+        let session = self.handle.session();
         for _ in 0..POLLS_IN_A_ROW {
+            // If the session has expired, callers know their tasks as lost, and may have asked other members.
+            // If it goes on, they still wait. So the tasks neither run nor end until the client knows.
+            if session.valid_until() <= session.now() {
+                return Round::Suspended;
+            }
             match self.step() {
-                Step::Idle => return false,
+                Step::Idle => return Round::Idle,
                 Step::Polled => {}
                 Step::Yielded => break,
             }
         }
-        true
+        Round::HasMore
     }
 
     /// Starts the tasks that have room, and polls one.

@@ -5,13 +5,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::grant::{Hold, Loss, Lost};
+use atomix_resource::grant::{Hold, Loss, Lost, run_while_valid};
 use atomix_resource::{Index, Joinable, Session};
 use tokio::sync::watch;
 
 use crate::shards::layout::{ShardId, locate};
 use crate::token::Token;
-use crate::waiting::{first, unless};
+use crate::waiting::first;
 
 /// What a member tells the work on one shard.
 #[derive(Clone, Copy, Debug, Default)]
@@ -130,12 +130,13 @@ impl Shard {
     /// end with the handler. The member releases the shard only after this call has dropped the future.
     ///
     /// # Errors
-    /// [`Lost`], also if the guard has ended before the call. Then the future is not polled.
+    /// [`Lost`], also if the guard has ended during the future's last poll, or before the call. Then the
+    /// future is not polled.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         let _run = self.0.runs.subscribe();
         // The future of the member may be dropped while another thread is still in `work`.
         let _hold = self.0.hold.upgrade();
-        unless(self.lost(), work).await.ok_or(Lost)
+        run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await
     }
 
     async fn signalled(&self, condition: impl FnMut(&Signals) -> bool) {

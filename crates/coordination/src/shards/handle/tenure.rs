@@ -17,7 +17,7 @@ use super::shard::{Shard, Signals};
 use crate::shards::layout::ShardId;
 use crate::shards::op::Claim;
 use crate::shards::state::Shards;
-use crate::waiting::{first, may_pass, pause, unless};
+use crate::waiting::{may_pass, pause, unless};
 
 /// The value of [`Signals::recalled`] that ends a tenure at any stage.
 pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
@@ -107,7 +107,7 @@ impl Tenure {
         let begun = session.now();
         let own_guard = guard.clone();
         let call = unless_panic(async move { handler(own_guard).await });
-        let result = unless(self.supervise(&held, &guard), call).await;
+        let result = self.supervise(&held, &guard, call).await;
 
         let path = self.requests.handle().path();
         let shard = &self.shard;
@@ -129,19 +129,28 @@ impl Tenure {
         backoff
     }
 
-    /// Resolves when the handler must be dropped.
-    async fn supervise(&self, held: &Held<'_>, guard: &Shard) {
+    /// Runs the call of the handler. `None` if it was dropped, or has ended after the loss.
+    async fn supervise<F: Future>(&self, held: &Held<'_>, guard: &Shard, call: F) -> Option<F::Output> {
+        let Some(limit) = self.stop_timeout else {
+            let end_guards = async {
+                held.hold.lost().await;
+                held.end_guards();
+                pending::<()>().await;
+            };
+            return unless(end_guards, call).await;
+        };
         let session = held.hold.session();
         let overdue = async {
-            let Some(limit) = self.stop_timeout else { return pending().await };
             guard.stopping().await;
             session.sleep_until(session.now() + limit).await;
         };
-        first(held.hold.lost(), overdue).await;
-        held.end_guards();
-        if self.stop_timeout.is_none() {
-            pending().await
+        let call = pin!(call);
+        let result = unless(overdue, held.hold.run(call)).await.and_then(Result::ok);
+        if result.is_none() {
+            // The handler's destructors run next, and must find its guard ended.
+            held.end_guards();
         }
+        result
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::requests::AnyRequests;
 use super::revocations::Revocable;
+use super::running::run_while_valid;
 use crate::client::joinable::Joinable;
 use crate::error::ResourceError;
 use crate::fencing::{Fencing, FencingToken};
@@ -158,7 +159,7 @@ impl Hold {
     }
 
     /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has
-    /// reached zero.
+    /// reached zero. It is on time also while the client's runtime stands still.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         Joinable::new(self.wait_for_loss())
     }
@@ -187,16 +188,13 @@ impl Hold {
         self.grant.end();
     }
 
-    /// Runs a future as long as the grant is valid. Drops it as soon as the grant is lost.
+    /// Runs a future as long as the grant is valid. Checks that before each poll, and drops the future as
+    /// soon as the grant is lost.
     ///
     /// # Errors
-    /// [`Lost`], also if the grant was lost before.
+    /// [`Lost`], also if the grant was lost before the call, or during the future's last poll.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        let lost = async {
-            self.lost().await;
-            Err(Lost)
-        };
-        first(lost, async { Ok(work.await) }).await
+        run_while_valid(|| !self.valid_for().is_zero(), self.wait_for_loss(), work).await
     }
 
     /// Gives the grant back. Returns when the cluster has it. From this call on, the grant is no longer

@@ -5,4 +5,5 @@ pub(super) mod pending;
 mod request;
 pub(super) mod requests;
 mod revocations;
+pub(super) mod running;
 mod waiters;

@@ -1,11 +1,13 @@
 //! One run of a task. The seed decides what it does.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::queue::{Attempt, Failure};
 use atomix::resource::fencing::Fencing;
-use atomix::{DistributedMap, DistributedTaskQueue, Error, MapError};
+use atomix::{DistributedMap, DistributedTaskQueue, Error, MapError, Session};
+use atomix_programs::{in_steps, is_confirmed};
 use atomix_sim::{mark, now};
 use tokio::time::sleep;
 
@@ -27,6 +29,8 @@ pub(super) struct Service<'a> {
     pub(super) tasks: DistributedTaskQueue<Job>,
     /// The token of the last write for each task.
     writes: DistributedMap<i64, u64>,
+    /// Stands for the present session, also after a recovery.
+    session: Arc<dyn Session>,
     /// Time at which the next release replaces this one.
     pub(super) end: Option<Duration>,
 }
@@ -35,7 +39,8 @@ impl<'a> Service<'a> {
     pub(super) async fn open(program: &'a Program, ledger: &'a Ledger, end: Option<Duration>) -> Step<Self> {
         let tasks = program.atomix.get(QUEUE).await?;
         let writes = program.atomix.map("/writes").await?;
-        Ok(Service { program, ledger, tasks, writes, end })
+        let session = program.atomix.session().await?;
+        Ok(Service { program, ledger, tasks, writes, session, end })
     }
 
     /// Writes with the token of a run. Returns whether the write was accepted, or `None` after a fault.
@@ -116,7 +121,8 @@ impl<'a> Handler<'a> {
 
     /// Runs as the handler of a worker.
     pub(super) async fn handle(mut self) -> Result<(), Failure> {
-        let end = self.perform().await;
+        let Service { program, session, .. } = self.service;
+        let end = in_steps(program.process, || is_confirmed(&**session), Box::pin(self.perform())).await;
         let result = self.finish(end);
         assert!(end != End::Panicked, "{PANIC} in run {}", self.run);
         result

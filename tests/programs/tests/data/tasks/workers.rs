@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use atomix::queue::{Attempt, TakenTask};
 use atomix::{DistributedTaskQueue, Error, QueueError};
+use atomix_programs::in_steps;
 use atomix_sim::{mark, now};
 use tokio::time::sleep;
 
@@ -114,7 +115,8 @@ async fn do_taken<J: Decoded>(service: &Service<'_>, taken: TakenTask<J>, asked:
     let mut handler = Handler::begin(service, (*taken).into(), Some(taken.attempt().clone()));
     handler.is_cancellable = program.one_in(2);
     let end = if handler.is_cancellable {
-        taken.run(handler.perform()).await.ok()
+        let working = in_steps(program.process, || !taken.valid_for().is_zero(), Box::pin(handler.perform()));
+        taken.run(working).await.ok()
     } else {
         Some(handler.perform().await)
     };

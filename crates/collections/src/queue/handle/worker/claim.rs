@@ -141,6 +141,17 @@ pub(in crate::queue::handle) async fn pause(queue: &Requests<Queue>) {
     session.sleep_until(session.now() + PAUSE).await;
 }
 
+/// Runs a handler under the grant of its task. `None` if the loss of the task has dropped the handler.
+///
+/// A handler that has ended keeps its result, even if the grant has lapsed during its last poll. The queue
+/// decides whether the report counts. Without it, a finished task would surely run again.
+pub(super) async fn run_handler<F: Future>(hold: &Hold, handler: F) -> Option<F::Output> {
+    let mut result = None;
+    // The handler's destructors may panic too.
+    let _ = unless_panic(hold.run(async { result = Some(handler.await) })).await;
+    result
+}
+
 impl TaskClaim {
     /// Runs a handler while this client owns the task, and immediately reports its result.
     /// `None` if the task was lost, which has dropped the handler.
@@ -151,8 +162,7 @@ impl TaskClaim {
                 Either::Right(_) => None,
             }
         };
-        // The loss drops the handler, whose destructors may panic too.
-        let Ok(Ok(result)) = unless_panic(self.hold.run(handling)).await else {
+        let Some(result) = run_handler(&self.hold, handling).await else {
             let queue = self.attempt.0.queue.path();
             let task = self.attempt.id().0;
             tracing::warn!(

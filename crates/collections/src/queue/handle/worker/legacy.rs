@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::calling::{call_mut, unless_panic};
-use super::claim::{pause, persist};
+use super::claim::{pause, persist, run_handler};
 use crate::queue::error::QueueError;
 use crate::queue::handle::{DistributedQueue, read};
 use crate::queue::op::Returned;
@@ -28,8 +28,7 @@ pub(super) async fn attempt<T: Serialize + DeserializeOwned, E>(
         let Ok(task) = read(&task) else { return Err(Returned::Unreadable) };
         call_mut(handler, task).await.map_err(|_| Returned::Failed)
     };
-    // The loss of the session drops the handler, whose destructors may panic too.
-    let Ok(Ok(result)) = unless_panic(lease.hold.run(unless_panic(attempt))).await else { return Ok(()) };
+    let Some(result) = run_handler(&lease.hold, unless_panic(attempt)).await else { return Ok(()) };
     let result = result.unwrap_or(Err(Returned::Failed));
     let pauses = result.is_err() && lease.attempts >= QUICK_ATTEMPTS;
     // After an error, the next request shows whether the client can go on.
