@@ -160,6 +160,11 @@ impl Repair {
         self.lacks_snapshot = self.is_pending();
     }
 
+    /// Ends the pause between two repairs. After a shutdown, the state is no longer in memory.
+    pub(crate) fn hurry(&mut self) {
+        self.pause_until = LocalTime::ZERO;
+    }
+
     pub(crate) fn on_clean_pass(&mut self) {
         self.clean_passes = self.clean_passes.saturating_add(1);
         if self.clean_passes >= CLEAN_PASSES && !self.is_pending() {

@@ -41,6 +41,8 @@ pub(crate) struct Scrub {
     stage: Stage,
     /// Start of the present pass.
     began: Option<LocalTime>,
+    /// Whether the present pass began before a repair, and so knows only files that are gone.
+    is_outdated: bool,
     pub(crate) passes: u64,
     pub(crate) bytes: u64,
 }
@@ -57,6 +59,7 @@ enum Stage {
 impl Scrub {
     /// Ends the pause, so that the files of a repair are verified while the state is still in memory.
     pub(crate) fn hurry(&mut self, now: LocalTime) {
+        self.is_outdated |= self.began.is_some();
         if !matches!(self.stage, Stage::Reading) {
             self.stage = Stage::Pausing(now);
         }
@@ -65,6 +68,7 @@ impl Scrub {
     /// The step has met damage, which ends the pass.
     pub(crate) fn on_damaged(&mut self, now: LocalTime) {
         self.began = None;
+        self.is_outdated = false;
         self.stage = Stage::Pausing(now);
     }
 }
@@ -100,6 +104,9 @@ pub(crate) fn on_scrubbed(node: &mut Node, bytes: u64) {
     let pause = if bytes > 0 {
         // A long record makes a step larger than it was asked to be.
         pace.interval.saturating_mul(u32::try_from(bytes.div_ceil(pace.bytes)).unwrap_or(u32::MAX))
+    } else if core::mem::take(&mut scrub.is_outdated) {
+        scrub.began = None;
+        Duration::ZERO
     } else {
         scrub.passes += 1;
         node.disk.repair.on_clean_pass();

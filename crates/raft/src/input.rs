@@ -73,12 +73,6 @@ pub enum Input {
         /// The last entry in the snapshot.
         last: EntryId,
     },
-    /// The other answer to [`Output::Install`](crate::Output::Install): the snapshot could not be read again,
-    /// and the state machine is unchanged.
-    NotInstalled {
-        /// The last entry in the snapshot.
-        last: EntryId,
-    },
     /// The disk is full and refused a write. None of it counts, though parts other than entries may be
     /// durable.
     ///

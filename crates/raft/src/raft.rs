@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{LocalTime, ServerId, Term};
+use atomix_protocol::{EntryId, LocalTime, ServerId, Term};
 use bytes::Bytes;
 
 use crate::invariant::Watermarks;
@@ -60,7 +60,6 @@ impl Raft {
             Input::SnapshotPublished { meta } => self.on_snapshot_published(meta),
             Input::ChunkWritten { last, outcome } => self.server.on_chunk_written(last, outcome),
             Input::Installed { last } => self.server.on_installed(now, last),
-            Input::NotInstalled { last } => self.server.on_not_installed(last),
             Input::NotWritten { token } => self.server.on_not_written(token),
             Input::Room(room) => self.server.on_room(room),
             Input::Fetched { to, from, entries } => {
@@ -81,6 +80,13 @@ impl Raft {
             }
         }
         self.report_role();
+        self.check_invariants();
+    }
+
+    /// Answers [`Output::Install`] in the place of [`Input::Installed`]: the snapshot that ends at `last` could
+    /// not be read again, and the state machine is unchanged. The leader is asked to send it again.
+    pub fn abandon_install(&mut self, last: EntryId) {
+        self.server.on_not_installed(last);
         self.check_invariants();
     }
 

@@ -75,9 +75,10 @@ impl Spares {
             if self.allowance(disk) < self.segment_bytes {
                 self.remove_spare(disk)?;
             } else if length <= self.segment_bytes {
-                disk.rename(names::SPARE, &name).map_err(failed("rename to", &name))?;
                 self.spare = false;
-                return Ok(self.segment_bytes);
+                if reuse(disk, names::SPARE, &name)? {
+                    return Ok(self.segment_bytes);
+                }
             }
         }
         // A prepared file is always requested, because another thread may still write to it.
@@ -88,8 +89,9 @@ impl Spares {
         if !matches!(allocated, Err(StorageError::Full(_))) {
             return allocated;
         }
-        if let Some(reserve) = self.reserve.take_if(|bytes| *bytes >= length) {
-            disk.rename(names::RESERVE, &name).map_err(failed("rename to", &name))?;
+        if let Some(reserve) = self.reserve.take_if(|bytes| *bytes >= length)
+            && reuse(disk, names::RESERVE, &name)?
+        {
             return Ok(reserve);
         }
         // A deletion waits behind these entries. Half of the snapshot's room is enough after a large one.
@@ -179,7 +181,7 @@ impl Spares {
     /// If the device refused.
     pub(crate) fn remove_spare(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if std::mem::take(&mut self.spare) {
-            disk.remove(names::SPARE).map_err(failed("remove", names::SPARE))?;
+            remove(disk, names::SPARE)?;
         }
         Ok(())
     }
@@ -198,12 +200,7 @@ impl Spares {
         if self.spare || length != self.segment_bytes {
             return self.discard(disk, segment);
         }
-        let name = names::segment(segment);
-        match disk.rename(&name, names::SPARE) {
-            Ok(()) => self.spare = true,
-            Err(error) if is_missing(&error) => {}
-            Err(error) => return Err(failed("rename", &name)(error)),
-        }
+        self.spare = reuse(disk, &names::segment(segment), names::SPARE)?;
         Ok(())
     }
 
@@ -228,7 +225,7 @@ impl Spares {
         } else {
             return Ok(false);
         };
-        disk.remove(name).map_err(failed("remove", name))?;
+        remove(disk, name)?;
         Ok(true)
     }
 
@@ -250,8 +247,10 @@ impl Spares {
         match created {
             Ok(()) => {}
             Err(StorageError::Full(_)) if self.spare => {
-                disk.rename(names::SPARE, names::RESERVE).map_err(failed("rename", names::SPARE))?;
                 self.spare = false;
+                if !reuse(disk, names::SPARE, names::RESERVE)? {
+                    return Ok(false);
+                }
             }
             Err(StorageError::Full(_)) => return Ok(false),
             Err(error) => return Err(error),
@@ -259,6 +258,14 @@ impl Spares {
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         self.reserve = Some(bytes);
         Ok(true)
+    }
+}
+
+/// Renames a file whose data is not needed. Returns false if another process has removed it.
+fn reuse(disk: &mut dyn Disk, from: &str, to: &str) -> Result<bool, StorageError> {
+    match disk.rename(from, to) {
+        Err(error) if is_missing(&error) => Ok(false),
+        renamed => renamed.map(|()| true).map_err(failed(&format!("rename {from} to"), to)),
     }
 }
 

@@ -249,6 +249,33 @@ fn d11_writes_go_on_after_a_real_file_was_removed_or_cut_short() {
     }
 }
 
+/// An operator frees space by removing the files that have no data, and keeps doing so.
+#[test]
+fn d11_writes_go_on_after_spare_reserve_and_prepared_segment_were_removed() {
+    let place = tempfile::tempdir().unwrap();
+    let mut running = on_folder(place.path());
+    let mut removed = std::collections::BTreeSet::new();
+    for at in 11..60 {
+        for file in std::fs::read_dir(place.path()).unwrap().map(Result::unwrap) {
+            let name = file.file_name().into_string().unwrap();
+            let kind = name.split(['-', '.']).next().unwrap().to_owned();
+            // A segment that is still being filled with zeros is shorter.
+            let is_prepared = kind == "log" && std::fs::read(file.path()).unwrap() == [0; SEGMENT as usize];
+            if is_prepared || kind == "spare" || kind == "reserve" {
+                std::fs::remove_file(file.path()).unwrap();
+                removed.insert(kind);
+            }
+        }
+        running.run(&append(entries(2, at..=at, 200)));
+        if at % 10 == 0 {
+            running.run(&Step::Publish(id(term(2), index(at))));
+            running.run(&Step::Compact(index(at)));
+        }
+    }
+    assert!(removed.contains("spare"), "{removed:?}");
+    assert!(!running.finds_damage());
+}
+
 #[test]
 fn d11_the_scrub_takes_no_change_of_another_thread_for_damage() {
     let place = tempfile::tempdir().unwrap();

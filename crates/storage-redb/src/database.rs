@@ -1,6 +1,7 @@
 //! Transactions, and opening the database again after an error. After an I/O error, redb accepts nothing
 //! more.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use atomix_storage::{Space, StorageError};
@@ -53,6 +54,8 @@ pub(crate) struct Shared {
     open: RwLock<Option<Open>>,
     /// Whether the last write found no room.
     full: AtomicBool,
+    /// The error of the device that has kept the database from opening. Such an error is final (D5).
+    failed: OnceLock<StorageError>,
 }
 
 #[derive(Debug)]
@@ -63,7 +66,7 @@ struct Open {
 
 impl Shared {
     pub(crate) fn new(home: Box<dyn Home>, cache_bytes: usize) -> Self {
-        Shared { home, cache_bytes, open: RwLock::new(None), full: AtomicBool::new(false) }
+        Shared { home, cache_bytes, open: RwLock::new(None), full: AtomicBool::new(false), failed: OnceLock::new() }
     }
 
     /// Opens the database, unless it is open and has not failed. redb then verifies every page.
@@ -80,8 +83,14 @@ impl Shared {
         }
         // Close the old database first, because it holds a lock on the file.
         *open = None;
-        let file = self.home.file(&mut |file| format(file, self.cache_bytes))?;
-        *open = Some(open_database(file, self.cache_bytes)?);
+        if let Some(error) = self.failed.get() {
+            return Err(error.clone());
+        }
+        let file = self.home.file(&mut |file| format(file, self.cache_bytes));
+        match file.and_then(|file| open_database(file, self.cache_bytes)) {
+            Err(error @ StorageError::Failed(_)) => return Err(self.failed.get_or_init(|| error).clone()),
+            opened => *open = Some(opened?),
+        }
         Ok(())
     }
 

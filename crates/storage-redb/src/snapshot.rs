@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use redb::WriteTransaction;
 
 use crate::database::{Problem, Shared};
+use crate::reader::{read_pieces, stored};
 use crate::tables::{PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, seal};
 
 /// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
@@ -41,16 +42,17 @@ pub(crate) fn publish(
         return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
     };
     let generation = *generation;
-    if let Some(newest) = list.published.last().filter(|newest| newest.last.index > last.index) {
+    let (mut published, mut dropped): (Vec<SnapshotMeta>, Vec<SnapshotMeta>) =
+        list.published.iter().filter(|other| other.last != last).cloned().partition(|other| other.last.index <= last.index);
+    // A follower that could not read a received snapshot may get an older one from the next leader.
+    if let Some(newest) = dropped.iter().rfind(|newer| !is_damaged(shared, newer)) {
         return Err(StorageError::BadSnapshot(format!(
             "the snapshot at {last} is older than the published one at {}",
             newest.last
         )));
     }
-    let mut published: Vec<SnapshotMeta> =
-        list.published.iter().filter(|other| other.last != last).cloned().collect();
     published.push(meta.clone());
-    let dropped: Vec<SnapshotMeta> = published.drain(..published.len().saturating_sub(KEPT)).collect();
+    dropped.extend(published.drain(..published.len().saturating_sub(KEPT)));
     shared.write(0, |transaction| {
         for meta in &dropped {
             remove(transaction, meta.last, None)?;
@@ -66,6 +68,15 @@ pub(crate) fn publish(
     list.unpublished = None;
     list.published = published;
     Ok(())
+}
+
+fn is_damaged(shared: &Shared, meta: &SnapshotMeta) -> bool {
+    let size = usize::try_from(meta.size).unwrap_or(usize::MAX);
+    let read = shared.read(|transaction| match stored(transaction, meta.last)? {
+        Some((_, generation)) => read_pieces(transaction, generation, 0, size, &mut |_| ()),
+        None => Ok(()),
+    });
+    matches!(read, Err(StorageError::Corrupt(_)))
 }
 
 /// Removes the older of two published snapshots.

@@ -38,8 +38,8 @@ impl Engine {
         self.members.is_handing_over()
     }
 
-    /// Returns whether a snapshot is due after a panic. This server should not be shut down before it is
-    /// published.
+    /// Returns whether a snapshot is due after a panic, or to replace damaged files. This server should not
+    /// be shut down before that is done.
     #[must_use]
     pub fn owes_snapshot(&mut self) -> bool {
         self.snapshots.is_owed(&mut self.node)

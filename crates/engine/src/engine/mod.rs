@@ -130,7 +130,10 @@ impl Engine {
                 }
             }
             Input::TooLate(read) => self.reads.read_again(node, read),
-            Input::HandOver => self.members.on_hand_over(node),
+            Input::HandOver => {
+                node.disk.repair.hurry();
+                self.members.on_hand_over(node);
+            }
             Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
             Input::Damaged(reading, damage) => self.on_damaged(reading, damage),
             Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),

@@ -76,7 +76,9 @@ impl Snapshots {
             && until <= node.now
         {
             self.work = Work::Nothing;
-            node.consensus(atomix_raft::Input::NotInstalled { last });
+            if let Some(raft) = &mut node.raft {
+                raft.abandon_install(last);
+            }
         }
         self.begin(node, leader);
     }
@@ -156,9 +158,9 @@ impl Snapshots {
         node.push(Output::TakeSnapshot(meta, source));
     }
 
-    /// Returns whether a snapshot is due after a panic.
+    /// Returns whether a snapshot is due after a panic, or to replace damaged files.
     pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
-        has_panic_in_log(node) && self.can_be_written() && !node.disk.full
+        (has_panic_in_log(node) || node.disk.repair.is_pending()) && self.can_be_written() && !node.disk.full
     }
 
     /// The own state is written.

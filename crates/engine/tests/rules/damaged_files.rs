@@ -174,6 +174,22 @@ fn d11_a_disk_that_damages_everything_gets_few_repairs_and_does_not_lead() {
     assert!(!world.servers[leader].disk.has_bad_snapshot);
 }
 
+/// A restart would lose the state that the memory still has.
+#[test]
+fn d11_a_shutdown_does_not_wait_for_the_pause_between_two_repairs() {
+    let Cluster { mut world, other, .. } = Cluster::new(scrubs);
+    let disk = &mut world.servers[other].disk;
+    disk.bad_entry = Some(Index(20));
+    disk.spoils = u32::MAX;
+    world.run(400 * SECOND);
+    world.servers[other].disk.spoils = 0;
+    world.run(SECOND);
+    assert!(world.status(other).has_damaged_files(), "{:?}", world.status(other));
+    world.step(other, atomix_engine::Input::HandOver);
+    world.run(SECOND);
+    assert!(!world.status(other).has_damaged_files() && !world.servers[other].disk.has_bad_snapshot);
+}
+
 #[test]
 fn d11_a_follower_asks_again_for_a_snapshot_that_its_disk_has_damaged() {
     let mut cluster = Cluster::new(reads_snapshot);

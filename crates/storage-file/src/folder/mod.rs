@@ -229,7 +229,8 @@ impl FolderDisk {
             return Ok(false);
         };
         let right = prepared.length == length;
-        Ok(prepared.end()? && right)
+        // Another process may have removed the file, which has no data yet.
+        Ok(prepared.end()? && right && self.folder.path.join(name).exists())
     }
 }
 

@@ -264,3 +264,25 @@ fn d11_a_repair_removes_any_damaged_entry_that_its_snapshot_covers() {
         assert_eq!((found, recovered.abstention, recovered.damage), (entries(21..=22), None, vec![]), "{at}");
     }
 }
+
+#[test]
+fn d11_an_older_snapshot_replaces_a_received_one_only_if_that_is_damaged() {
+    let (device, _) = used();
+    let (mut storage, ..) = start(&device);
+    snapshot(&mut storage, id(2, 50), b"received");
+    let older = super::describe(id(2, 40), b"older");
+    let mut writer = storage.snapshot_writer().expect("a snapshot writer");
+    writer.begin(older.last).and_then(|()| writer.write(b"older")).expect("writes");
+    writer.finish(&older).expect("finishes");
+    assert!(matches!(storage.publish(&older), Err(StorageError::BadSnapshot(_))));
+    let spoil = |transaction: &redb::WriteTransaction| {
+        flip(transaction, PIECES, (NEWEST + 1, 0));
+        Ok(())
+    };
+    storage.shared.write(0, spoil).expect("writes");
+    storage.publish(&older).expect("publishes");
+    storage.write(&WriteBatch { truncate_after: Some(older.last), ..WriteBatch::default() }).expect("writes");
+    drop((writer, storage));
+    let (_, recovered, _) = start(&device);
+    assert_eq!((recovered.snapshot, recovered.damage), (Some(older), vec![]));
+}
