@@ -5,6 +5,7 @@ mod drops;
 mod fencing;
 mod golden;
 mod model;
+mod own_writes;
 mod ranges;
 mod recovery;
 mod slow;
