@@ -215,3 +215,17 @@ fn r6_a_chunk_of_nothing_is_not_sent() {
     }
     assert!(!sender.read().is_empty(), "the leader sends a snapshot again");
 }
+
+#[test]
+fn d11_a_transfer_restarts_if_other_bytes_replace_its_snapshot() {
+    let mut sender = Sender::new();
+    assert_eq!(sender.read().len(), 1);
+    sender.answer(InstallOutcome::Next(10));
+    sender.read();
+    let meta = SnapshotMeta { size: 20, checksum: 7, ..sender.meta.clone() };
+    sender.leader.input(Input::SnapshotPublished { meta: meta.clone() });
+    let round = sender.leader.raft.round().0;
+    sender.leader.hear(FOLLOWER, mismatch(2, round, id(1, 5), EntryId::ZERO));
+    let sent: Vec<_> = sender.read().into_iter().map(|chunk| (chunk.meta, chunk.offset)).collect();
+    assert_eq!(sent, [(meta, 0)]);
+}

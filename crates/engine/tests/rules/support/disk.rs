@@ -82,9 +82,19 @@ impl Disk {
 
     /// Does what the engine has asked, and returns the answers.
     pub(crate) fn carry_out(&mut self, output: Output) -> Vec<Input> {
-        if let Some(reading) = output.reading().filter(|reading| self.is_damaged(*reading)) {
-            return vec![Input::Damaged(reading, DAMAGE.into())];
+        match output.reading().filter(|reading| self.is_damaged(*reading)) {
+            Some(reading) => vec![Input::Damaged(reading, DAMAGE.into())],
+            None => self.answer(output),
         }
+    }
+
+    fn read(&self, last: EntryId, offset: u64, bytes: usize) -> Option<Bytes> {
+        let (_, whole) = self.snapshot.as_ref().filter(|(here, _)| here.last == last)?;
+        let start = usize::try_from(offset).expect("small").min(whole.len());
+        Some(whole.slice(start..whole.len().min(start + bytes)))
+    }
+
+    fn answer(&mut self, output: Output) -> Vec<Input> {
         match output {
             Output::Write(token, batch) => {
                 self.write(batch);
@@ -118,12 +128,8 @@ impl Disk {
                 Vec::new()
             }
             Output::ReadChunk { to, meta, offset, bytes } => {
-                let whole = self.snapshot.as_ref().filter(|(here, _)| here.last == meta.last);
-                let data = whole.map(|(_, whole)| {
-                    let start = usize::try_from(offset).expect("small").min(whole.len());
-                    whole.slice(start..whole.len().min(start + bytes))
-                });
-                vec![Input::ChunkRead { to, last: meta.last, offset, data }]
+                let last = meta.last;
+                vec![Input::ChunkRead { to, last, offset, data: self.read(last, offset, bytes) }]
             }
             Output::WriteChunk { meta, offset, data, done } => {
                 let outcome = self.receive(&meta, offset, &data, done);
@@ -137,10 +143,8 @@ impl Disk {
                 let (_, bytes) = self.snapshot.as_ref().expect("published");
                 vec![Input::Restored(meta.last, restoring.read(bytes))]
             }
-            Output::ReadBackup { link, last, offset, .. } => {
-                let whole = self.snapshot.as_ref().filter(|(here, _)| here.last == last);
-                let data = whole.map(|(_, whole)| whole.slice(usize::try_from(offset).expect("small")..));
-                vec![Input::BackupRead { link, offset, data }]
+            Output::ReadBackup { link, last, offset, bytes } => {
+                vec![Input::BackupRead { link, offset, data: self.read(last, offset, bytes) }]
             }
             Output::Scrub(_) => vec![Input::Scrubbed(0)],
             Output::FinishRepair => vec![Input::RepairFinished(true)],
