@@ -20,7 +20,8 @@ pub struct Status {
     pub cluster: Option<ClusterId>,
     /// Address on which the server listens.
     pub address: Address,
-    /// `leader`, `follower`, `candidate`, `pre-candidate`, `forming`, `joiner`, `removed` or `failed`.
+    /// `leader`, `follower`, `candidate`, `pre-candidate`, `forming`, `joiner`, `removed` or `failed`. In its
+    /// own process, a server that has ended for another reason has the role `stopped`.
     pub role: String,
     /// Whether the server is a voter.
     pub votes: bool,

@@ -66,7 +66,13 @@ struct Open {
 
 impl Shared {
     pub(crate) fn new(home: Box<dyn Home>, cache_bytes: usize) -> Self {
-        Shared { home, cache_bytes, open: RwLock::new(None), full: AtomicBool::new(false), failed: OnceLock::new() }
+        Shared {
+            home,
+            cache_bytes,
+            open: RwLock::new(None),
+            full: AtomicBool::new(false),
+            failed: OnceLock::new(),
+        }
     }
 
     /// Opens the database, unless it is open and has not failed. redb then verifies every page.

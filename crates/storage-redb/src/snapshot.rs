@@ -42,8 +42,12 @@ pub(crate) fn publish(
         return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
     };
     let generation = *generation;
-    let (mut published, mut dropped): (Vec<SnapshotMeta>, Vec<SnapshotMeta>) =
-        list.published.iter().filter(|other| other.last != last).cloned().partition(|other| other.last.index <= last.index);
+    let (mut published, mut dropped): (Vec<SnapshotMeta>, Vec<SnapshotMeta>) = list
+        .published
+        .iter()
+        .filter(|other| other.last != last)
+        .cloned()
+        .partition(|other| other.last.index <= last.index);
     // A follower that could not read a received snapshot may get an older one from the next leader.
     if let Some(newest) = dropped.iter().rfind(|newer| !is_damaged(shared, newer)) {
         return Err(StorageError::BadSnapshot(format!(

@@ -49,8 +49,10 @@ pub fn delete(
     let path = &*full_path(path);
     let deletion = is_valid_path(path).then(|| {
         let delete = Envelope::Delete(DeleteResource { path: path.into(), force });
-        Enclosing::running().note(Place::new(&**session, &path.into()), KeysWritten::Unknown);
-        session.submit(delete.encode(), &mut |_| ())
+        let own_write = Enclosing::running().note(Place::new(&**session, &path.into()), KeysWritten::Any);
+        let completion = session.submit(delete.encode(), &mut |_| ());
+        own_write.submitted();
+        completion
     });
     let path: Arc<str> = path.into();
     async move {

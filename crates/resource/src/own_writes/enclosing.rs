@@ -2,7 +2,8 @@
 //!
 //! Code belongs to a closure while that closure is called or its future is polled. So closures that are
 //! joined in one task stay apart. Tokio does not tell which code has spawned a task. But a task needs a
-//! handle of its own, so a handle that a closure clones or opens belongs to that closure too.
+//! handle of its own, so a handle that a closure clones belongs to that closure too. One that it opens does
+//! not: a program may open its handles on first use, and share them among all tasks.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};

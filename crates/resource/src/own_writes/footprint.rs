@@ -1,7 +1,7 @@
 //! The keys that an operation reads or writes, so that a client can predict a conflict.
 //!
-//! A kind without keys counts as one key. Of a program's own kind nothing is known, so each of its commands
-//! may change each of its queries.
+//! A kind without keys counts as one key. Of a program's own kind nothing is known, so the client suspects
+//! its commands only after a conflict.
 
 use bytes::Bytes;
 
@@ -74,7 +74,9 @@ impl KeysRead {
 pub enum KeysWritten {
     /// Nothing that a query shows.
     Nothing,
-    /// Perhaps anything.
+    /// Any key, and probably some.
+    Any,
+    /// The kind does not tell.
     Unknown,
     /// It sets these keys, if they meet the condition.
     Sets(Keys, Precondition),
@@ -104,6 +106,8 @@ pub(crate) enum Influence {
         key: Bytes,
         is_present: bool,
     },
+    /// The client can't tell, so it refuses nothing: the program may rely on this write being harmless.
+    Unknown,
     Possible,
     Certain,
 }
@@ -121,7 +125,7 @@ impl KeysWritten {
     /// Returns the bytes of the keys.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            KeysWritten::Nothing | KeysWritten::Unknown => 0,
+            KeysWritten::Nothing | KeysWritten::Any | KeysWritten::Unknown => 0,
             KeysWritten::Sets(keys, _) | KeysWritten::Removes(keys, _) => match keys {
                 Keys::One(key) => key.len(),
                 Keys::Range(from, to) => from.len() + to.as_ref().map_or(0, Bytes::len),
@@ -133,7 +137,8 @@ impl KeysWritten {
     pub(super) fn influence_on(&self, read: Option<&KeysRead>) -> Influence {
         let (keys, condition, is_removal, read) = match (self, read) {
             (KeysWritten::Nothing, _) => return Influence::None,
-            (KeysWritten::Unknown, _) | (_, None) => return Influence::Possible,
+            (KeysWritten::Unknown, _) => return Influence::Unknown,
+            (KeysWritten::Any, _) | (_, None) => return Influence::Possible,
             (KeysWritten::Sets(keys, condition), Some(read)) => (keys, *condition, false, read),
             (KeysWritten::Removes(keys, condition), Some(read)) => (keys, *condition, true, read),
         };

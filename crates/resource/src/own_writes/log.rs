@@ -83,12 +83,20 @@ pub(crate) struct OwnWrite {
     /// The [`Moment`] by which its outcome had arrived.
     answered_at: AtomicU64,
     is_not_done: AtomicBool,
+    /// Whether it takes effect only under the conditions that make it harmless.
+    is_checked: AtomicBool,
 }
 
 impl OwnWrite {
     pub(super) fn new(place: Place, keys: KeysWritten) -> Arc<Self> {
         let [submitted_at, answered_at] = [Moment::NEVER.0; 2].map(AtomicU64::new);
-        Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done: AtomicBool::new(false) })
+        let [is_not_done, is_checked] = [false; 2].map(AtomicBool::new);
+        Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done, is_checked })
+    }
+
+    /// Notes that its commit has the condition of each [`Influence::Unless`].
+    pub(crate) fn checked(&self) {
+        self.is_checked.store(true, Ordering::SeqCst);
     }
 
     pub(crate) fn submitted(&self) {
@@ -208,7 +216,7 @@ impl ClosureLog {
         let entries = self.entries();
         for read in entries.reads.iter().filter(|_| !entries.is_attempt_over) {
             match read.influence_of(place, keys) {
-                Influence::None => {}
+                Influence::None | Influence::Unknown => {}
                 influence => found(read, influence),
             }
         }
@@ -230,7 +238,9 @@ impl ClosureLog {
             for write in &entries.writes {
                 match write.influence_on(read) {
                     Influence::Certain => return Err(own_conflict(read, "has")),
-                    Influence::Possible | Influence::Unless { .. } if is_named => suspect = Some(read),
+                    Influence::None => {}
+                    Influence::Unless { .. } if write.is_checked.load(Ordering::SeqCst) => {}
+                    _ if is_named => suspect = Some(read),
                     _ => {}
                 }
             }

@@ -60,6 +60,7 @@ impl Draft {
             writes.push((place, keys));
         }
         self.nesting.writes = writes.into_iter().map(|(place, keys)| enclosing.note(place, keys)).collect();
+        self.nesting.writes.iter().for_each(|write| write.checked());
         Ok(())
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Known {
     is_wanted: bool,
     /// Whether this attempt has given the reply to the program.
     is_seen: bool,
+    /// When this attempt first had a reply for the program.
+    first_ready_at: Option<Moment>,
 }
 
 #[derive(Default)]
@@ -87,7 +89,14 @@ impl Reads {
 
     /// Notes that the program asks for a read. The next request has it.
     pub(super) fn want(&mut self, key: Key, part: Part, call: Call) {
-        let new = || Known { part: part.clone(), call, reply: None, is_wanted: true, is_seen: false };
+        let new = || Known {
+            part: part.clone(),
+            call,
+            reply: None,
+            is_wanted: true,
+            is_seen: false,
+            first_ready_at: None,
+        };
         let known = self.known.entry(key).or_insert_with(new);
         if !std::mem::replace(&mut known.is_wanted, true) {
             known.part = part;
@@ -114,6 +123,7 @@ impl Reads {
     pub(super) fn for_next_attempt(mut self) -> Self {
         self.known.retain(|_, known| {
             known.is_seen = false;
+            known.first_ready_at = None;
             std::mem::take(&mut known.is_wanted) && known.reply.is_some()
         });
         Reads { request: None, waiters: Arc::default(), ..self }
@@ -148,7 +158,7 @@ impl Draft {
     /// Returns the known reply of a read, and notes that the program has seen it. `None` if it needs a
     /// request.
     fn show_reply(&mut self, key: &Key) -> Option<Result<Bytes, TransactionError>> {
-        let Known { call, reply, is_seen, part, .. } = self.reads.known.get_mut(key)?;
+        let Known { call, reply, is_seen, part, first_ready_at, .. } = self.reads.known.get_mut(key)?;
         let target = self.targets.of(call);
         let reply = own_reply(&reply.as_ref()?.0, target.kind, call.operation.number);
         if !*is_seen && let Some(closure) = self.closure.upgrade() {
@@ -156,7 +166,8 @@ impl Draft {
             let asked_at = self.reads.asked_at;
             let read = SeenRead { place: target.place(), keys, asked_at, part: Some(part.clone()) };
             // The reply may be from the last attempt, and the closure may have written the key since.
-            if closure.has_outdated(&read) {
+            // One further request is enough, or a task that keeps writing would delay the read for ever.
+            if asked_at < *first_ready_at.get_or_insert_with(Moment::now) && closure.has_outdated(&read) {
                 return None;
             }
             closure.add_read(read);

@@ -41,7 +41,7 @@ impl Resource for Long {
         match command {
             Add::NUMBER if !is_zero => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
             // A number has no version, so a `Set` of the same one changes nothing.
-            Set::NUMBER => KeysWritten::Unknown,
+            Set::NUMBER => KeysWritten::Any,
             _ => KeysWritten::Nothing,
         }
     }

@@ -15,7 +15,7 @@ mod tasks;
 mod waiting;
 
 use atomix_resource::fencing::FenceRefusal;
-use atomix_resource::footprint::KeysWritten;
+use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
@@ -136,12 +136,17 @@ impl Resource for Queue {
         Some(StateSize::new(self.len(), bytes).with_requests(requests))
     }
 
+    fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        // A further item does not change the first one.
+        (query == op::Peek::NUMBER).then(|| KeysRead::presence(Keys::ONLY).with_reply(reply))
+    }
+
     fn keys_written(command: u16, _: &Bytes) -> KeysWritten {
-        // The other commands of readers remove or return an item.
-        if matches!(command, Watch::NUMBER | Unwatch::NUMBER) {
-            KeysWritten::Nothing
-        } else {
-            KeysWritten::Unknown
+        match command {
+            // The other commands of readers remove or return an item.
+            Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
+            op::Push::NUMBER | op::Enqueue::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
+            _ => KeysWritten::Any,
         }
     }
 

@@ -85,7 +85,7 @@ pub struct Handle<R> {
     /// Whether commands use reserved room.
     is_reserved: bool,
     sharing: Sharing,
-    /// The closures that have opened or cloned this handle, perhaps for a task that they spawn.
+    /// The closures that have cloned this handle, perhaps for a task that they spawn.
     enclosing: Enclosing,
     state: PhantomData<fn() -> R>,
 }
@@ -125,7 +125,7 @@ impl<R: Resource> Handle<R> {
             fence: None,
             is_reserved: false,
             sharing,
-            enclosing: Enclosing::running(),
+            enclosing: Enclosing::default(),
             state: PhantomData,
         }
     }

@@ -159,11 +159,16 @@ impl Tally {
     fn count(&self) -> u64 {
         self.0
     }
+
+    #[query(3)]
+    fn is_huge(&self) -> bool {
+        self.0 > 100
+    }
 }
 
 #[tokio::test]
-async fn each_kind_of_resource_is_protected() -> Result {
-    let cluster = atomix_sim::cluster(1).registry(|registry| registry.with::<Tally>()).await?;
+async fn each_standard_kind_is_protected() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
     let (atomix, map, _) = two_handles(&cluster).await?;
     /// Checks a plain write, and then a nested one.
     macro_rules! check {
@@ -190,7 +195,82 @@ async fn each_kind_of_resource_is_protected() -> Result {
     check!(atomix.set::<u8>("/set"), len(), add(&1), add(&2));
     check!(atomix.multimap::<u8, u8>("/multimap"), get(&1), put(&1, &1), remove(&1, &1));
     check!(atomix.queue::<u8>("/queue"), len(), push(&1), pop());
-    check!(atomix.get::<DistributedTally>("/tally"), count(), raise(), raise());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_nested_write_to_an_own_kind_is_never_refused_and_never_repeated() -> Result {
+    let cluster = atomix_sim::cluster(1).registry(|registry| registry.with::<Tally>()).await?;
+    let (atomix, map, _) = two_handles(&cluster).await?;
+    let tally = atomix.get::<DistributedTally>("/tally").await?;
+    let nested = async || -> Outcome {
+        let inner = Transaction::new();
+        tally.within(&inner).raise();
+        Ok(inner.commit().await.map(drop)?)
+    };
+    let harmless = async |txn: &Transaction| {
+        tally.within(txn).is_huge().await?;
+        nested().await
+    };
+    assert_eq!(run(&map, harmless).await, (Ok(()), 1));
+    let harmful = async |txn: &Transaction| {
+        tally.within(txn).count().await?;
+        nested().await
+    };
+    assert_own_conflict(run(&map, harmful).await);
+    assert_eq!(tally.count().await?, 2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_nested_push_is_refused_only_if_it_changes_the_first_item() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let (map, queue): (Numbers, _) = (atomix.map("/map").await?, atomix.queue::<u8>("/queue").await?);
+    let body = async |txn: &Transaction| {
+        queue.within(txn).peek().await?;
+        let inner = Transaction::new();
+        queue.within(&inner).push(&2);
+        Ok(inner.commit().await.map(drop)?)
+    };
+    assert_refused(run(&map, &body).await);
+    queue.push(&1).await?;
+    assert_eq!(run(&map, &body).await, (Ok(()), 1));
+    Ok(())
+}
+
+/// A program opens its handle on first use, which happens to be in a closure. Other tasks use it too.
+#[tokio::test]
+async fn a_handle_that_a_closure_has_opened_serves_other_tasks() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let done: Numbers = atomix.map("/done").await?;
+    let (shared, rival) = (tokio::sync::OnceCell::<Numbers>::new(), Rival::default());
+    let has_interfered = Cell::new(false);
+    let body = async |txn: &Transaction| {
+        shared.get_or_try_init(|| async { atomix.map("/map").await }).await?.within(txn).get("a").await?;
+        if !has_interfered.replace(true) {
+            rival.interfere().await;
+        }
+        Ok(())
+    };
+    let other_task = async || raise(shared.get().expect("it is open"), "a").await;
+    assert_eq!(rival.beside(run(&done, body), other_task).await, (Ok(()), 2));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_nested_write_that_left_the_length_alone_is_not_blamed_for_it() -> Result {
+    let map: Numbers = atomix_sim::atomix().await.map("/map").await?;
+    map.put("present", &0).await?;
+    let (rival, has_interfered) = (Rival::default(), Cell::new(false));
+    let body = async |txn: &Transaction| {
+        map.within(txn).len().await?;
+        raise(&map, "present").await?;
+        if !has_interfered.replace(true) {
+            rival.interfere().await;
+        }
+        Ok(())
+    };
+    assert_eq!(rival.beside(run(&map, body), async || map.put("new", &1).await).await, (Ok(()), 2));
     Ok(())
 }
 
