@@ -33,13 +33,12 @@ enum Way {
     TakenTask,
     Work,
     Worker,
-    GroupHandler,
 }
 
 #[rustfmt::skip]
-const WAYS: [Way; 12] = [
+const WAYS: [Way; 11] = [
     Way::Lock, Way::Read, Way::Write, Way::Permit, Way::Leadership, Way::ShardHandler, Way::ShardRun,
-    Way::Item, Way::TakenTask, Way::Work, Way::Worker, Way::GroupHandler,
+    Way::Item, Way::TakenTask, Way::Work, Way::Worker,
 ];
 
 #[derive(Serialize, Deserialize)]
@@ -120,13 +119,6 @@ async fn run_in(way: Way, atomix: &Atomix, work: Work) -> Result {
             match tasks().await?.work(async |_| work.clone().run::<Result<(), String>>().await).await? {}
         }
         Way::Worker => match tasks().await?.worker().run(async |_, _| work.clone().run().await).await? {},
-        Way::GroupHandler => {
-            let group = atomix.group::<()>(path).await?;
-            let member = group.join().await?;
-            let serving = group.serve(Tasks::new().on(move |Job| work.clone().run()));
-            let _call = member.execute(&Job);
-            Ok(serving.await?)
-        }
     }
 }
 
@@ -163,8 +155,7 @@ fn stall_tasks(world: &mut World, has_steps: bool) {
     }
     // No session can have expired earlier than its timeout after the last keep-alive.
     world.run_for(SESSION_TIMEOUT * 19 / 20);
-    assert_eq!(running(&all), [Way::GroupHandler], "only a member waits to learn the fate of its session");
-    world.run_until(30 * SECOND, || running(&all).is_empty());
+    assert_eq!(running(&all), []);
 }
 
 #[test]
@@ -190,7 +181,7 @@ fn work_goes_on_after_its_own_task_has_stood_still() {
 }
 
 #[test]
-fn a_group_handler_goes_on_when_its_session_has_survived_an_outage() {
+fn a_group_handler_sees_its_lock_lapse_in_an_outage_and_still_answers() {
     simulate(&[], 2, |world| {
         world.cluster(1);
         let output = Arc::new(AtomicBool::new(false));
@@ -198,11 +189,15 @@ fn a_group_handler_goes_on_when_its_session_has_survived_an_outage() {
         world.processes(["member"], async move |process| {
             let atomix = process.atomix().await?;
             let session = atomix.session().await?;
+            let guard = Arc::new(atomix.lock("/lock").await?.lock().await?);
             let group = atomix.group::<()>("/group").await?;
             let member = group.join().await?;
             let tasks = Tasks::new().on(move |Job| {
-                let session = session.clone();
-                in_steps(process, move || is_confirmed(&*session), tokio::time::sleep(10 * SECOND))
+                let (session, guard) = (session.clone(), guard.clone());
+                async move {
+                    assert_eq!(guard.run(pending::<()>()).await, Err(Lost));
+                    assert!(!is_confirmed(&*session), "the handler has stood still during the outage");
+                }
             });
             let _serving = tokio::spawn(group.serve(tasks));
             member.execute(&Job).await?;

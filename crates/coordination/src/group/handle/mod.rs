@@ -250,7 +250,7 @@ assert_eq!(joined.next().await?.id(), member.id());
     /// |---|---|
     /// | a handler panics | Its caller gets [`GroupError::Lost`]. The other tasks go on. |
     /// | a handler blocks its thread | Within a second, another thread polls the other tasks. |
-    /// | the session may have expired | No handler is polled. The handlers go on if the cluster confirms the session, and are dropped if it has ended. |
+    /// | the session may have expired | No handler begins. Those that have begun go on, and are dropped once the session is known to have ended. |
     /// | the member is full, and all tasks of one handler have run for a second | That handler gets no further task until one ends. Its tasks no longer count towards the 64. |
     /// | no caller waits for a task any more | The task goes on. Once it has run for a second, its future is dropped if a wanted task needs its place. |
     /// | such tasks have waited for a second | Wanted tasks that have waited as long go first. The member keeps 256 of them, or 4 MiB. |

@@ -165,17 +165,6 @@ impl Drop for Server {
     }
 }
 
-/// Why a driver has stopped polling tasks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Round {
-    /// No task is woken.
-    Idle,
-    /// It is time to yield, and tasks may be left.
-    HasMore,
-    /// The cluster has not confirmed the session in time.
-    Suspended,
-}
-
 /// Starts, polls and stops the tasks in a pool.
 #[derive(Clone)]
 struct Driver {
@@ -194,8 +183,7 @@ impl Driver {
         let mut tick = None;
         loop {
             changes.mark_unchanged();
-            let round = self.round();
-            let has_more = round == Round::HasMore;
+            let has_more = self.round();
             let (is_over, is_idle) = {
                 let state = self.pool.lock();
                 (state.is_over, state.schedule.is_idle())
@@ -203,8 +191,7 @@ impl Driver {
             if is_over || can_retire() {
                 return;
             }
-            // Nothing signals that the session is valid again, so the next tick looks.
-            if is_idle && round != Round::Suspended {
+            if is_idle {
                 tick = None;
             } else if tick.is_none() {
                 tick = Some(session.sleep_until(session.now() + TICK));
@@ -229,22 +216,16 @@ impl Driver {
         }
     }
 
-    /// Polls the woken tasks, until it is time to yield.
-    fn round(&self) -> Round {
-        let session = self.handle.session();
+    /// Polls the woken tasks, until it is time to yield. Returns whether some may be left.
+    fn round(&self) -> bool {
         for _ in 0..POLLS_IN_A_ROW {
-            // If the session has expired, callers know their tasks as lost, and may have asked other members.
-            // If it goes on, they still wait. So the tasks neither run nor end until the client knows.
-            if session.valid_until() <= session.now() {
-                return Round::Suspended;
-            }
             match self.step() {
-                Step::Idle => return Round::Idle,
+                Step::Idle => return false,
                 Step::Polled => {}
                 Step::Yielded => break,
             }
         }
-        Round::HasMore
+        true
     }
 
     /// Starts the tasks that have room, and polls one.
@@ -283,8 +264,14 @@ impl Driver {
         let handle = self.handle.clone();
         let run = self.tasks.0.get(name.as_str()).cloned();
         let encoder = handle.encoder();
+        let session = handle.session().clone();
         let mut work = Box::pin(async move {
             let Some(run) = run else { return TaskEnd::Refused(TaskRefusal::NotServed) };
+            // If the session has expired, the caller knows this task as lost, and may have asked another
+            // member. A handler that has begun is still polled, because it may have to react to a lost grant.
+            while session.valid_until() <= session.now() {
+                session.sleep_until(session.now() + TICK).await;
+            }
             let work = run(&body, encoder);
             drop(body);
             work.await
