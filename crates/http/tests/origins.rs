@@ -84,6 +84,8 @@ async fn the_own_page_is_known_under_each_form_of_its_host() {
         let browser = world.http.with("user-agent", "Mozilla/5.0").with("host", host);
         let page = browser.with("x-requested-with", "a page");
         page.events("/v1/maps/events/m").await.expect("ready").await;
+        let app = browser.with("x-requested-with", "com.example.app");
+        assert_eq!(app.get("/v1/maps/events/m").await.problem(), (403, "foreign-origin"));
         let reply = page.with("origin", origin).put(VALUE, 1).await;
         if is_own {
             reply.ok();

@@ -55,7 +55,9 @@ impl Hosts {
                 brief(host)
             ),
             (None, None) if !may_be_foreign_stream(request) => return Ok(()),
-            (None, None) => ". A page of this origin must send the header `X-Requested-With`".into(),
+            (None, None) => {
+                ". A page of this origin must send the header `X-Requested-With: XMLHttpRequest`".into()
+            }
         };
         let detail = format!("pages of other origins can't use this API: call it from a server{detail}");
         Err(Problem::new(Code::ForeignOrigin, detail))
@@ -83,7 +85,9 @@ impl Hosts {
 fn may_be_foreign_stream(request: &Request) -> bool {
     let headers = request.headers();
     let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
-    let has_added_header = headers.contains_key(AUTHORIZATION) || headers.contains_key("x-requested-with");
+    // Android's WebView adds this header by itself, with the name of its app, which has a dot.
+    let is_from_page = headers.get("x-requested-with").is_some_and(|value| !value.as_bytes().contains(&b'.'));
+    let has_added_header = headers.contains_key(AUTHORIZATION) || is_from_page;
     is_browser && request.uri().path().contains("/events/") && !has_added_header
 }
 
