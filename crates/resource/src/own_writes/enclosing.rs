@@ -74,6 +74,13 @@ impl Enclosing {
 impl ClosureLog {
     /// Runs code as a part of this closure.
     pub(crate) fn enter<T>(self: &Arc<Self>, code: impl FnOnce() -> T) -> T {
+        Enclosing::running().and(&Enclosing(Some([Arc::downgrade(self)].into()))).run(code)
+    }
+}
+
+impl Enclosing {
+    /// Runs code as a part of these closures, and of no others.
+    pub(crate) fn run<T>(self, code: impl FnOnce() -> T) -> T {
         /// Restores the outer closures, also after a panic.
         struct Outer(Enclosing);
 
@@ -83,8 +90,7 @@ impl ClosureLog {
             }
         }
 
-        let all = Enclosing::running().and(&Enclosing(Some([Arc::downgrade(self)].into())));
-        let _outer = Outer(RUNNING.replace(all));
+        let _outer = Outer(RUNNING.replace(self));
         code()
     }
 }

@@ -46,13 +46,15 @@ pub struct KeysRead {
     pub is_present: Option<bool>,
     /// Number of the kind's query that takes a key and replies whether it is present, both in postcard.
     pub presence_query: Option<u16>,
+    /// The value that was read, for a kind whose commands are [`KeysWritten::Stores`].
+    pub value: Option<Bytes>,
 }
 
 impl KeysRead {
     /// Describes a read of entries with their versions.
     #[must_use]
     pub fn entries(keys: Keys) -> Self {
-        KeysRead { keys, sees_entries: true, is_present: None, presence_query: None }
+        KeysRead { keys, sees_entries: true, is_present: None, presence_query: None, value: None }
     }
 
     /// Describes a read that depends only on which keys are present.
@@ -74,8 +76,8 @@ impl KeysRead {
 pub enum KeysWritten {
     /// Nothing that a query shows.
     Nothing,
-    /// Any key, and probably some.
-    Any,
+    /// It stores this value, which has no version.
+    Stores(Bytes),
     /// The kind does not tell.
     Unknown,
     /// It sets these keys, if they meet the condition.
@@ -125,7 +127,8 @@ impl KeysWritten {
     /// Returns the bytes of the keys.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            KeysWritten::Nothing | KeysWritten::Any | KeysWritten::Unknown => 0,
+            KeysWritten::Nothing | KeysWritten::Unknown => 0,
+            KeysWritten::Stores(value) => value.len(),
             KeysWritten::Sets(keys, _) | KeysWritten::Removes(keys, _) => match keys {
                 Keys::One(key) => key.len(),
                 Keys::Range(from, to) => from.len() + to.as_ref().map_or(0, Bytes::len),
@@ -137,8 +140,14 @@ impl KeysWritten {
     pub(super) fn influence_on(&self, read: Option<&KeysRead>) -> Influence {
         let (keys, condition, is_removal, read) = match (self, read) {
             (KeysWritten::Nothing, _) => return Influence::None,
-            (KeysWritten::Unknown, _) => return Influence::Unknown,
-            (KeysWritten::Any, _) | (_, None) => return Influence::Possible,
+            (KeysWritten::Unknown, _) | (_, None) => return Influence::Unknown,
+            (KeysWritten::Stores(value), Some(read)) => {
+                return if read.value.as_ref() == Some(value) {
+                    Influence::None
+                } else {
+                    Influence::Possible
+                };
+            }
             (KeysWritten::Sets(keys, condition), Some(read)) => (keys, *condition, false, read),
             (KeysWritten::Removes(keys, condition), Some(read)) => (keys, *condition, true, read),
         };
@@ -184,6 +193,7 @@ mod tests {
         let contains = |found| KeysRead::presence(Keys::One(key("k"))).with_reply(Some(&[found]));
         let range = |from, to| KeysRead::entries(Keys::Range(key(from), Some(key(to))));
         let unless = |is_present| Influence::Unless { key: key("k"), is_present };
+        let number = KeysRead { value: Some(key("1")), ..KeysRead::entries(Keys::ONLY) };
         let cases = [
             (put(Always), get("k", 0), Influence::Certain),
             (put(Always), get("k", 1), Influence::Certain),
@@ -199,6 +209,9 @@ mod tests {
             (remove.clone(), get("k", 0), Influence::None),
             (remove.clone(), contains(1), Influence::Certain),
             (remove, range("a", "z"), unless(false)),
+            (KeysWritten::Stores(key("1")), number.clone(), Influence::None),
+            (KeysWritten::Stores(key("2")), number, Influence::Possible),
+            (KeysWritten::Unknown, get("k", 0), Influence::Unknown),
             (clear.clone(), get("k", 0), Influence::None),
             (clear.clone(), get("k", 1), Influence::Certain),
             (clear, range("a", "z"), Influence::Possible),

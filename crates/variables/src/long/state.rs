@@ -31,8 +31,8 @@ impl Resource for Long {
         Some(StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len()))
     }
 
-    fn keys_read(_: u16, _: &Bytes, _: Option<&[u8]>) -> Option<KeysRead> {
-        Some(KeysRead::entries(Keys::ONLY))
+    fn keys_read(_: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        Some(KeysRead { value: reply.map(Bytes::copy_from_slice), ..KeysRead::entries(Keys::ONLY) })
     }
 
     fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
@@ -40,8 +40,11 @@ impl Resource for Long {
         let is_zero = body[..] == [0];
         match command {
             Add::NUMBER if !is_zero => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            // A number has no version, so a `Set` of the same one changes nothing.
-            Set::NUMBER => KeysWritten::Any,
+            // Without a condition, only one byte follows the value, whose last byte is the first below 128.
+            Set::NUMBER if body.iter().position(|byte| *byte < 128) == body.len().checked_sub(2) => {
+                KeysWritten::Stores(body.slice(..body.len().saturating_sub(1)))
+            }
+            Set::NUMBER => KeysWritten::Unknown,
             _ => KeysWritten::Nothing,
         }
     }

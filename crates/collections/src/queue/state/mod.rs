@@ -137,16 +137,29 @@ impl Resource for Queue {
     }
 
     fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
-        // A further item does not change the first one.
-        (query == op::Peek::NUMBER).then(|| KeysRead::presence(Keys::ONLY).with_reply(reply))
+        match query {
+            // A further item does not change the first one.
+            op::Peek::NUMBER => Some(KeysRead::presence(Keys::ONLY).with_reply(reply)),
+            op::Inspect::NUMBER => {
+                let inspection = reply.and_then(|reply| postcard::from_bytes::<op::Inspection>(reply).ok());
+                let is_present = inspection.map(|inspection| inspection.ready > 0);
+                Some(KeysRead { is_present, ..KeysRead::entries(Keys::ONLY) })
+            }
+            _ => None,
+        }
     }
 
-    fn keys_written(command: u16, _: &Bytes) -> KeysWritten {
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        let is_plain = |task: &op::NewTask| task.priority == 0 && task.delay_ms == 0 && task.key.is_none();
+        let appends =
+            || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
         match command {
             // The other commands of readers remove or return an item.
             Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
-            op::Push::NUMBER | op::Enqueue::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            _ => KeysWritten::Any,
+            op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
+            op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
+            op::Enqueue::NUMBER if appends() => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
+            _ => KeysWritten::Unknown,
         }
     }
 

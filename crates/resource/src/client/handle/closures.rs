@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::Handle;
+use super::{Handle, ResourceHandle};
 use crate::client::call::Call;
 use crate::own_writes::footprint::KeysWritten;
 use crate::own_writes::{Enclosing, Moment, OwnWrite, Place, SeenRead};
@@ -14,6 +14,13 @@ impl<R: Resource> Handle<R> {
     /// Returns the closures to which a call of this handle belongs.
     pub(crate) fn enclosing(&self) -> Enclosing {
         self.enclosing.and_running()
+    }
+
+    /// Wraps a handle that was just opened. It and the clones that the wrapper makes belong to no closure.
+    #[doc(hidden)]
+    pub fn wrap<H: ResourceHandle<State = R>>(mut self) -> H {
+        self.enclosing = Enclosing::default();
+        Enclosing::default().run(|| H::from_handle(self))
     }
 
     /// Lets `submit` submit a command, which the enclosing closures note as their write.

@@ -51,7 +51,7 @@ pub trait ResourceHandle: Sized {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<Self> {
         let opening = Handle::open(session, path, configuration, sharing);
-        async move { opening.await.map(Self::from_handle) }
+        async move { opening.await.map(Handle::wrap) }
     }
 }
 

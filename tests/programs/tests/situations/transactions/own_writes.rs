@@ -238,21 +238,42 @@ async fn a_nested_push_is_refused_only_if_it_changes_the_first_item() -> Result 
     Ok(())
 }
 
+#[tokio::test]
+async fn a_nested_write_that_leaves_a_number_or_a_queue_as_it_is_passes() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let map: Numbers = atomix.map("/map").await?;
+    let (long, queue) = (atomix.long("/long").await?, atomix.queue::<u8>("/queue").await?);
+    long.set(300).await?;
+    let body = async |txn: &Transaction, number| {
+        long.within(txn).get().await?;
+        queue.within(txn).len().await?;
+        let inner = Transaction::new();
+        long.within(&inner).set(number);
+        queue.within(&inner).pop();
+        Ok(inner.commit().await.map(drop)?)
+    };
+    assert_eq!(run(&map, async |txn| body(txn, 300).await).await, (Ok(()), 1));
+    assert_refused(run(&map, async |txn| body(txn, 301).await).await);
+    Ok(())
+}
+
 /// A program opens its handle on first use, which happens to be in a closure. Other tasks use it too.
 #[tokio::test]
 async fn a_handle_that_a_closure_has_opened_serves_other_tasks() -> Result {
     let atomix = atomix_sim::atomix().await;
     let done: Numbers = atomix.map("/done").await?;
-    let (shared, rival) = (tokio::sync::OnceCell::<Numbers>::new(), Rival::default());
+    // The handle of a set is made from a copy of the opened one.
+    let (shared, rival) = (tokio::sync::OnceCell::new(), Rival::default());
     let has_interfered = Cell::new(false);
     let body = async |txn: &Transaction| {
-        shared.get_or_try_init(|| async { atomix.map("/map").await }).await?.within(txn).get("a").await?;
+        let set = shared.get_or_try_init(|| async { atomix.set::<u8>("/set").await }).await?;
+        set.within(txn).len().await?;
         if !has_interfered.replace(true) {
             rival.interfere().await;
         }
         Ok(())
     };
-    let other_task = async || raise(shared.get().expect("it is open"), "a").await;
+    let other_task = async || shared.get().expect("it is open").add(&1).await;
     assert_eq!(rival.beside(run(&done, body), other_task).await, (Ok(()), 2));
     Ok(())
 }

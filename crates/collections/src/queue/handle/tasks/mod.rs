@@ -244,7 +244,7 @@ impl<T> ResourceHandle for DistributedTaskQueue<T> {
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
         let opening = opening::open(session, path, *settings, sharing);
-        async move { opening.await.map(Self::from_handle) }
+        async move { opening.await.map(Handle::wrap) }
     }
 }
 
