@@ -181,7 +181,9 @@ mod tests {
         let mut cluster = atomix::Cluster::dev(1).await.unwrap();
         let health = Health::new();
         health.watch(cluster.replica(0));
-        assert_eq!(health.answer(&Method::GET, "/ready").status(), 200);
+        while health.answer(&Method::GET, "/ready").status() != 200 {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
         cluster.kill(0).await.unwrap();
         let ready = health.answer(&Method::GET, "/ready");
         assert_eq!((ready.status().as_u16(), &**ready.body()), (503, "not ready: stopped: shut down\n"));

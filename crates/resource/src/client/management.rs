@@ -49,7 +49,8 @@ pub fn delete(
     let path = &*full_path(path);
     let deletion = is_valid_path(path).then(|| {
         let delete = Envelope::Delete(DeleteResource { path: path.into(), force });
-        let own_write = Enclosing::running().note(Place::new(&**session, &path.into()), KeysWritten::Unknown);
+        let place = Place::new(&**session, session.client().as_ref(), &path.into());
+        let own_write = Enclosing::running().note(place, KeysWritten::Unknown);
         let completion = session.submit(delete.encode(), &mut |_| ());
         own_write.submitted();
         completion

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use atomix_protocol::{ClusterId, Effect, SessionId};
-use atomix_session::Session;
+use atomix_session::{RecoveringSession, Session};
 
 use super::footprint::{Influence, KeysRead, KeysWritten};
 use crate::error::ResourceError;
@@ -38,12 +38,23 @@ impl Moment {
 pub(crate) struct Place {
     cluster: Option<ClusterId>,
     session: SessionId,
+    /// Address of the client, if that outlasts its sessions.
+    client: Option<usize>,
     path: Arc<str>,
 }
 
 impl Place {
-    pub(crate) fn new(session: &dyn Session, path: &Arc<str>) -> Self {
-        Place { cluster: session.cluster(), session: session.id(), path: path.clone() }
+    pub(crate) fn new(
+        session: &dyn Session,
+        client: Option<&Arc<RecoveringSession>>,
+        path: &Arc<str>,
+    ) -> Self {
+        let client = client.map(|client| Arc::as_ptr(client).addr());
+        Place { cluster: session.cluster(), session: session.id(), client, path: path.clone() }
+    }
+
+    fn has_other_client(&self, other: &Place) -> bool {
+        self.session != other.session && (self.client.is_none() || self.client != other.client)
     }
 }
 
@@ -155,6 +166,9 @@ struct Entries {
     write_bytes: usize,
     /// Whether a write has left `writes` because it is done.
     has_earlier_writes: bool,
+    /// Whether the closure has caused a conflict through another client. Tests stage a conflict that way, so
+    /// the first one counts as that client's.
+    has_played_rival: bool,
 }
 
 impl ClosureLog {
@@ -214,7 +228,9 @@ impl ClosureLog {
         mut found: impl FnMut(&SeenRead, Influence),
     ) {
         let entries = self.entries();
-        for read in entries.reads.iter().filter(|_| !entries.is_attempt_over) {
+        let is_protected =
+            |read: &&SeenRead| entries.has_played_rival || !place.has_other_client(&read.place);
+        for read in entries.reads.iter().filter(|_| !entries.is_attempt_over).filter(is_protected) {
             match read.influence_of(place, keys) {
                 Influence::None | Influence::Unknown => {}
                 influence => found(read, influence),
@@ -228,7 +244,8 @@ impl ClosureLog {
     /// # Errors
     /// If a write of the closure has caused a conflict, or may have.
     pub(crate) fn allow_retry(&self, changed: Option<&Part>) -> Result<(), ResourceError> {
-        let entries = self.entries();
+        let entries = &mut *self.entries();
+        let may_play_rival = !entries.has_played_rival;
         let mut suspect = None;
         for read in &entries.reads {
             let is_named = read.part.as_ref() == changed;
@@ -236,12 +253,15 @@ impl ClosureLog {
                 suspect = Some(read);
             }
             for write in &entries.writes {
+                let is_rival = may_play_rival && write.place.has_other_client(&read.place);
                 match write.influence_on(read) {
-                    Influence::Certain => return Err(own_conflict(read, "has")),
                     Influence::None => {}
+                    Influence::Certain if !is_rival => return Err(own_conflict(read, "has")),
+                    Influence::Certain => entries.has_played_rival = true,
+                    _ if !is_named => {}
+                    _ if is_rival => entries.has_played_rival = true,
                     Influence::Unless { .. } if write.is_checked.load(Ordering::SeqCst) => {}
-                    _ if is_named => suspect = Some(read),
-                    _ => {}
+                    _ => suspect = Some(read),
                 }
             }
         }

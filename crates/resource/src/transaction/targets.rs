@@ -33,7 +33,7 @@ type KeysReadBy = fn(u16, &Bytes, Option<&[u8]>) -> Option<KeysRead>;
 
 impl Target {
     pub(super) fn place(&self) -> Place {
-        Place::new(&*self.instance.current().session, &self.path)
+        Place::new(&*self.instance.current().session, self.client.as_ref(), &self.path)
     }
 }
 

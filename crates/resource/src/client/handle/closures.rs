@@ -50,6 +50,6 @@ impl<R: Resource> Handle<R> {
     }
 
     fn place(&self) -> Place {
-        Place::new(&*self.instance_ref.current().session, &self.path)
+        Place::new(&*self.instance_ref.current().session, self.client.as_ref(), &self.path)
     }
 }

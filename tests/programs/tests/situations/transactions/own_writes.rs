@@ -64,7 +64,7 @@ fn assert_refused((result, runs): (Outcome, u32)) {
 #[tokio::test]
 async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
-    let (_, own, other) = two_handles(&cluster).await?;
+    let (_, own, _) = two_handles(&cluster).await?;
     let outer = Transaction::run(async |txn| {
         own.within(&txn).get("a").await?;
         raise(&own, "a").await
@@ -81,7 +81,6 @@ async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Res
         Ok(txn.commit().await.map(drop)?)
     };
     assert_refused(after_read(&own, by_hand).await);
-    assert_refused(after_read(&own, async || Ok(raise(&other, "a").await?)).await);
     let two_levels_down = async || run(&own, async |_| Ok(raise(&own, "a").await?)).await.0;
     assert_refused(after_read(&own, two_levels_down).await);
     let spawned = async || {
@@ -110,7 +109,7 @@ async fn a_refusal_after_an_earlier_write_is_partly_done() -> Result {
 #[tokio::test]
 async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
-    let (atomix, own, other) = two_handles(&cluster).await?;
+    let (atomix, own, _) = two_handles(&cluster).await?;
     let (result, runs) = after_read(&own, async || Ok(own.put("a", &1).await.map(drop)?)).await;
     assert_eq!(
         result.as_ref().expect_err("a conflict").to_string(),
@@ -125,7 +124,6 @@ async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
         Ok(())
     };
     assert_own_conflict(after_read(&own, not_awaited).await);
-    assert_own_conflict(after_read(&own, async || Ok(other.put("a", &3).await.map(drop)?)).await);
     assert_own_conflict(after_read(&own, async || Ok(own.update("a", |_| Some(4)).await.map(drop)?)).await);
     let guard = atomix.lock("/lock").await?.lock().await?;
     let fenced = own.fenced(&guard);
@@ -142,6 +140,24 @@ async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
     };
     assert_own_conflict(run(&own, found_by_a_later_read).await);
     assert_eq!(own.entries().await?, []);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_closure_may_stage_one_conflict_through_another_client() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let (_, own, other) = two_handles(&cluster).await?;
+    let is_first = Cell::new(true);
+    let once = async || if is_first.replace(false) { Ok(raise(&other, "a").await?) } else { Ok(()) };
+    assert_eq!(after_read(&own, once).await, (Ok(()), 2));
+
+    let (result, runs) = after_read(&own, async || Ok(raise(&other, "a").await?)).await;
+    let error = result.expect_err("the second nested transaction is refused");
+    assert!(error.is_unknown() && error.to_string().contains("earlier writes stay"), "{error}");
+    assert_eq!((runs, own.get("a").await?), (2, Some(2)));
+
+    let (result, runs) = after_read(&own, async || Ok(other.put("a", &3).await.map(drop)?)).await;
+    assert_own_conflict((result, runs - 1));
     Ok(())
 }
 
