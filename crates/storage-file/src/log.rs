@@ -50,6 +50,8 @@ pub(crate) struct Log {
     /// Whether nothing was written since recovery found a damaged end. Then the next start would find the
     /// damage again.
     ends_damaged: bool,
+    /// The newest segment whose file was lost under a write, and how. A copy may have taken its name.
+    lost: Option<(u64, String)>,
     /// Whether the next batch begins a short segment, although it fits into the present one.
     pub(crate) ends_early: bool,
     /// A truncation that found no room. It is written with the next entries.
@@ -97,6 +99,7 @@ impl Log {
             trusted_from: 0,
             abandoned,
             ends_damaged: damaged,
+            lost: None,
             ends_early: false,
             deferred: None,
             mark: MarkFile::resume(survey.listing.mark),
@@ -271,6 +274,7 @@ impl Log {
             Ok(Ok(())) => {}
             Err(error) | Ok(Err(error)) if front.is_none() && is_lost(disk, &name, tail.length, &error) => {
                 // A repair replaces the entries of this segment, and the batch begins the next one.
+                self.lost = Some((tail.segment, format!("{name}: {error}")));
                 self.tail = Some(Tail { length: tail.offset, ..tail });
                 return self.write(disk, identity, batch);
             }
@@ -393,6 +397,12 @@ impl Log {
     /// Keeps the present segments from being reused, and lets the newest one end early.
     pub(crate) fn distrust(&mut self) {
         self.trusted_from = self.next_segment;
+    }
+
+    /// Describes a segment of the log whose file was lost under a write.
+    pub(crate) fn lost_segment(&self) -> Option<String> {
+        let (number, damage) = self.lost.as_ref()?;
+        self.segments.lock().iter().any(|segment| segment.number == *number).then(|| damage.clone())
     }
 
     /// Whether a segment from before [`Log::distrust`] is still in the log.

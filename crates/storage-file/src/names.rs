@@ -29,6 +29,10 @@ pub(crate) fn segment(id: u64) -> String {
     format!("log-{id:016x}.seg")
 }
 
+pub(crate) fn is_segment(name: &str) -> bool {
+    name.starts_with("log-")
+}
+
 /// Returns the name of a published snapshot.
 pub(crate) fn snapshot(last: EntryId) -> String {
     format!("snapshot-{:016x}-{:016x}.snap", last.index.0, last.term.0)

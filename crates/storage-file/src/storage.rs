@@ -370,7 +370,7 @@ impl Storage for FileStorage {
 
     fn find_damage(&mut self) -> Option<String> {
         let open = self.open.as_mut()?;
-        if let Some(damage) = open.log.mark.damage.take() {
+        if let Some(damage) = open.log.mark.damage.take().or_else(|| open.log.lost_segment()) {
             return Some(damage);
         }
         // The list fails without a free file descriptor, and if another thread removes a file meanwhile.

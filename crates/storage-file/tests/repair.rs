@@ -249,6 +249,47 @@ fn d11_writes_go_on_after_a_real_file_was_removed_or_cut_short() {
     }
 }
 
+/// The server's open file is then no longer the one that a start reads.
+#[test]
+fn d11_a_file_that_a_copy_replaces_under_writes_loses_nothing() {
+    for is_manifest in [false, true] {
+        let (place, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut running = on_folder(place.path());
+        running.storage.begin_repair().unwrap();
+        running.run(&support::workload::replace(LAST, Vec::new()));
+        let newest = |prefix: &str| {
+            let names = std::fs::read_dir(place.path()).unwrap().map(|file| file.unwrap().path());
+            let has_data =
+                |path: &std::path::PathBuf| std::fs::read(path).unwrap().iter().any(|byte| *byte != 0);
+            let has_prefix =
+                |path: &std::path::PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with(prefix);
+            names.filter(has_prefix).filter(has_data).max().unwrap()
+        };
+        let paths =
+            if is_manifest { vec![newest("manifest-0"), newest("manifest-1")] } else { vec![newest("log-")] };
+        for path in paths {
+            let moved = elsewhere.path().join(path.file_name().unwrap());
+            std::fs::rename(&path, &moved).unwrap();
+            std::fs::copy(&moved, &path).unwrap();
+            if !is_manifest {
+                std::fs::remove_file(moved).unwrap();
+            }
+        }
+        running.run(&support::workload::replace(LAST, Vec::new()));
+        running.run(&vote(term(2)));
+        if !is_manifest {
+            assert!(running.storage.find_damage().is_some());
+            assert!(running.repair() && !running.finds_damage());
+        }
+        let Running { storage, model } = running;
+        drop(storage);
+        let disk = Box::new(FolderDisk::open(place.path()).unwrap());
+        let mut storage = FileStorage::open(disk, FileOptions { segment_bytes: SEGMENT }).unwrap();
+        let recovered = storage.recover(&mut |_| ()).unwrap();
+        assert_eq!((recovered.hard_state, recovered.damage), (model.recovered.hard_state, vec![]));
+    }
+}
+
 /// An operator frees space by removing the files that have no data, and keeps doing so.
 #[test]
 fn d11_writes_go_on_after_spare_reserve_and_prepared_segment_were_removed() {

@@ -1,4 +1,4 @@
-//! A storage that has only the required methods gets a scrub and a repair from the server (D11).
+//! A storage without a scrub of its own gets a scrub and a repair from the server (D11).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +18,8 @@ struct Unreadable<T> {
     inner: T,
     error: StorageError,
     is_replaced: Arc<AtomicBool>,
+    /// Whether a look at the directory finds a file missing.
+    lacks_file: Arc<AtomicBool>,
 }
 
 impl Storage for Unreadable<MemoryStorage> {
@@ -38,13 +40,22 @@ impl Storage for Unreadable<MemoryStorage> {
         self.inner.compact(through)
     }
 
+    fn find_damage(&mut self) -> Option<String> {
+        self.lacks_file.swap(false, Ordering::Relaxed).then(|| "a file is missing".into())
+    }
+
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.inner.snapshot_writer()
     }
 
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {
         let inner = self.inner.reader()?;
-        Ok(Box::new(Unreadable { inner, error: self.error.clone(), is_replaced: self.is_replaced.clone() }))
+        Ok(Box::new(Unreadable {
+            inner,
+            error: self.error.clone(),
+            is_replaced: self.is_replaced.clone(),
+            lacks_file: Arc::default(),
+        }))
     }
 }
 
@@ -67,7 +78,12 @@ impl StorageReader for Unreadable<Box<dyn StorageReader>> {
 }
 
 async fn is_repaired(error: StorageError) {
-    let storage = Unreadable { inner: MemoryStorage::new(), error, is_replaced: Arc::default() };
+    let storage = Unreadable {
+        inner: MemoryStorage::new(),
+        error,
+        is_replaced: Arc::default(),
+        lacks_file: Arc::default(),
+    };
     let network = Arc::new(MemoryNetwork::new());
     let server =
         Server::start(alone(), network, Box::new(storage), Box::new(Nothing)).await.expect("it starts");
@@ -87,4 +103,23 @@ async fn is_repaired(error: StorageError) {
 async fn d11_a_failed_read_of_any_storage_is_followed_by_a_snapshot() {
     let text = || "a bad sector".to_owned();
     tokio::join!(is_repaired(StorageError::Corrupt(text())), is_repaired(StorageError::Failed(text())));
+}
+
+#[tokio::test]
+async fn d11_a_shutdown_replaces_a_file_that_was_just_removed() {
+    let [is_replaced, lacks_file] = [(); 2].map(|()| Arc::<AtomicBool>::default());
+    let error = StorageError::Corrupt("a bad sector".into());
+    let storage = Unreadable {
+        inner: MemoryStorage::new(),
+        error,
+        is_replaced: is_replaced.clone(),
+        lacks_file: lacks_file.clone(),
+    };
+    let network = Arc::new(MemoryNetwork::new());
+    let server =
+        Server::start(alone(), network, Box::new(storage), Box::new(Nothing)).await.expect("it starts");
+    within(server.ready()).await.expect("it serves");
+    lacks_file.store(true, Ordering::Relaxed);
+    within(server.shutdown()).await.expect("it had not failed");
+    assert!(is_replaced.load(Ordering::Relaxed));
 }

@@ -50,7 +50,7 @@ pub struct FolderDisk {
     failed: Option<io::Error>,
     freeing: Freeing,
     may_be_a_copy: bool,
-    /// Last time at which the directory was found at its path.
+    /// Last time at which a segment and the directory were found at their paths.
     last_check: Option<Instant>,
     /// Whether the list of files lacks the marker of an unfinished restore. Only that restore may ignore it.
     hides_marker: bool,
@@ -186,15 +186,17 @@ impl FolderDisk {
         }
     }
 
-    /// Checks that a file is still in the directory. Detects its removal at once, and a moved or emptied
-    /// directory within [`CHECK_INTERVAL`].
+    /// Checks that a file is still in the directory. Detects its removal at once. Segments are synced often,
+    /// so only for them a move, or an emptied directory, may go unnoticed for [`CHECK_INTERVAL`].
     ///
     /// # Errors
     /// `NotFound` if only this file is lost. Another kind if the directory has lost its identity, because
     /// then no later write would survive a restart.
     fn check_in_place(&mut self, file: &File, name: &str) -> io::Result<()> {
         let own = inode(Ok(file)).ok().filter(|(_, _, links)| *links > 0);
-        if own.is_some() && self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL) {
+        let is_segment = names::is_segment(name);
+        let is_recent = self.last_check.is_some_and(|last_check| last_check.elapsed() < CHECK_INTERVAL);
+        if own.is_some() && is_segment && is_recent {
             return Ok(());
         }
         self.last_check = None;
@@ -212,7 +214,7 @@ impl FolderDisk {
         if own.is_none() || found(name) != own {
             return Err(io::Error::new(io::ErrorKind::NotFound, lost(name)));
         }
-        self.last_check = Some(Instant::now());
+        self.last_check = is_segment.then(Instant::now);
         Ok(())
     }
 
