@@ -182,7 +182,7 @@ mod tests {
         let health = Health::new();
         health.watch(cluster.replica(0));
         while health.answer(&Method::GET, "/ready").status() != 200 {
-            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         cluster.kill(0).await.unwrap();
         let ready = health.answer(&Method::GET, "/ready");
