@@ -150,7 +150,12 @@ async fn a_restarted_server_without_rules_neither_locks_the_manager_out_nor_lets
     manager.put(&change(killed[0], "running"), "").await.ok();
     assert_ne!(reader.put(&change(killed[1], "running"), "").await.status, 200);
     if killed.len() == 4 {
-        assert_eq!(manager.put(&change(survivor, "killed"), "").await.problem(), (409, "refused"));
+        // If the survivor still leads, the restarted server may have learned the rules from it by now.
+        let reply = manager.put(&change(survivor, "killed"), "").await;
+        if reply.status != 200 {
+            assert_eq!(reply.problem(), (409, "refused"));
+        }
+        assert_ne!(reader.put(&change(killed[1], "running"), "").await.status, 200);
     }
     manager.put(&change(killed[1], "running"), "").await.ok();
     controls.shutdown().await.unwrap();
