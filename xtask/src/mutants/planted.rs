@@ -21,7 +21,7 @@ const SWITCH: &str = "ATOMIX_MUTANT";
 /// The profile of this process, and of the planted binary.
 const PROFILE: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
 /// Files and folders that are copied.
-const COPIED: [&str; 5] = ["Cargo.toml", "Cargo.lock", "crates", "tests", "xtask"];
+const COPIED: [&str; 6] = ["Cargo.toml", "Cargo.lock", "crates", "docs", "tests", "xtask"];
 
 /// Whether this process is the planted binary.
 pub(crate) fn is_planted() -> bool {
