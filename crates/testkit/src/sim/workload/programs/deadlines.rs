@@ -1,5 +1,7 @@
 //! Workload of deadlines as a program sees them: by its own clock, none comes early.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
 use atomix_collections::DistributedMap;
@@ -16,6 +18,23 @@ const READS: u64 = 4;
 /// A time to live that outlasts each run.
 const LONG: Duration = Duration::from_hours(1_000);
 
+fn raise(count: Option<u64>) -> Option<u64> {
+    Some(count? + 1)
+}
+
+/// Calls `write` once the update has sent its read. Within the closure, it would count as the update's mistake.
+async fn with_rival<F: Future>(update: F, write: impl FnOnce()) -> F::Output {
+    let (mut update, mut write) = (pin!(update), Some(write));
+    poll_fn(|cx| {
+        let polled = update.as_mut().poll(cx);
+        if let Some(write) = write.take() {
+            write();
+        }
+        polled
+    })
+    .await
+}
+
 impl User {
     /// Writes an entry with a time to live, and reads it until it is gone.
     pub(super) async fn outlast_entry(&mut self) -> Pass {
@@ -31,17 +50,13 @@ impl User {
         self.outlast(|ttl| value.set_for(&1, ttl), async || value.get().await).await
     }
 
-    /// Keeps, renews and ends the deadline of an entry. The update meets a conflict, and so takes a turn.
+    /// Keeps, renews and ends the deadline of an entry. The update usually meets a conflict, and so takes a turn.
     pub(super) async fn keep_entry(&mut self) -> Pass {
         let map = DistributedMap::<u64, u64>::open(&self.session, "/sim/current/lasting-map").await?;
         let own = self.random.next();
         let keeping = map.keeping_ttl();
         map.put_for(&own, &1, LONG).await?;
-        let raise = |count: Option<u64>| {
-            drop((count == Some(1)).then(|| keeping.put(&own, &2)));
-            Some(count? + 1)
-        };
-        keeping.update(&own, raise).await?;
+        with_rival(keeping.update(&own, raise), || drop(keeping.put(&own, &2))).await?;
         let kept = map.ttl(&own).await?;
         map.renew(&own, 2 * LONG).await?;
         let renewed = map.ttl(&own).await?;
@@ -61,11 +76,7 @@ impl User {
         let value = DistributedValue::<u64>::open(&self.session, &path).await?;
         let keeping = value.keeping_ttl();
         value.set_for(&1, LONG).await?;
-        let raise = |count: Option<u64>| {
-            drop((count == Some(1)).then(|| keeping.set(&2)));
-            Some(count? + 1)
-        };
-        keeping.update(raise).await?;
+        with_rival(keeping.update(raise), || drop(keeping.set(&2))).await?;
         let kept = value.ttl().await?;
         value.renew(2 * LONG).await?;
         let renewed = value.ttl().await?;
