@@ -3,6 +3,7 @@
 . "$RELEASE/requests.sh"
 
 is_restored() { [[ $CASE = restored-* ]]; }
+is_unlisted() { local listed; listed=$(atomix list "${1%/*}") && ! grep -q "^$1\s" <<<"$listed"; }
 
 # Hides what depends on the moment of reading. Marks each object as one to which a later version may add fields.
 stable() {
@@ -95,6 +96,8 @@ holders
 await_gateways
 for at in /early /late; do
     UNDER=$at compat-calls read-stored >/dev/null
+    # This queue is empty, so it goes with the session of the gateway that has written the data.
+    await is_unlisted $at/outbox
     show list $at | grep -v "^$at/held/"
     collections; coordination; receipts; queues
     check_id $at/ids
