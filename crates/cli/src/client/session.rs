@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use atomix::resource::ResourceHandle;
 use atomix::{Atomix, AtomixBuilder, SessionEnd};
+use futures_util::future::{FutureExt as _, LocalBoxFuture};
 
 use crate::args::{At, Cluster};
 use crate::exit::{Failure, Result, denial};
@@ -54,13 +55,27 @@ pub(crate) async fn with_client<T>(
     recovers: bool,
     command: impl AsyncFnOnce(&Atomix) -> Result<T>,
 ) -> Result<T> {
+    let mut value = None;
+    let keep = &mut value;
+    let command = move |atomix: Atomix| {
+        async move { command(&atomix).await.map(|value| *keep = Some(value)) }.boxed_local()
+    };
+    run(cluster, recovers, Box::new(command)).await?;
+    Ok(value.expect("a command that succeeds has a value"))
+}
+
+/// A command of any type.
+type Command<'a> = Box<dyn FnOnce(Atomix) -> LocalBoxFuture<'a, Result<()>> + 'a>;
+
+/// The body of [`with_client`]. It has no type parameter, so that it is compiled once.
+async fn run(cluster: &Cluster, recovers: bool, command: Command<'_>) -> Result<()> {
     let mut parent_ended = pin!(signals::parent_ended(cluster.exit_with_stdin));
     let atomix = tokio::select! {
         connected = connect(cluster, TIMEOUT, recovers) => connected?,
         failure = &mut parent_ended => return Err(failure),
     };
     let (result, limit) = tokio::select! {
-        result = command(&atomix) => (explained(&atomix, result), cluster.timeout),
+        result = command(atomix.clone()) => (explained(&atomix, result), cluster.timeout),
         failure = &mut parent_ended => (Err(failure), COURTESY),
     };
     close(&atomix, limit).await;

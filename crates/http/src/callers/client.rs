@@ -117,16 +117,22 @@ impl Client {
         O: Future<Output = Result<H>>,
         F: Future<Output = Result<T>>,
     {
-        if let Some(handle) = self.kept::<H>(path) {
+        let mut kept = self.kept::<H>(path);
+        loop {
+            let is_kept = kept.is_some();
+            let handle = match kept.take() {
+                Some(handle) => handle,
+                // An opening changes nothing that the caller has asked for, so its failure is *not done*.
+                None => {
+                    self.keep(path, open().await.map_err(|problem| self.explain(path, problem.of_read()))?)
+                }
+            };
             match call(H::clone(&handle)).await {
-                Err(problem) if problem.code == Code::Deleted => self.forget::<H>(path),
-                result => return result.map_err(|problem| self.explain(path, problem)),
+                Ok(value) => return Ok(value),
+                Err(problem) if is_kept && problem.code == Code::Deleted => self.forget::<H>(path),
+                Err(problem) => return Err(self.explain(path, problem)),
             }
         }
-        // An opening changes nothing that the caller has asked for, so its failure is *not done*.
-        let handle = open().await.map_err(|problem| self.explain(path, problem.of_read()))?;
-        let handle = self.keep(path, handle);
-        call(H::clone(&handle)).await.map_err(|problem| self.explain(path, problem))
     }
 
     /// Names the right that the caller lacks.

@@ -38,12 +38,17 @@ pub(crate) fn deleted() -> Outcome {
 /// took effect, or the state that the query read.
 #[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
 pub struct Call<T> {
+    pub(crate) untyped: UntypedCall,
+    /// Decoder of the reply, in the encoding of the kind.
+    pub(crate) decode: fn(&[u8]) -> Result<T, EncodingError>,
+}
+
+/// The part of a [`Call`] that is compiled once, and not for each type of reply.
+pub(crate) struct UntypedCall {
     /// An error if the operation could not be encoded.
     pub(crate) completion: Result<Completion, EncodingError>,
     pub(crate) kind: &'static str,
     pub(crate) operation: u16,
-    /// Decoder of the reply, in the encoding of the kind.
-    pub(crate) decode: fn(&[u8]) -> Result<T, EncodingError>,
     /// Set if the command has an idempotency key.
     pub(crate) attempt: Option<Attempt>,
     /// Set if the closure of a transaction or of an update has made this write.
@@ -60,8 +65,21 @@ impl<T: DeserializeOwned> Call<T> {
     pub async fn reply<E: From<ResourceError>>(self) -> Result<T, E> {
         Ok(self.await?.1)
     }
+}
 
-    fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<Result<(Index, T), ResourceError>> {
+/// Decodes a reply, and keeps it.
+type Keep<'a> = dyn FnMut(Index, &[u8]) -> Result<(), EncodingError> + 'a;
+
+impl UntypedCall {
+    fn poll(&mut self, cx: &mut Context<'_>, keep: &mut Keep<'_>) -> Poll<Result<(), ResourceError>> {
+        let result = ready!(self.poll_reply(cx, keep));
+        if let Some(write) = self.own_write.take() {
+            write.ended(result.as_ref().map_or_else(HasEffect::effect, |()| Effect::Done));
+        }
+        Poll::Ready(result)
+    }
+
+    fn poll_reply(&mut self, cx: &mut Context<'_>, keep: &mut Keep<'_>) -> Poll<Result<(), ResourceError>> {
         let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
         let outcome = ready!(Pin::new(completion).poll(cx));
         let outcome = match &self.attempt {
@@ -69,7 +87,7 @@ impl<T: DeserializeOwned> Call<T> {
             None => outcome?,
         };
         let reply = own_reply(&outcome.body, self.kind, self.operation)?;
-        Poll::Ready(Ok((outcome.index, (self.decode)(&reply).map_err(unreadable)?)))
+        Poll::Ready(keep(outcome.index, &reply).map_err(unreadable))
     }
 }
 
@@ -77,11 +95,13 @@ impl<T: DeserializeOwned> Future for Call<T> {
     type Output = Result<(Index, T), ResourceError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(self.poll_reply(cx));
-        if let Some(write) = self.own_write.take() {
-            write.ended(result.as_ref().map_or_else(HasEffect::effect, |_| Effect::Done));
-        }
-        Poll::Ready(result)
+        let decode = self.decode;
+        let mut kept = None;
+        ready!(self.untyped.poll(cx, &mut |index, reply| {
+            kept = Some((index, decode(reply)?));
+            Ok(())
+        }))?;
+        Poll::Ready(Ok(kept.expect("a call that succeeds has a reply")))
     }
 }
 
@@ -105,8 +125,8 @@ pub(crate) fn own_reply(body: &Bytes, kind: &'static str, operation: u16) -> Res
 impl<T> fmt::Debug for Call<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Call")
-            .field("kind", &self.kind)
-            .field("operation", &self.operation)
+            .field("kind", &self.untyped.kind)
+            .field("operation", &self.untyped.operation)
             .finish_non_exhaustive()
     }
 }

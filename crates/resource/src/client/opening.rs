@@ -1,6 +1,7 @@
 //! A resource that is being opened.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
@@ -11,7 +12,7 @@ use atomix_protocol::{InstanceId, ResourceId};
 use atomix_session::{NotDone, Session, SessionError};
 use bytes::Bytes;
 
-use super::handle::Handle;
+use super::handle::{Handle, UntypedHandle};
 use super::instance::{InstanceRef, OpenInstance, RecoveringInstance, ReopenRequest};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
@@ -27,17 +28,31 @@ pub(crate) const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two attempts.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
-type PendingHandle<R> = Pin<Box<dyn Future<Output = Result<Handle<R>, ResourceError>> + Send>>;
+type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceError>> + Send>>;
 
 /// A resource that is being opened. Await it to get the handle. Dropping it closes the instance again.
 #[must_use = "the resource is being opened, but only awaiting this returns the handle"]
 pub struct Opening<R> {
+    untyped: UntypedOpening,
+    state: PhantomData<fn() -> R>,
+}
+
+/// The part of an [`Opening`] that is compiled once, and not for each kind.
+struct UntypedOpening {
     path: Arc<str>,
     /// `None` after the opening has ended.
-    handle: Option<PendingHandle<R>>,
+    handle: Option<PendingHandle>,
     session: Option<Arc<dyn Session>>,
-    /// Ends an opening that was dropped. `Drop` can't name the bounds that this needs.
-    abandon: fn(&mut Self),
+}
+
+/// The constants of a [`Resource`] that an opening needs.
+#[derive(Clone, Copy)]
+struct Kind {
+    name: &'static str,
+    close: Option<u16>,
+    is_removed_unused: bool,
+    is_removed_unwritten: bool,
+    keeps_configuration: bool,
 }
 
 impl<R: Resource> Opening<R> {
@@ -50,10 +65,34 @@ impl<R: Resource> Opening<R> {
         sharing: Sharing,
         timeout: Duration,
     ) -> Self {
+        let kind = Kind {
+            name: R::KIND,
+            close: R::Operations::CLOSE,
+            is_removed_unused: R::IS_REMOVED_UNUSED,
+            is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
+            keeps_configuration: R::KEEPS_CONFIGURATION,
+        };
+        let encode = |most| CodecOf::<R>::encode_request(&[], configuration, most);
+        let untyped = UntypedOpening::new(session, path, kind, &encode, sharing, timeout);
+        Opening { untyped, state: PhantomData }
+    }
+}
+
+impl UntypedOpening {
+    /// `configuration` encodes the configuration, up to a maximum number of bytes.
+    fn new(
+        session: &Arc<dyn Session>,
+        path: &str,
+        kind: Kind,
+        configuration: &dyn Fn(usize) -> Result<Bytes, EncodingError>,
+        sharing: Sharing,
+        timeout: Duration,
+    ) -> Self {
         let client = session.client();
         let path = Arc::<str>::from(full_path(path));
         let session = client.as_ref().map_or_else(|| session.clone(), |client| client.current());
-        let submitted = encode_opening::<R>(&path, configuration, sharing, session.command_bytes())
+        let submitted = configuration(session.command_bytes())
+            .map(|configuration| encode_opening(&path, kind, configuration, sharing))
             .map(|open| (session.submit(open.clone(), &mut |_| ()), open));
         let give_up = session.now() + timeout;
         let own_path = path.clone();
@@ -66,35 +105,48 @@ impl<R: Resource> Opening<R> {
                     outcome => break outcome?,
                 };
                 if retry_at >= give_up {
-                    return Err(ResourceError::UnknownKind(R::KIND));
+                    return Err(ResourceError::UnknownKind(kind.name));
                 }
                 session.sleep_until(retry_at).await;
                 reply = session.submit(open.clone(), &mut |_| ());
             };
-            let close = R::Operations::CLOSE;
-            let is_removed_unused = R::IS_REMOVED_UNUSED;
+            let Kind { close, is_removed_unused, .. } = kind;
             let (reply, is_unwritten) =
                 unwritten::read_reply(&*session, &path, &outcome.body).ok_or(ResourceError::Undecodable)?;
-            let instance =
-                OpenInstance::new(session, instance_in::<R>(reply, path.to_string())?, close, is_unwritten);
+            let instance = OpenInstance::new(
+                session,
+                instance_in(reply, kind.name, path.to_string())?,
+                close,
+                is_unwritten,
+            );
             let Some(client) = client else {
-                return Ok(Handle::new(InstanceRef::Single(instance), None, path, sharing));
+                return Ok(UntypedHandle::new(InstanceRef::Single(instance), None, path, sharing));
             };
-            let open = if R::KEEPS_CONFIGURATION { unwritten::reopening_as_is(&open) } else { open };
+            let open = if kind.keeps_configuration { unwritten::reopening_as_is(&open) } else { open };
             let is_as_configured = OnceLock::new();
             let request =
                 ReopenRequest { path: path.clone(), open, close, is_removed_unused, is_as_configured };
             // The session may have ended meanwhile, and another one may have followed.
             let recovering = RecoveringInstance::new(client.clone(), instance, request);
             let recovering = recovering.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
-            Ok(Handle::new(InstanceRef::Recovering(recovering), Some(client), path, sharing))
+            Ok(UntypedHandle::new(InstanceRef::Recovering(recovering), Some(client), path, sharing))
         });
-        Opening { path: own_path, handle: Some(handle), session: Some(spawner), abandon: Self::abandon }
+        UntypedOpening { path: own_path, handle: Some(handle), session: Some(spawner) }
     }
 
-    /// The request is under way, so the servers will open an instance. The client waits for it in the
-    /// background, and closes it.
-    fn abandon(&mut self) {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<UntypedHandle, ResourceError>> {
+        let handle = self.handle.as_mut().expect("an opening is not polled after its end");
+        let opened = ready!(handle.as_mut().poll(cx));
+        self.handle = None;
+        self.session = None;
+        Poll::Ready(opened)
+    }
+}
+
+/// The request is under way, so the servers will open an instance. The client waits for it in the background,
+/// and closes it.
+impl Drop for UntypedOpening {
+    fn drop(&mut self) {
         let (Some(mut handle), Some(session)) = (self.handle.take(), self.session.take()) else { return };
         if handle.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             session.spawn(Box::pin(async move { drop(handle.await) })).detach();
@@ -102,33 +154,22 @@ impl<R: Resource> Opening<R> {
     }
 }
 
-impl<R> Drop for Opening<R> {
-    fn drop(&mut self) {
-        (self.abandon)(self);
-    }
-}
-
-/// Encodes the request that opens a resource. `most` is the limit for its configuration, in bytes.
-fn encode_opening<R: Resource>(
-    path: &str,
-    configuration: &R::Configuration,
-    sharing: Sharing,
-    most: usize,
-) -> Result<Bytes, EncodingError> {
-    let configuration = CodecOf::<R>::encode_request(&[], configuration, most)?;
-    let open = OpenResource { path: path.into(), kind: R::KIND.into(), configuration, sharing };
-    Ok(if R::IS_REMOVED_UNWRITTEN { unwritten::marked(open) } else { Envelope::Open(open).encode() })
+/// Encodes the request that opens a resource.
+fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing) -> Bytes {
+    let open = OpenResource { path: path.into(), kind: kind.name.into(), configuration, sharing };
+    if kind.is_removed_unwritten { unwritten::marked(open) } else { Envelope::Open(open).encode() }
 }
 
 /// Returns the instance that the servers have opened at `path`, and its resource.
-fn instance_in<R: Resource>(
+fn instance_in(
     reply: OpenReply,
+    kind: &'static str,
     path: String,
 ) -> Result<(InstanceId, ResourceId), ResourceError> {
     match reply {
         OpenReply::Opened { instance, resource } => Ok((instance, resource)),
-        OpenReply::WrongKind(found) => Err(ResourceError::WrongKind { path, wanted: R::KIND, found }),
-        OpenReply::UnknownKind => Err(ResourceError::UnknownKind(R::KIND)),
+        OpenReply::WrongKind(found) => Err(ResourceError::WrongKind { path, wanted: kind, found }),
+        OpenReply::UnknownKind => Err(ResourceError::UnknownKind(kind)),
         OpenReply::BadPath => Err(ResourceError::BadPath(path)),
         OpenReply::BadConfiguration => Err(ResourceError::BadConfiguration(path)),
     }
@@ -138,16 +179,15 @@ impl<R: Resource> Future for Opening<R> {
     type Output = Result<Handle<R>, ResourceError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let handle = self.handle.as_mut().expect("an opening is not polled after its end");
-        let opened = ready!(handle.as_mut().poll(cx));
-        self.handle = None;
-        self.session = None;
-        Poll::Ready(opened)
+        self.untyped.poll(cx).map_ok(Handle::new)
     }
 }
 
 impl<R: Resource> fmt::Debug for Opening<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opening").field("kind", &R::KIND).field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("Opening")
+            .field("kind", &R::KIND)
+            .field("path", &self.untyped.path)
+            .finish_non_exhaustive()
     }
 }

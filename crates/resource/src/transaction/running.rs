@@ -7,6 +7,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use atomix_protocol::LocalTime;
+use atomix_session::Session;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
@@ -15,7 +16,7 @@ use super::draft::{Draft, SharedDraft};
 use super::error::TransactionError;
 use crate::error::ResourceError;
 use crate::own_writes::ClosureLog;
-use crate::turns::Updates;
+use crate::turns::{Update, Updates};
 
 /// Time after which no further attempt begins. It counts from the first conflict, or from the first turn.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -29,50 +30,121 @@ where
     E: From<TransactionError>,
     F: Future<Output = Result<T, E>>,
 {
-    let mut draft = Draft::default();
-    let mut conflicts = Conflicts::default();
+    // Programs compile this function once for each closure. So all other steps are in `Attempts`.
     let queue = OnceLock::new();
-    let mut turn = None;
-    let log = Arc::<ClosureLog>::default();
+    let mut attempts = Attempts::new(&queue);
     loop {
-        log.begin_attempt(draft.reads.asked_at);
-        draft.runner = Some(Waker::noop().clone());
-        draft.closure = Arc::downgrade(&log);
-        let shared = SharedDraft::new(draft);
-        let attempt = log.enter(|| closure(Transaction { draft: shared.clone() }));
-        let result = until_conflict(&shared, &log, attempt).await;
-        draft = shared.take();
-        let error = match (result, draft.error.clone()) {
-            (_, Some(conflict @ TransactionError::Conflict(_))) => conflict,
-            (Some(Err(error)), _) => return Err(error),
-            (Some(Ok(value)), _) => {
-                let submitted = draft.submit()?;
-                log.end_attempt();
-                match draft.finish(submitted).await {
-                    Ok(_) => return Ok(value),
-                    Err(conflict @ TransactionError::Conflict(_)) => conflict,
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            (None, _) => unreachable!("only a conflict ends an attempt early"),
+        let transaction = attempts.begin();
+        let attempt = attempts.log.enter(|| closure(transaction));
+        let result = attempts.until_conflict(attempt).await;
+        let conflict = match (result, attempts.end()) {
+            (_, Some(conflict)) => conflict,
+            (Some(Err(error)), None) => return Err(error),
+            (Some(Ok(value)), None) => match attempts.commit().await {
+                Ok(()) => return Ok(value),
+                Err(conflict @ TransactionError::Conflict(_)) => conflict,
+                Err(error) => return Err(error.into()),
+            },
+            (None, None) => unreachable!("only a conflict ends an attempt early"),
         };
-        log.end_attempt();
-        log.allow_retry(error.part()).map_err(TransactionError::from)?;
+        attempts.prepare_retry(conflict).await?;
+    }
+}
+
+/// The line in which a closure waits for its turn, and the session that is its clock.
+type Queue = OnceLock<(Arc<Updates>, Arc<dyn Session>)>;
+
+/// The state of one closure between its attempts.
+struct Attempts<'a> {
+    /// The draft of the running attempt.
+    shared: Option<SharedDraft>,
+    log: Arc<ClosureLog>,
+    queue: &'a Queue,
+    turn: Option<Update<'a>>,
+    conflicts: Conflicts,
+    /// The draft, while no attempt runs.
+    draft: Draft,
+}
+
+impl<'a> Attempts<'a> {
+    fn new(queue: &'a Queue) -> Self {
+        Attempts {
+            shared: None,
+            log: Arc::default(),
+            queue,
+            turn: None,
+            conflicts: Conflicts::default(),
+            draft: Draft::default(),
+        }
+    }
+
+    /// Begins an attempt, and returns the argument of its closure.
+    fn begin(&mut self) -> Transaction {
+        let mut draft = std::mem::take(&mut self.draft);
+        self.log.begin_attempt(draft.reads.asked_at);
+        draft.runner = Some(Waker::noop().clone());
+        draft.closure = Arc::downgrade(&self.log);
+        Transaction { draft: self.shared.insert(SharedDraft::new(draft)).clone() }
+    }
+
+    /// Runs an attempt. `None` if a read has found a conflict, which drops the attempt.
+    async fn until_conflict<F: Future>(&mut self, attempt: F) -> Option<F::Output> {
+        let mut attempt = pin!(attempt);
+        poll_fn(move |cx| {
+            self.wake_at_conflict(cx.waker());
+            match self.log.enter(|| attempt.as_mut().poll(cx)) {
+                Poll::Ready(result) => Poll::Ready(Some(result)),
+                Poll::Pending if self.has_conflict() => Poll::Ready(None),
+                Poll::Pending => Poll::Pending,
+            }
+        })
+        .await
+    }
+
+    fn running(&self) -> &SharedDraft {
+        self.shared.as_ref().expect("an attempt has begun")
+    }
+
+    fn wake_at_conflict(&self, waker: &Waker) {
+        self.running().lock().runner = Some(waker.clone());
+    }
+
+    fn has_conflict(&self) -> bool {
+        matches!(self.running().lock().error, Some(TransactionError::Conflict(_)))
+    }
+
+    /// Takes the draft back from the attempt. Returns the conflict that one of its reads has found.
+    fn end(&mut self) -> Option<TransactionError> {
+        self.draft = self.running().take();
+        self.draft.error.clone().filter(|error| matches!(error, TransactionError::Conflict(_)))
+    }
+
+    async fn commit(&mut self) -> Result<(), TransactionError> {
+        let submitted = self.draft.submit()?;
+        self.log.end_attempt();
+        self.draft.finish(submitted).await.map(drop)
+    }
+
+    /// Waits until the next attempt may begin. Fails if none may follow.
+    async fn prepare_retry(&mut self, conflict: TransactionError) -> Result<(), TransactionError> {
+        self.log.end_attempt();
+        self.log.allow_retry(conflict.part())?;
         // Closures of one client that collide wait for each other. Otherwise their attempts would grow with
         // the square of their number.
-        if turn.is_none()
-            && draft.reads.is_old
-            && let Some((part, session)) = error.part().zip(draft.targets.clock())
+        if self.turn.is_none()
+            && self.draft.reads.is_old
+            && let Some((part, session)) = conflict.part().zip(self.draft.targets.clock())
         {
             let path = part.path().unwrap_or_default();
-            let (updates, session) = queue.get_or_init(|| (Updates::at(&*session, path), session));
-            turn = Some(updates.begin(session, part.encoded_key()).await);
-            conflicts = Conflicts::default();
+            let (updates, session) = self.queue.get_or_init(|| (Updates::at(&*session, path), session));
+            self.turn = Some(updates.begin(session, part.encoded_key()).await);
+            self.conflicts = Conflicts::default();
         }
-        if !conflicts.outlast(&mut draft).await {
-            return Err(last_conflict(error, &log).into());
+        if !self.conflicts.outlast(&mut self.draft).await {
+            return Err(last_conflict(conflict, &self.log));
         }
-        draft = draft.for_next_attempt();
+        self.draft = std::mem::take(&mut self.draft).for_next_attempt();
+        Ok(())
     }
 }
 
@@ -85,26 +157,6 @@ fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionErr
          transaction with `within`, or move them out of the closure"
     );
     ResourceError::PartlyDone(text).into()
-}
-
-/// Runs an attempt. `None` if a read has found a conflict, which drops the attempt.
-async fn until_conflict<F: Future>(
-    draft: &SharedDraft,
-    log: &Arc<ClosureLog>,
-    attempt: F,
-) -> Option<F::Output> {
-    let mut attempt = pin!(attempt);
-    poll_fn(|cx| {
-        draft.lock().runner = Some(cx.waker().clone());
-        match log.enter(|| attempt.as_mut().poll(cx)) {
-            Poll::Ready(result) => Poll::Ready(Some(result)),
-            Poll::Pending if matches!(draft.lock().error, Some(TransactionError::Conflict(_))) => {
-                Poll::Ready(None)
-            }
-            Poll::Pending => Poll::Pending,
-        }
-    })
-    .await
 }
 
 /// The conflicts of one closure so far.

@@ -6,6 +6,7 @@
 
 mod closures;
 mod sending;
+mod untyped;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -16,18 +17,18 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence};
-use atomix_session::{CallKind, Guard, GuardOrigin, NotDone, RecoveringSession, Session, Subscription};
+use atomix_session::{Guard, GuardOrigin, NotDone, Session, Subscription};
 use bytes::Bytes;
 
-use self::sending::submit;
 pub(crate) use self::sending::{delivered, is_between_sessions, refusal};
+use self::untyped::Submission;
+pub(crate) use self::untyped::UntypedHandle;
 use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
 use super::opening::{LEVEL_TIMEOUT, Opening};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
-use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing, FencingToken, Form};
-use crate::own_writes::Enclosing;
+use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing};
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
 
@@ -75,19 +76,14 @@ pub fn open<H: ResourceHandle>(
 /// have ended. A handle that keeps more than single calls attaches that with
 /// [`PerSession`](crate::PerSession).
 pub struct Handle<R> {
-    instance_ref: InstanceRef,
-    /// The client, if it recovers. With it, errors distinguish whether a retry can help.
-    client: Option<Arc<RecoveringSession>>,
-    path: Arc<str>,
-    encoder: Encoder,
-    /// The token that commands carry.
-    fence: Option<FencingToken>,
-    /// Whether commands use reserved room.
-    is_reserved: bool,
-    sharing: Sharing,
-    /// The closures that have cloned this handle, perhaps for a task that they spawn.
-    enclosing: Enclosing,
+    untyped: UntypedHandle,
     state: PhantomData<fn() -> R>,
+}
+
+impl<R> Handle<R> {
+    pub(crate) fn new(untyped: UntypedHandle) -> Self {
+        Handle { untyped, state: PhantomData }
+    }
 }
 
 impl<R: Resource> Handle<R> {
@@ -110,44 +106,24 @@ impl<R: Resource> Handle<R> {
         Opening::new(session, path, configuration, sharing, LEVEL_TIMEOUT)
     }
 
-    pub(crate) fn new(
-        instance_ref: InstanceRef,
-        client: Option<Arc<RecoveringSession>>,
-        path: Arc<str>,
-        sharing: Sharing,
-    ) -> Self {
-        let encoder = Encoder::new(instance_ref.current().session.command_bytes());
-        Handle {
-            instance_ref,
-            client,
-            path,
-            encoder,
-            fence: None,
-            is_reserved: false,
-            sharing,
-            enclosing: Enclosing::default(),
-            state: PhantomData,
-        }
-    }
-
     /// Returns this handle in the client's present session. It ends with that session.
     #[must_use]
     pub fn present(&self) -> Self {
-        Handle { instance_ref: InstanceRef::Single(self.instance_ref.current()), ..self.clone() }
+        Handle::new(self.untyped.present())
     }
 
     /// As [`Handle::present`], for operations that make sense only in that session. After its end, errors
     /// state that a retry can't help.
     #[must_use]
     pub fn pinned(&self) -> Self {
-        Handle { client: None, ..self.present() }
+        Handle::new(self.untyped.pinned())
     }
 
     /// Returns this handle for commands that the library sends by itself, such as a release or the report
     /// that a task is done. They wait for room, however many calls of the program wait.
     #[must_use]
     pub fn reserved(&self) -> Self {
-        Handle { is_reserved: true, ..self.clone() }
+        Handle::new(self.untyped.reserved())
     }
 
     /// Returns the value that all [shared](Sharing::Shared) handles of this resource have in this client, so
@@ -160,10 +136,12 @@ impl<R: Resource> Handle<R> {
         handle_of: fn(&T) -> &Self,
         create: impl FnOnce() -> Arc<T>,
     ) -> Arc<T> {
-        match self.session().locals().filter(|_| self.sharing == Sharing::Shared) {
+        match self.session().locals().filter(|_| self.untyped.sharing == Sharing::Shared) {
             Some(locals) => {
-                let is_same = |value: &T| handle_of(value).instance_ref.continues_as(&self.instance_ref);
-                locals.get_or_create(&self.path, is_same, create)
+                let is_same = |value: &T| {
+                    handle_of(value).untyped.instance_ref.continues_as(&self.untyped.instance_ref)
+                };
+                locals.get_or_create(&self.untyped.path, is_same, create)
             }
             None => create(),
         }
@@ -177,7 +155,7 @@ impl<R: Resource> Handle<R> {
     /// While a server has an earlier version, the commands fail with [`ResourceError::NotUnderstood`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        Handle { fence: Some(guard.fencing_token()), ..self.for_fencing() }
+        Handle::new(self.untyped.for_fencing(Some(guard.fencing_token())))
     }
 
     /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens
@@ -185,14 +163,7 @@ impl<R: Resource> Handle<R> {
     #[must_use]
     #[doc(hidden)]
     pub fn for_fencing(&self) -> Self {
-        let pinned = self.pinned();
-        pinned.announce_fencing();
-        pinned
-    }
-
-    fn announce_fencing(&self) {
-        let instance = self.instance_ref.current();
-        instance.announcement.submit(&*instance.session, &self.path);
+        Handle::new(self.untyped.for_fencing(self.untyped.fence))
     }
 
     /// Returns this handle as that of another kind, which has the same operations and events.
@@ -201,22 +172,13 @@ impl<R: Resource> Handle<R> {
     where
         Q: Resource<Operations = R::Operations, Event = R::Event>,
     {
-        Handle {
-            fence: self.fence,
-            is_reserved: self.is_reserved,
-            enclosing: self.enclosing(),
-            ..Handle::new(self.instance_ref.clone(), self.client.clone(), self.path.clone(), self.sharing)
-        }
+        Handle::new(self.untyped.clone())
     }
 
     /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will
     /// follow.
     pub async fn recovered(&self) -> bool {
-        let is_open = || !self.instance_ref.current().session.state().is_final();
-        match (&self.client, &self.instance_ref) {
-            (Some(client), InstanceRef::Recovering(_)) => client.recovered(is_open).await,
-            _ => is_open(),
-        }
+        self.untyped.recovered().await
     }
 
     /// The program holds something that this resource has granted in the present session. The client opens no
@@ -232,18 +194,26 @@ impl<R: Resource> Handle<R> {
     #[must_use]
     #[doc(hidden)]
     pub fn hold_back_recovery_from(&self, location: &'static Location<'static>) -> Option<Guard> {
-        self.client.as_ref().map(|client| client.guard_from(GuardOrigin::new(self.path.clone(), location)))
+        self.untyped
+            .client
+            .as_ref()
+            .map(|client| client.guard_from(GuardOrigin::new(self.untyped.path.clone(), location)))
     }
 
     /// A resource that was removed while it was unused may have been created by another client, with another
     /// configuration. Then `is_same` decides whether this handle can use it.
     #[doc(hidden)]
     pub fn check_again(&self, is_same: impl Fn(Self) -> CheckFuture + Send + Sync + 'static) {
-        if let InstanceRef::Recovering(recovering) = &self.instance_ref {
-            let path = self.path.clone();
-            let sharing = self.sharing;
+        if let InstanceRef::Recovering(recovering) = &self.untyped.instance_ref {
+            let path = self.untyped.path.clone();
+            let sharing = self.untyped.sharing;
             let check = move |instance| {
-                is_same(Handle::new(InstanceRef::Single(instance), None, path.clone(), sharing))
+                is_same(Handle::new(UntypedHandle::new(
+                    InstanceRef::Single(instance),
+                    None,
+                    path.clone(),
+                    sharing,
+                )))
             };
             // A handle is configured once.
             let _ = recovering.request.is_as_configured.set(Box::new(check));
@@ -253,7 +223,9 @@ impl<R: Resource> Handle<R> {
     /// Returns the error of what was not done because the session has ended.
     #[must_use]
     pub fn session_ended(&self) -> ResourceError {
-        ResourceError::NotDone(self.client.as_ref().map_or(NotDone::SessionEnded, |client| client.refusal()))
+        ResourceError::NotDone(
+            self.untyped.client.as_ref().map_or(NotDone::SessionEnded, |client| client.refusal()),
+        )
     }
 
     /// Submits a command immediately.
@@ -261,20 +233,7 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
-        self.noting(command, || self.submit_command(command))
-    }
-
-    fn submit_command<O: Operation>(&self, command: &O) -> Call<O::Reply> {
-        if let Some(call) = self.keyed_call(command, self.fence.map(Form::Wrapped)) {
-            return call;
-        }
-        if self.patient_client().is_some() {
-            let is_reserved = self.is_reserved;
-            return self.patient_call(command, CallKind::Command, move |session, command| {
-                submit(session, is_reserved, command, &mut |_| ())
-            });
-        }
-        self.submit_numbered(command, |_| ())
+        self.submit(command, Submission::Plain)
     }
 
     /// Submits a command immediately, and passes its sequence number to `numbered`. The resource knows the
@@ -285,23 +244,12 @@ impl<R: Resource> Handle<R> {
     pub fn command_numbered<O: Operation>(
         &self,
         command: &O,
-        numbered: impl FnMut(Sequence),
+        mut numbered: impl FnMut(Sequence),
     ) -> Call<O::Reply>
     where
         R: Apply<O>,
     {
-        self.noting(command, || self.submit_numbered(command, numbered))
-    }
-
-    fn submit_numbered<O: Operation>(
-        &self,
-        command: &O,
-        mut numbered: impl FnMut(Sequence),
-    ) -> Call<O::Reply> {
-        self.call(command, |session, encoded| {
-            let command = self.in_form(self.fence.map(Form::Wrapped), encoded);
-            submit(session, self.is_reserved, command, &mut numbered)
-        })
+        self.submit(command, Submission::Numbered(&mut numbered))
     }
 
     /// Submits the fenced form of a command immediately. It is refused once the lock has a later holder.
@@ -316,22 +264,7 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<Fenced<O>>,
     {
-        let command = Fenced { token: guard.fencing_token(), operation };
-        self.noting(&command, || {
-            if let Some(call) = self.keyed_call(&command, Some(Form::Marked)) {
-                return call;
-            }
-            self.call(&command, |session, encoded| {
-                session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
-            })
-        })
-    }
-
-    /// Prepares an encoded command that is about to be submitted.
-    fn in_form(&self, form: Option<Form>, command: Bytes) -> Bytes {
-        let Some(form) = form else { return command };
-        self.announce_fencing();
-        form.of(command)
+        self.submit(&Fenced { token: guard.fencing_token(), operation }, Submission::Fenced)
     }
 
     /// Submits a command immediately. The future completes when, besides, all live clients to which the
@@ -346,8 +279,8 @@ impl<R: Resource> Handle<R> {
         R: Apply<O>,
         O: Operation<Reply: Send>,
     {
-        let instance_ref = self.instance_ref.clone();
-        let client = self.client.clone();
+        let instance_ref = self.untyped.instance_ref.clone();
+        let client = self.untyped.client.clone();
         let call = self.command(command);
         async move {
             let (index, reply) = call.await?;
@@ -360,7 +293,8 @@ impl<R: Resource> Handle<R> {
     pub fn synchronize(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<R> {
         self.in_open_session(|present| {
             let query = Delivered { index: Index::ZERO }.encode();
-            let answer = present.session().query(query, Consistency::Linearizable).of(present.client.clone());
+            let answer =
+                present.session().query(query, Consistency::Linearizable).of(present.untyped.client.clone());
             async move { Ok(answer.await.map(drop)?) }
         })
     }
@@ -371,14 +305,7 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<O>,
     {
-        let instance = self.instance_ref.current();
-        if let Ok(encoded) = self.encode(instance.id, command) {
-            // A former holder must still be able to end its watches, and to give back what it has.
-            let fence = self.fence.filter(|_| !R::COMMANDS_OF_READERS.contains(&O::NUMBER));
-            let own_write = self.note(command);
-            instance.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
-            own_write.inspect(|write| write.submitted());
-        }
+        Self::request(command, |command| self.untyped.command_detached(command));
     }
 
     /// Sends a query immediately.
@@ -386,11 +313,8 @@ impl<R: Resource> Handle<R> {
     where
         R: Answer<O>,
     {
-        let send = move |session: &dyn Session, encoded| session.query(encoded, consistency);
-        if self.patient_client().is_some() {
-            return self.patient_call(query, CallKind::Query, send);
-        }
-        self.call(query, send)
+        let untyped = Self::request(query, |query| self.untyped.query(query, consistency));
+        Call { untyped, decode: CodecOf::<R>::decode }
     }
 
     /// Passes every event of this instance to `sink`, with the index at which it was published. When the
@@ -411,56 +335,50 @@ impl<R: Resource> Handle<R> {
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, CodecOf::<R>::decode(body).map_err(error));
         };
-        let instance = self.instance_ref.current();
+        let instance = self.untyped.instance_ref.current();
         instance.session.events(instance.id, Box::new(decode))
     }
 
     /// Returns the session. If the client recovers, this stands for its sessions one after the other.
     #[must_use]
     pub fn session(&self) -> &Arc<dyn Session> {
-        self.instance_ref.session()
+        self.untyped.instance_ref.session()
     }
 
     /// Returns the instance: the session's opening of the resource.
     #[must_use]
     pub fn instance(&self) -> InstanceId {
-        self.instance_ref.current().id
+        self.untyped.instance_ref.current().id
     }
 
     pub(crate) fn open_instance(&self) -> Arc<OpenInstance> {
-        self.instance_ref.current()
+        self.untyped.instance_ref.current()
     }
 
     /// Returns the id of the resource. If it is deleted and created again at the same path, the new resource
     /// has another id.
     #[must_use]
     pub fn resource(&self) -> ResourceId {
-        self.instance_ref.current().resource
+        self.untyped.instance_ref.current().resource
     }
 
     /// Returns the path of the resource.
     #[must_use]
     pub fn path(&self) -> &str {
-        &self.path
+        &self.untyped.path
     }
 
     /// Returns the encoder for keys and values in this handle's operations. It stops at the client's limit
     /// for a command.
     #[must_use]
     pub fn encoder(&self) -> Encoder {
-        self.encoder
+        self.untyped.encoder
     }
 }
 
 impl<R> Clone for Handle<R> {
     fn clone(&self) -> Self {
-        Handle {
-            instance_ref: self.instance_ref.clone(),
-            client: self.client.clone(),
-            path: self.path.clone(),
-            enclosing: self.enclosing.and_running(),
-            ..*self
-        }
+        Handle::new(self.untyped.clone())
     }
 }
 
@@ -468,7 +386,7 @@ impl<R: Resource> fmt::Debug for Handle<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Handle")
             .field("kind", &R::KIND)
-            .field("path", &self.path)
+            .field("path", &self.untyped.path)
             .field("session", &self.session().id())
             .field("instance", &self.instance())
             .finish()

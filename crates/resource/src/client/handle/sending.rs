@@ -1,12 +1,11 @@
-//! How an operation gets to a session: at once, or in the next session if calls wait for a recovery.
+//! How a call gets to a session: at once, or in the next session if calls wait for a recovery.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use atomix_protocol::Index;
 use atomix_protocol::client::Consistency;
-use atomix_protocol::envelope::{self, Envelope};
 use atomix_protocol::question::Delivered;
-use atomix_protocol::{Index, InstanceId, Sequence};
 use atomix_session::{
     CallKind, Completion, NotDone, Outcome, RecoveringSession, Session, SessionError, Subscription,
 };
@@ -14,12 +13,11 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::Handle;
+use super::untyped::{Request, Submission};
 use crate::client::call::{Call, deleted};
-use crate::client::instance::{Absence, InstanceRef, OpenInstance};
-use crate::encoding::EncodingError;
+use crate::client::instance::{Absence, OpenInstance};
 use crate::error::ResourceError;
-use crate::fencing::{FencingToken, Form};
-use crate::receipts::KeyedRequest;
+use crate::fencing::FencingToken;
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 use crate::transaction::Target;
@@ -95,23 +93,21 @@ impl<R: Resource> Handle<R> {
     }
 
     pub(crate) fn is_guarded(&self) -> bool {
-        self.client.as_ref().is_some_and(|client| client.holds_guards())
+        self.untyped.client.as_ref().is_some_and(|client| client.holds_guards())
     }
 
     /// Returns the client, if the calls of this handle wait for its next session.
     pub(crate) fn patient_client(&self) -> Option<&Arc<RecoveringSession>> {
-        self.client.as_ref().filter(|client| {
-            client.lets_calls_wait() && matches!(self.instance_ref, InstanceRef::Recovering(_))
-        })
+        self.untyped.patient_client()
     }
 
     /// Returns what a transaction keeps of this handle.
     pub(crate) fn target(&self) -> Target {
         Target {
-            instance: self.instance_ref.clone(),
-            client: self.client.clone(),
+            instance: self.untyped.instance_ref.clone(),
+            client: self.untyped.client.clone(),
             is_patient: self.patient_client().is_some(),
-            path: self.path.clone(),
+            path: self.untyped.path.clone(),
             kind: R::KIND,
             keys_read: R::keys_read,
             keys_written: R::keys_written,
@@ -120,93 +116,24 @@ impl<R: Resource> Handle<R> {
 
     /// Returns the token that the commands of this handle carry.
     pub(crate) fn fence(&self) -> Option<FencingToken> {
-        self.fence
+        self.untyped.fence
     }
 
-    pub(super) fn encode<O: Operation>(
-        &self,
-        instance: InstanceId,
-        operation: &O,
-    ) -> Result<Bytes, EncodingError> {
-        CodecOf::<R>::encode_request(&head::<O>(instance), operation, self.encoder.most)
-    }
-
-    /// Encodes an operation, and lets `send` submit it in the present session.
-    pub(super) fn call<O: Operation>(
-        &self,
-        operation: &O,
-        send: impl FnOnce(&dyn Session, Bytes) -> Completion,
-    ) -> Call<O::Reply> {
-        let instance = self.instance_ref.current();
-        let completion = match refusal(&instance) {
-            Some(refusal) => Ok(refusal),
-            None => self.encode(instance.id, operation).map(|encoded| send(&*instance.session, encoded)),
-        };
-        self.await_reply::<O>(completion, instance)
-    }
-
-    /// Submits a command with the key of the present request. `None` if there is no such request, or if the
-    /// command is no write of the program.
-    pub(super) fn keyed_call<O: Operation>(&self, command: &O, form: Option<Form>) -> Option<Call<O::Reply>> {
-        let request = KeyedRequest::current()?;
-        if self.is_reserved || R::COMMANDS_OF_READERS.contains(&O::NUMBER) {
-            return None;
-        }
-        let attempt = request.attempt();
-        let call = self.call(command, |session, encoded| {
-            attempt.submit(session, &self.path, self.in_form(form, encoded))
-        });
-        Some(Call { attempt: Some(attempt), ..call })
-    }
-
-    /// As [`Handle::call`], and again in the next session if the present one has ended without doing the
-    /// operation.
-    pub(super) fn patient_call<O: Operation>(
-        &self,
-        operation: &O,
-        kind: CallKind,
-        send: impl Fn(&dyn Session, Bytes) -> Completion + Send + Sync + 'static,
-    ) -> Call<O::Reply> {
-        let Some(client) = self.patient_client() else { return self.call(operation, send) };
-        let instance_ref = self.instance_ref.clone();
-        let instance = self.instance_ref.current();
-        let first = instance.id;
-        let head_of = head::<O> as fn(InstanceId) -> Bytes;
-        let completion = self.encode(first, operation).map(|encoded| {
-            client.submit_across_sessions(kind, encoded.len(), move || {
-                let instance = instance_ref.current();
-                let request = if instance.id == first {
-                    encoded.clone()
-                } else {
-                    // A later session has another instance, which the head of the request names.
-                    [&head_of(instance.id), &encoded[head_of(first).len()..]].concat().into()
-                };
-                refusal(&instance).unwrap_or_else(|| send(&*instance.session, request))
-            })
-        });
-        self.await_reply::<O>(completion, instance)
-    }
-
-    fn await_reply<O: Operation>(
-        &self,
-        completion: Result<Completion, EncodingError>,
-        instance: Arc<OpenInstance>,
-    ) -> Call<O::Reply> {
-        Call {
-            completion: completion.map(|completion| completion.of(self.client.clone())),
+    /// Describes an operation without its type, and lets `submit` submit it.
+    pub(super) fn request<O: Operation, T>(operation: &O, submit: impl FnOnce(&Request<'_>) -> T) -> T {
+        submit(&Request {
             kind: R::KIND,
-            operation: O::NUMBER,
-            decode: CodecOf::<R>::decode,
-            attempt: None,
-            own_write: None,
-            _instance: Some(instance).filter(|instance| instance.can_be_closed()),
-        }
+            number: O::NUMBER,
+            commands_of_readers: R::COMMANDS_OF_READERS,
+            keys_written: R::keys_written,
+            encode: &|head, most| CodecOf::<R>::encode_request(head, operation, most),
+        })
     }
-}
 
-/// Returns the bytes that precede an operation's own.
-fn head<O: Operation>(instance: InstanceId) -> Bytes {
-    Envelope::Operation(envelope::Operation { instance, number: O::NUMBER }, Bytes::new()).encode()
+    pub(super) fn submit<O: Operation>(&self, command: &O, submission: Submission<'_>) -> Call<O::Reply> {
+        let untyped = Self::request(command, |command| self.untyped.command(command, submission));
+        Call { untyped, decode: CodecOf::<R>::decode }
+    }
 }
 
 /// Returns the outcome of each operation, if the session could not open the resource.
@@ -215,15 +142,6 @@ pub(crate) fn refusal(instance: &OpenInstance) -> Option<Completion> {
         Absence::Deleted => Ok(deleted()),
         Absence::Denied(why) => Err(SessionError::NotDone(why)),
     }))
-}
-
-pub(super) fn submit(
-    session: &dyn Session,
-    is_reserved: bool,
-    command: Bytes,
-    numbered: &mut dyn FnMut(Sequence),
-) -> Completion {
-    if is_reserved { session.submit_reserved(command, numbered) } else { session.submit(command, numbered) }
 }
 
 /// Waits until all live clients have the events of the entry at `index`.

@@ -114,9 +114,19 @@ pub(crate) fn encode<T: Serialize + ?Sized>(
     most: usize,
     bounds: Bounds,
 ) -> Result<Vec<u8>> {
+    encode_with(head, most, bounds, &|writer| value.serialize(writer))
+}
+
+/// The body of [`encode`]. It has no type parameter, so that it is compiled once.
+fn encode_with(
+    head: &[u8],
+    most: usize,
+    bounds: Bounds,
+    write: &dyn Fn(&mut Writer<'_>) -> postcard::Result<()>,
+) -> Result<Vec<u8>> {
     stack::with_room(bounds.stack, |room| {
         let mut writer = Writer::new(head, most, Budget::new(bounds, room));
-        let written = value.serialize(&mut writer);
+        let written = write(&mut writer);
         if let Some(failure) = writer.budget.failure(bounds) {
             return Err(failure);
         }
@@ -127,12 +137,38 @@ pub(crate) fn encode<T: Serialize + ?Sized>(
 
 /// Decodes a value from exactly these bytes.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], bounds: Bounds) -> Result<T> {
+    let mut decoded = None;
+    decode_with(bytes, bounds, &mut |reader| {
+        // A refused value can be as deep as the stack that built it. Only that stack can drop it.
+        if let Ok(value) = T::deserialize(&mut *reader)
+            && reader.is_complete()
+        {
+            decoded = Some(value);
+        }
+        decoded.is_some()
+    })?;
+    Ok(decoded.expect("the last attempt has kept its value"))
+}
+
+/// The body of [`decode`]. It has no type parameter, so that it is compiled once. `read` returns whether it
+/// has kept a value.
+fn decode_with(
+    bytes: &[u8],
+    bounds: Bounds,
+    read: &mut dyn FnMut(&mut Reader<'_, '_>) -> bool,
+) -> Result<()> {
     stack::with_room(bounds.stack, |room| {
         let mut reader = Reader { rest: bytes, budget: Budget::new(bounds, room) };
-        match (T::deserialize(&mut reader), reader.budget.failure(bounds)) {
-            (_, Some(failure)) => Err(failure),
-            (Ok(value), None) if reader.rest.is_empty() => Ok(value),
-            _ => Err(EncodingError::new("the input is malformed")),
+        if read(&mut reader) {
+            return Ok(());
         }
+        Err(reader.budget.failure(bounds).unwrap_or_else(|| EncodingError::new("the input is malformed")))
     })
+}
+
+impl Reader<'_, '_> {
+    /// Returns whether the reader has used all bytes, and has exceeded no limit.
+    fn is_complete(&self) -> bool {
+        self.rest.is_empty() && self.budget.exceeded.is_none()
+    }
 }
