@@ -52,9 +52,17 @@ pub(crate) struct Directory {
     /// The directory itself, for syncing names.
     handle: File,
     /// Held as long as any part of the storage exists.
-    _lock: File,
+    lock: File,
     reserve_bytes: u64,
     pub(crate) may_be_a_copy: bool,
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        // A process that another thread is starting has a copy of the descriptor. Closing ours would leave
+        // the directory locked until that process runs its program.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl Directory {
@@ -73,7 +81,7 @@ impl Directory {
             Err(TryLockError::Error(error)) => return Err(unusable("can't lock the data directory", error)),
         }
         let may_be_a_copy = atomix_storage::may_be_a_copy(&lock);
-        Ok(Directory { path: path.to_owned(), handle, _lock: lock, reserve_bytes, may_be_a_copy })
+        Ok(Directory { path: path.to_owned(), handle, lock, reserve_bytes, may_be_a_copy })
     }
 
     /// Creates the database under a temporary name, then renames it. So a crash leaves a complete database or

@@ -62,7 +62,7 @@ struct Folder {
     /// The directory itself, for syncing names.
     handle: File,
     /// Held as long as any fork exists. `None` in read-only use, if no process ever created a lock file.
-    _lock: Option<File>,
+    lock: Option<File>,
     /// Whether all changes are refused.
     read_only: bool,
     /// Open files. All forks share them, so that no fork continues to read a file that another fork has
@@ -119,8 +119,7 @@ impl FolderDisk {
         let lock = Some(lock);
         let open = Mutex::default();
         let has_manifest = AtomicBool::new(false);
-        let folder =
-            Folder { path: path.to_owned(), handle, _lock: lock, read_only: false, open, has_manifest };
+        let folder = Folder { path: path.to_owned(), handle, lock, read_only: false, open, has_manifest };
         let mut disk = FolderDisk::new(Arc::new(folder), may_be_a_copy);
         let files = disk.list().map_err(|error| unusable("can't read the data directory", error))?;
         let has_manifest = files.iter().any(|(name, _)| names::MANIFESTS.contains(&name.as_str()));
@@ -156,7 +155,7 @@ impl FolderDisk {
         let path = path.to_owned();
         let open = Mutex::default();
         let folder =
-            Folder { path, handle, _lock: lock, read_only: true, open, has_manifest: AtomicBool::new(false) };
+            Folder { path, handle, lock, read_only: true, open, has_manifest: AtomicBool::new(false) };
         Ok(FolderDisk::new(Arc::new(folder), false))
     }
 
@@ -497,6 +496,16 @@ impl Disk for FolderDisk {
 
     fn fork(&self) -> io::Result<Box<dyn Disk>> {
         Ok(Box::new(FolderDisk::new(self.folder.clone(), false)))
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // A process that another thread is starting has copies of the descriptors. Closing ours would leave
+        // the directory locked until that process runs its program.
+        for file in self.lock.iter().chain([&self.handle]) {
+            let _ = file.unlock();
+        }
     }
 }
 

@@ -121,3 +121,13 @@ fn what_found_no_room_in_the_background_or_is_of_another_length_is_made_again() 
     disk.allocate("file", 50).unwrap();
     assert_eq!(std::fs::metadata(place.path().join("file")).unwrap().len(), 50);
 }
+
+#[test]
+fn a_child_process_that_has_inherited_the_locks_does_not_keep_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FolderDisk::open(directory.path()).unwrap();
+    let files = disk.folder.lock.iter().chain([&disk.folder.handle]);
+    let _inherited = Vec::from_iter(files.map(|file| file.try_clone().unwrap()));
+    drop(disk);
+    FolderDisk::open(directory.path()).expect("the directory is free");
+}
