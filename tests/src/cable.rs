@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix::Transport;
@@ -17,19 +18,27 @@ pub struct Cable {
     is_cut: watch::Sender<bool>,
     /// Leads only to these addresses. `None`: to all.
     leads_to: Option<Vec<String>>,
+    latency: Duration,
 }
 
 impl Cable {
     /// A cable to this network.
     #[must_use]
     pub fn new(network: Arc<dyn Transport>) -> Self {
-        Cable { network, is_cut: watch::Sender::new(false), leads_to: None }
+        Cable { network, is_cut: watch::Sender::new(false), leads_to: None, latency: Duration::ZERO }
     }
 
     /// Connections to other addresses are never cut.
     #[must_use]
     pub fn only_to<'a>(self, addresses: impl Iterator<Item = &'a str>) -> Self {
         Cable { leads_to: Some(addresses.map(str::to_owned).collect()), ..self }
+    }
+
+    /// Delays frames in both directions. In virtual time, a request is otherwise answered at the moment of
+    /// its call: no fault could hit it, and a busy client would stop the clock.
+    #[must_use]
+    pub fn with_latency(self, latency: Duration) -> Self {
+        Cable { latency, ..self }
     }
 
     /// From now on, nothing arrives.
@@ -49,8 +58,14 @@ impl fmt::Debug for Cable {
     }
 }
 
-async fn mended(is_cut: &watch::Sender<bool>) {
-    is_cut.subscribe().wait_for(|is_cut| !is_cut).await.expect("the sender is here");
+impl Cable {
+    /// Waits until frames have passed the cable.
+    async fn passed(&self) {
+        if !self.latency.is_zero() {
+            tokio::time::sleep(self.latency).await;
+        }
+        self.is_cut.subscribe().wait_for(|is_cut| !is_cut).await.expect("the sender is here");
+    }
 }
 
 #[async_trait]
@@ -59,10 +74,10 @@ impl Transport for Cable {
         if self.leads_to.as_ref().is_some_and(|known| !known.iter().any(|known| known == address)) {
             return self.network.connect(address).await;
         }
-        mended(&self.is_cut).await;
+        self.passed().await;
         let connection = self.network.connect(address).await?;
-        let sender = Box::new(End { half: connection.sender, is_cut: self.is_cut.clone() });
-        let receiver = Box::new(End { half: connection.receiver, is_cut: self.is_cut.clone() });
+        let sender = Box::new(End { half: connection.sender, cable: self.clone() });
+        let receiver = Box::new(End { half: connection.receiver, cable: self.clone() });
         Ok(Connection { sender, receiver, ..connection })
     }
 
@@ -73,13 +88,13 @@ impl Transport for Cable {
 
 struct End<T> {
     half: T,
-    is_cut: watch::Sender<bool>,
+    cable: Cable,
 }
 
 #[async_trait]
 impl FrameSender for End<Box<dyn FrameSender>> {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
-        mended(&self.is_cut).await;
+        self.cable.passed().await;
         self.half.send(frames).await
     }
 }
@@ -88,7 +103,7 @@ impl FrameSender for End<Box<dyn FrameSender>> {
 impl FrameReceiver for End<Box<dyn FrameReceiver>> {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         let goes_on = self.half.receive(frames).await;
-        mended(&self.is_cut).await;
+        self.cable.passed().await;
         goes_on
     }
 }

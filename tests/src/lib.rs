@@ -1,12 +1,9 @@
-//! Three replicas in one process, for the end-to-end tests over the public API in `tests/`.
-//!
-//! Deliberately not inside: anything but `atomix` and the two plug traits that the tests implement
-//! themselves.
+//! Fixtures of the end-to-end tests. They use only `atomix`, and the traits of transports and storages.
 //!
 //! | item | what it is |
 //! |---|---|
-//! | [`Cluster`] | replicas that can be stopped and started again where they left off |
-//! | [`Cable`] | a client's network that can be cut |
+//! | [`ClusterExt`], [`on_disk`] | short forms for [`atomix::Cluster`] |
+//! | [`Cable`] | a client's network, which can be slow or cut |
 //! | [`Process`] | a process of its own that belongs to a test |
 
 #![forbid(unsafe_code)]
@@ -16,5 +13,5 @@ mod cluster;
 mod process;
 
 pub use cable::Cable;
-pub use cluster::Cluster;
+pub use cluster::{ClusterExt, on_disk};
 pub use process::Process;

@@ -44,7 +44,7 @@ impl Process {
 
     /// Sends it a signal, such as `-STOP`.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([name, &self.child.id().to_string()]).status();
+        let sent = Command::new("sh").args(["-c", &format!("kill {name} {}", self.child.id())]).status();
         assert!(sent.expect("kill runs").success());
     }
 

@@ -53,6 +53,11 @@ impl std::fmt::Debug for OwnTransport {
 }
 
 impl Credentials {
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only servers ask, and they run on Unix"))]
+    pub(crate) fn has_own_transport(&self) -> bool {
+        self.inner.is_some()
+    }
+
     /// Returns credentials without certificates and without a token.
     pub fn new() -> Self {
         Self::default()

@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use atomix::{Atomix, DistributedLock, DistributedMap};
-use atomix_tests::Cluster;
+use atomix::{Atomix, Cluster, DistributedLock, DistributedMap};
+use atomix_tests::ClusterExt as _;
 
 /// More await points than anything here has.
 const MOST: usize = 64;
@@ -52,8 +52,7 @@ async fn at_each_point<F: Future>(mut operation: impl FnMut() -> F) -> F::Output
 }
 
 async fn client(cluster: &Cluster) -> Atomix {
-    let network = cluster.transport();
-    let builder = Atomix::builder().transport(network).session_timeout(SESSION);
+    let builder = cluster.client_builder().session_timeout(SESSION);
     builder.connect(cluster.addresses()).await.expect("connected")
 }
 
@@ -62,9 +61,9 @@ async fn expect_free(lock: &DistributedLock, after: &str) {
     assert_eq!(lock.queue_len().await.expect("answered"), 0, "waited for after {after}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_is_free() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let atomix = client(&cluster).await;
     let lock = atomix.lock("/lock").await.expect("opened");
     drop(at_each_point(|| lock.lock()).await.expect("granted"));
@@ -79,9 +78,9 @@ async fn a_lock_that_is_free() {
     expect_free(&lock, "looking").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_another_session_holds() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let (holder, waiter) = (client(&cluster).await, client(&cluster).await);
     let held = holder.lock("/lock").await.expect("opened");
     let wanted = waiter.lock("/lock").await.expect("opened");
@@ -102,9 +101,9 @@ async fn a_lock_that_another_session_holds() {
     expect_free(&wanted, "release").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guard() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let atomix = client(&cluster).await;
     let lock = atomix.lock("/lock").await.expect("opened");
     for left in 0..8 {
@@ -123,9 +122,9 @@ async fn a_guard() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_map() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let atomix = client(&cluster).await;
     let map: Map = at_each_point(|| atomix.map("/map")).await.expect("opened");
     at_each_point(|| map.put("a", &1)).await.expect("done");
@@ -149,20 +148,20 @@ async fn a_map() {
     assert_eq!(atomix.exists("/map").await.expect("answered"), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let observer = client(&cluster).await;
     observer.session().await.expect("connected");
     let connect = || {
-        let builder = Atomix::builder().transport(cluster.transport()).session_timeout(SESSION);
+        let builder = cluster.client_builder().session_timeout(SESSION);
         builder.connect(cluster.addresses())
     };
     let atomix = at_each_point(connect).await.expect("connected");
     atomix.lock("/lock").await.expect("opened").lock().await.expect("granted").unlock().await.expect("done");
     at_each_point(|| atomix.close()).await.expect("closed");
     // Connections that were given up have closed what they had begun to open, without waiting for silence.
-    let mut statuses = cluster.replica(0).statuses();
+    let mut statuses = cluster.running(0).statuses();
     let closed = statuses.wait_for(|status| status.sessions <= 2);
     // The result borrows the status. While it lives, the server can't publish the next one, and stands still.
     let has_closed = tokio::time::timeout(SESSION / 20, closed).await.is_ok();

@@ -126,10 +126,10 @@ impl Task for Charge {
     type Output = ();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_remote_task_that_began_may_have_run() {
-    let cluster = atomix_tests::Cluster::in_memory(1).await;
-    let group = cluster.replica(0).atomix().group::<()>("/workers").await.expect("it opens");
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
+    let group = cluster.client().await.expect("connected").group::<()>("/workers").await.expect("it opens");
     let id = group.join().await.expect("joined").id().to_owned();
     let member = group.view().await.expect("a view").get(&id).expect("a member");
     let (began, mut has_begun) = tokio::sync::mpsc::unbounded_channel();

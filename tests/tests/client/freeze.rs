@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::env;
 use std::time::Duration;
 
-use atomix::{Atomix, DistributedMap, WatchEnd};
-use atomix_tests::{Cluster, Process};
+use atomix::{Atomix, Cluster, DistributedMap, WatchEnd};
+use atomix_tests::{ClusterExt as _, Process};
 
 /// More than a server keeps for one session. `ATOMIX_CHANGES` sets another number.
 const CHANGES: u64 = 25_000;
@@ -36,9 +36,9 @@ async fn the_watch_ends_and_the_lock_stays() {
     if let Ok(servers) = env::var(SERVERS) {
         return watch_with_a_lock(&servers).await;
     }
-    let cluster = Cluster::on_this_machine(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let test = "client::freeze::the_watch_ends_and_the_lock_stays";
-    let frozen = Process::start(test, SERVERS, &cluster.addresses().join(","));
+    let frozen = Process::start(test, SERVERS, &cluster.address_list());
     frozen.says("ready").await;
     frozen.signal("-STOP");
 

@@ -9,11 +9,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix::coordination::group::{Members, Status};
 use atomix::{
-    Atomix, ClientState, DistributedLock, DistributedMap, DistributedMembershipGroup, GroupMember, MapChange,
-    SessionId, Transport,
+    Atomix, ClientState, Cluster, DistributedLock, DistributedMap, DistributedMembershipGroup, GroupMember,
+    MapChange, SessionId,
 };
-use atomix_tests::{Cable, Cluster, Process};
-use atomix_transport::MemoryNetwork;
+use atomix_tests::{Cable, ClusterExt as _, Process};
 use atomix_transport_tcp::TcpTransport;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -181,10 +180,10 @@ impl Outage {
         match self {
             Outage::NoServerRuns => {
                 for server in 0..3 {
-                    cluster.stop(server).await;
+                    cluster.stop(server).await.expect("the server had not failed");
                 }
                 sleep(lasts).await;
-                cluster.start_those_down().await;
+                cluster.start_stopped().await;
             }
             Outage::NetworkIsCut => {
                 service.0.tell("cut");
@@ -205,7 +204,7 @@ async fn a_service_goes_through_outages() {
     if let Ok(servers) = env::var(SERVERS) {
         return serve(&servers).await;
     }
-    let mut cluster = Cluster::on_this_machine(3).await;
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let builder = Atomix::builder().operation_timeout(Duration::from_secs(3_600));
     let observer = builder.connect(cluster.addresses()).await.expect("connected");
     let written: DistributedMap<u64, u64> = observer.map("/written").await.expect("opens");
@@ -224,7 +223,7 @@ async fn a_service_goes_through_outages() {
     let mut service = Service(Process::start(
         "client::outages::a_service_goes_through_outages",
         SERVERS,
-        &cluster.addresses().join(","),
+        &cluster.address_list(),
     ));
     service.works(0).await;
 
@@ -302,22 +301,33 @@ fn check_news(said: &[String]) {
     }
 }
 
-/// `ATOMIX_CLIENTS` sets their number.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn many_clients_recover_once_each() {
+    many_clients_recover().await;
+}
+
+/// In virtual time, work takes no time, so it could never depose the leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes ten seconds, and a quiet machine"]
+async fn many_clients_that_recover_in_real_time_depose_no_leader() {
+    many_clients_recover().await;
+}
+
+/// `ATOMIX_CLIENTS` sets their number.
+async fn many_clients_recover() {
     let count = env::var("ATOMIX_CLIENTS").map_or(100, |count| count.parse().expect("a number"));
-    let network: Arc<dyn Transport> = Arc::new(MemoryNetwork::new());
-    let cluster = Cluster::over(network.clone(), 3).await;
-    let cable = Cable::new(network);
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let cable = Cable::new(cluster.transport());
     let timeout = Duration::from_secs(2);
     let mut clients = Vec::new();
     for _ in 0..count {
-        let builder = Atomix::builder().transport(Arc::new(cable.clone())).recover().session_timeout(timeout);
+        let builder =
+            cluster.client_builder().transport(Arc::new(cable.clone())).recover().session_timeout(timeout);
         clients.push(builder.connect(cluster.addresses()).await.expect("connected"));
     }
     let first = sessions(&clients, &[]).await;
-    let leader = cluster.leader().await;
-    let term = cluster.replica(0).status().term;
+    let leader = cluster.leader().await.expect("a leader");
+    let term = cluster.running(0).status().term;
     cable.cut();
     sleep(timeout * 2).await;
     cable.mend();
@@ -327,7 +337,7 @@ async fn many_clients_recover_once_each() {
     sleep(timeout * 2).await;
     assert_eq!(sessions(&clients, &first).await, second, "some sessions ended again");
     assert_eq!(
-        (cluster.leader().await, cluster.replica(0).status().term),
+        (cluster.leader().await.expect("a leader"), cluster.running(0).status().term),
         (leader, term),
         "the leader changed"
     );

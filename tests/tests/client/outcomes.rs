@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use atomix::{Atomix, DistributedMap, MapError, NotDone, ResourceError, SessionState};
-use atomix_tests::Cluster;
+use atomix::{Atomix, Cluster, DistributedMap, MapError, NotDone, ResourceError, SessionState};
+use atomix_tests::ClusterExt as _;
 
 async fn client(cluster: &Cluster) -> Atomix {
-    let builder = Atomix::builder()
+    let builder = cluster
+        .client_builder()
         .operation_timeout(Duration::from_millis(200))
-        .session_timeout(Duration::from_millis(500))
-        .transport(cluster.transport());
+        .session_timeout(Duration::from_millis(500));
     builder.connect(cluster.addresses()).await.expect("connected")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_end_unknown_and_queries_not_done() {
-    let mut cluster = Cluster::in_memory(1).await;
+    let mut cluster = Cluster::dev(1).await.expect("the cluster starts");
     let client = client(&cluster).await;
     let map: DistributedMap<String, u64> = client.map("/map").await.expect("it opens");
-    cluster.stop(0).await;
+    cluster.stop(0).await.expect("the server had not failed");
     let put = map.put("key", &1);
     let get = map.get("key");
     let put = put.await.expect_err("nobody answers");
@@ -34,28 +34,28 @@ async fn commands_end_unknown_and_queries_not_done() {
     assert_eq!(late, ResourceError::NotDone(NotDone::SessionEnded).into());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unknown_command_takes_effect_once_at_most() {
-    let mut cluster = Cluster::in_memory(1).await;
-    let client = Atomix::builder()
+    let mut cluster = Cluster::dev(1).await.expect("the cluster starts");
+    let client = cluster
+        .client_builder()
         .operation_timeout(Duration::from_millis(200))
         .session_timeout(Duration::from_secs(60))
-        .transport(cluster.transport())
         .connect(cluster.addresses())
         .await
         .expect("connected");
     let map: DistributedMap<String, u64> = client.map("/map").await.expect("it opens");
-    cluster.stop(0).await;
+    cluster.stop(0).await.expect("the server had not failed");
     let put = map.put("key", &1).await.expect_err("nobody answers");
     assert!(matches!(put, MapError::Resource(ResourceError::Unknown(_))), "{put}");
-    cluster.start_those_down().await;
+    cluster.start_stopped().await;
     // The client core went on sending it (S4), and what comes after in its session takes effect after it.
     assert_eq!(map.put("key", &2).await.expect("done"), Some(1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn submitting_needs_no_runtime() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let client = client(&cluster).await;
     let map: DistributedMap<String, u64> = client.map("/map").await.expect("it opens");
     let thread = {

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::{
-    Atomix, ClientState, DistributedMap, MapError, NotDone, ResourceError, SessionId, Transport, WatchEnd,
+    Atomix, ClientState, Cluster, DistributedMap, MapError, NotDone, ResourceError, SessionId, WatchEnd,
 };
-use atomix_tests::{Cable, Cluster};
-use atomix_transport::MemoryNetwork;
+use atomix_tests::Cable;
 use tokio::time::timeout;
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
@@ -24,12 +23,11 @@ async fn connected_after(client: &Atomix, before: Option<SessionId>) -> SessionI
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn handles_go_on_after_the_network_was_gone() {
-    let network: Arc<dyn Transport> = Arc::new(MemoryNetwork::new());
-    let cluster = Cluster::over(network.clone(), 3).await;
-    let cable = Cable::new(network);
-    let builder = Atomix::builder().transport(Arc::new(cable.clone())).recover();
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let cable = Cable::new(cluster.transport());
+    let builder = cluster.client_builder().transport(Arc::new(cable.clone())).recover();
     let client = builder.session_timeout(Duration::from_secs(1)).connect(cluster.addresses()).await;
     let client = client.expect("connected");
     let first = connected_after(&client, None).await;

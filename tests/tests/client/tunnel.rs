@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix::admin::{ManageAction, ManageOutcome, manage_over};
-use atomix::{Atomix, Transport, cluster_status_over, with_relays};
-use atomix_tests::Cluster;
+use atomix::{Cluster, Transport, cluster_status_over, with_relays};
 use atomix_transport::{Connection, Listener, TransportError};
 
 const TUNNEL: &str = "tunnel";
@@ -29,14 +28,14 @@ impl Transport for Tunnel {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn s17_no_request_goes_to_another_cluster_at_the_members_addresses() {
-    let far = Cluster::in_memory(3).await;
-    let near = Cluster::in_memory(3).await;
-    let end = far.addresses()[(far.leader().await + 1) % 3].into();
+    let far = Cluster::dev(3).await.expect("the cluster starts");
+    let near = Cluster::dev(3).await.expect("the cluster starts");
+    let end = far.addresses()[(far.leader().await.expect("a leader") + 1) % 3].to_string();
     let tunnel: Arc<dyn Transport> = Arc::new(Tunnel { far: far.transport(), end, near: near.transport() });
 
-    let client = Atomix::builder().transport(tunnel.clone()).connect(TUNNEL).await.expect("a session");
+    let client = near.client_builder().transport(tunnel.clone()).connect(TUNNEL).await.expect("a session");
     client.long("/count").await.expect("opened").add_and_get(1).await.expect("added");
     let inside = far.client().await.expect("a session");
     assert!(inside.exists("/count").await.expect("an answer").is_some());
@@ -49,7 +48,7 @@ async fn s17_no_request_goes_to_another_cluster_at_the_members_addresses() {
     }
 
     // `atomix member` lists the members behind the address that its user has given.
-    for servers in [vec![TUNNEL], [vec![TUNNEL], far.addresses()].concat()] {
+    for servers in [vec![TUNNEL.into()], [vec![TUNNEL.into()], far.addresses()].concat()] {
         let preview = ManageAction::Plan(Default::default());
         let outcome = manage_over(tunnel.clone(), servers, preview, Duration::from_secs(60)).await;
         let Ok(ManageOutcome::Planned(plan)) = outcome else { panic!("{outcome:?}") };

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use atomix::collections::legacy::map::MapState;
 use atomix::resource::{Handle, ResourceHandle, Sharing};
-use atomix::{Atomix, DistributedMap};
-use atomix_tests::Cluster;
+use atomix::{Cluster, DistributedMap};
+use atomix_tests::{Cable, ClusterExt as _};
 use tokio::sync::RwLock;
 use tokio::time::sleep;
 
@@ -29,16 +29,17 @@ async fn write(place: Arc<RwLock<Numbers>>, key: u64, last: Arc<AtomicU64>) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_write_is_lost_when_a_map_of_the_first_release_moves() {
-    let mut cluster = Cluster::in_memory(3).await;
-    let client = Atomix::builder().transport(cluster.transport()).recover();
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let cable = Cable::new(cluster.transport()).with_latency(Duration::from_millis(1));
+    let client = cluster.client_builder().transport(Arc::new(cable)).recover();
     let client = client.connect(cluster.addresses()).await.expect("connected");
     let session = client.session().await.expect("open");
     let old = Handle::<MapState>::open(&session, "/old", &(), Sharing::Shared).await.expect("created");
     let old = Numbers::from_handle(old);
-    for key in 1_000..5_000 {
-        old.put(&key, &key).await.expect("written");
+    for write in Vec::from_iter((1_000..5_000).map(|key| old.put(&key, &key))) {
+        write.await.expect("written");
     }
     let place = Arc::new(RwLock::new(old.clone()));
     let counts: Vec<_> = (0..WRITERS).map(|_| Arc::new(AtomicU64::new(0))).collect();
@@ -53,9 +54,9 @@ async fn no_write_is_lost_when_a_map_of_the_first_release_moves() {
         }
     };
     for _ in 0..3 {
-        let leader = cluster.leader().await;
-        cluster.kill(leader);
-        cluster.start_those_down().await;
+        let leader = cluster.leader().await.expect("a leader");
+        cluster.kill(leader).await.expect("there is such a server");
+        cluster.start_stopped().await;
         while copying.catch_up().await.is_err() {}
     }
     let (before, copied) = {

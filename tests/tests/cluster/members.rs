@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atomix::admin::{Change, ManageAction, ManageOutcome, manage};
-use atomix::{DistributedMap, Error, MemberKind, Replica, ServerId, Status};
+use atomix::{Cluster, DistributedMap, Error, MemberKind, Replica, ServerId, Status};
 use atomix_cli::cluster::free_addresses;
-use atomix_tests::Cluster;
+use atomix_tests::{ClusterExt as _, on_disk};
 use tokio::time::timeout;
 
 type Map = DistributedMap<u64, u64>;
@@ -33,7 +33,8 @@ async fn write(map: Map, stop: Arc<AtomicBool>) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
-    let mut cluster = Cluster::on_this_machine(3).await;
+    let founders = tempfile::tempdir().expect("a folder");
+    let mut cluster = on_disk(3, founders.path()).await;
     let client = cluster.client().await.expect("connected");
     let map: Map = client.map("/numbers").await.expect("the map opens");
     let stop = Arc::new(AtomicBool::new(false));
@@ -48,13 +49,13 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
         (status.members.len(), status.votes, status.joint, status.notice.as_str()),
         (4, true, false, "")
     );
-    assert_eq!(status.cluster, cluster.replica(0).status().cluster);
+    assert_eq!(status.cluster, cluster.running(0).status().cluster);
     timeout(LIMIT, fourth.ready()).await.expect("in time").expect("it runs");
 
     // It hands over, and the writer notices no more than a redirection. The new server is needed for the
     // quorum from here on.
-    let leader = cluster.leader().await;
-    cluster.stop(leader).await;
+    let leader = cluster.leader().await.expect("a leader");
+    cluster.stop(leader).await.expect("the server had not failed");
     let through: Map = fourth.atomix().map("/numbers").await.expect("the map opens");
     assert_eq!(through.get(&0).await.expect("answered"), Some(0));
 
@@ -77,12 +78,13 @@ async fn a_fourth_server_joins_a_cluster_that_is_written_to() {
 /// started with is left when the leader is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_outlives_every_server_that_it_knew() {
-    let mut cluster = Cluster::on_this_machine(3).await;
+    let founders = tempfile::tempdir().expect("a folder");
+    let mut cluster = on_disk(3, founders.path()).await;
     let client = cluster.client().await.expect("connected");
     let map: Map = client.map("/numbers").await.expect("the map opens");
     map.put(&0, &0).await.expect("done");
     let folder = tempfile::tempdir().expect("a folder");
-    let old = cluster.addresses().join(",");
+    let old = cluster.address_list();
     let addresses = free_addresses(3).expect("ports");
     let old: Vec<&str> = old.split(',').collect();
     let mut later = Vec::new();
@@ -105,7 +107,7 @@ async fn a_client_outlives_every_server_that_it_knew() {
     assert!(matches!(outcome, ManageOutcome::Changed(_)), "{outcome:?}");
     map.put(&1, &1).await.expect("done");
     for server in 0..3 {
-        cluster.stop(server).await;
+        cluster.stop(server).await.expect("the server had not failed");
     }
     let leader = loop {
         if let Some(leader) = later.iter().position(|replica| replica.status().role == "leader") {
@@ -118,13 +120,12 @@ async fn a_client_outlives_every_server_that_it_knew() {
     assert_eq!(timeout(LIMIT, map.len()).await.expect("in time").expect("answered"), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_learner_holds_the_state_and_never_votes() {
-    let cluster = Cluster::in_memory(1).await;
-    let map: Map = cluster.replica(0).atomix().map("/numbers").await.expect("the map opens");
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
+    let map: Map = cluster.running(0).atomix().map("/numbers").await.expect("the map opens");
     map.put(&1, &1).await.expect("done");
-    let storage = Box::new(atomix_storage::MemoryStorage::new());
-    let builder = Replica::builder("learner").transport(cluster.transport()).storage(storage);
+    let builder = cluster.newcomer("learner");
     let learner =
         builder.member_kind(MemberKind::Learner).join(cluster.addresses()).await.expect("it starts");
     let status = until(&learner, "readiness", Status::is_ready).await;
@@ -135,7 +136,7 @@ async fn a_learner_holds_the_state_and_never_votes() {
     map.put(&2, &2).await.expect("done, without the learner");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn joining_through_nobody_is_refused() {
     let storage = Box::new(atomix_storage::MemoryStorage::new());
     let transport = Arc::new(atomix_transport::MemoryNetwork::new());

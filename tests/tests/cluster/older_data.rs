@@ -1,18 +1,30 @@
 //! All servers are stopped, and their data is put back from an older copy, while clients live on.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
-use atomix::{DistributedLock, DistributedMap, SessionEnd};
-use atomix_tests::Cluster;
+use atomix::{Cluster, DistributedLock, DistributedMap, SessionEnd};
+use atomix_tests::{ClusterExt as _, on_disk};
+
+fn copy_directory(from: &Path, to: &Path) {
+    fs::create_dir(to).expect("a new directory");
+    for file in fs::read_dir(from).expect("the directory is there") {
+        let name = file.expect("a file").file_name();
+        fs::copy(from.join(&name), to.join(&name)).expect("the file is copied");
+    }
+}
 
 async fn restarted(cluster: &mut Cluster) {
-    cluster.stop(0).await;
-    cluster.start_those_down().await;
+    cluster.stop(0).await.expect("the server had not failed");
+    cluster.start_stopped().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
-    let mut cluster = Cluster::on_this_machine(1).await;
+    let folder = tempfile::tempdir().expect("a directory");
+    let (data, copy) = (folder.path().join("server-0"), folder.path().join("copy"));
+    let mut cluster = on_disk(1, folder.path()).await;
     let old = cluster.client().await.expect("connected");
     let map: DistributedMap<String, u32> = old.map("/map").await.expect("opens");
     let mut changes = map.watch().await.expect("watches");
@@ -20,9 +32,9 @@ async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
     assert!(changes.next().await.is_ok());
 
     // A plain restart ends nothing.
-    cluster.stop(0).await;
-    let copy = cluster.copy_data();
-    cluster.start_those_down().await;
+    cluster.stop(0).await.expect("the server had not failed");
+    copy_directory(&data, &copy);
+    cluster.start_stopped().await;
     map.put("lost", &1).await.expect("done");
     assert!(changes.next().await.is_ok());
     let guard = old.lock("/lock").await.expect("opens").lock().await.expect("granted");
@@ -31,9 +43,10 @@ async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
     assert!(changes.next().await.is_ok());
     assert!(guard.valid_for() > Duration::ZERO && old.session_end().is_none());
 
-    cluster.stop(0).await;
-    cluster.put_back(&copy);
-    cluster.start_those_down().await;
+    cluster.stop(0).await.expect("the server had not failed");
+    fs::remove_dir_all(&data).expect("the newer directory goes");
+    copy_directory(&copy, &data);
+    cluster.start_stopped().await;
     let new = cluster.client().await.expect("connected");
     let lock: DistributedLock = new.lock("/lock").await.expect("opens");
     let again = lock.try_lock().await.expect("answered").expect("nobody has it in the older state");
@@ -47,8 +60,8 @@ async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_backup_of_one_client_has_all_earlier_writes() {
-    let cluster = Cluster::on_this_machine(1).await;
     let folder = tempfile::tempdir().expect("a directory");
+    let cluster = on_disk(1, folder.path()).await;
     let atomix = cluster.client().await.expect("connected");
     let map: DistributedMap<String, u32> = atomix.map("/map").await.expect("opens");
     let first = atomix.back_up(folder.path().join("backup")).await.expect("a backup");

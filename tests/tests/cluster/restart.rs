@@ -1,10 +1,10 @@
 //! What was acknowledged outlives all servers.
 
-use atomix::DistributedMap;
-use atomix_tests::Cluster;
+use atomix::{Cluster, DistributedMap};
+use atomix_tests::{ClusterExt as _, on_disk};
 
 async fn check(mut cluster: Cluster) {
-    let id = cluster.replica(0).status().cluster;
+    let id = cluster.running(0).status().cluster;
     assert!(id.is_some());
     let client = cluster.client().await.expect("connected");
     let map: DistributedMap<u64, String> = client.map("/words").await.expect("the map opens");
@@ -14,13 +14,13 @@ async fn check(mut cluster: Cluster) {
     // A second time around, so that what the first recovery wrote is recovered too.
     for round in 0..2 {
         for server in 0..3 {
-            cluster.stop(server).await;
+            cluster.stop(server).await.expect("the server had not failed");
         }
-        cluster.start_those_down().await;
-        assert_eq!(cluster.replica(0).status().cluster, id);
+        cluster.start_stopped().await;
+        assert_eq!(cluster.running(0).status().cluster, id);
         for server in 0..3 {
             let map: DistributedMap<u64, String> =
-                cluster.replica(server).atomix().map("/words").await.expect("the map opens");
+                cluster.running(server).atomix().map("/words").await.expect("the map opens");
             for number in 0..100 {
                 let word = map.get(&number).await.expect("answered");
                 assert_eq!(word, Some(format!("word {number}")), "round {round}, through server {server}");
@@ -31,10 +31,11 @@ async fn check(mut cluster: Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_data_directories() {
-    check(Cluster::on_this_machine(3).await).await;
+    let folder = tempfile::tempdir().expect("a directory");
+    check(on_disk(3, folder.path()).await).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn with_storage_in_memory() {
-    check(Cluster::in_memory(3).await).await;
+    check(Cluster::dev(3).await.expect("the cluster starts")).await;
 }

@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use atomix::{DistributedMap, MapError};
-use atomix_tests::Cluster;
+use atomix::{Cluster, DistributedMap, MapError};
+use atomix_tests::ClusterExt as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ async fn orders<T: Serialize + DeserializeOwned + Send>(
     cluster: &Cluster,
     server: usize,
 ) -> DistributedMap<u32, T> {
-    cluster.replica(server).atomix().map("/orders").await.expect("opens")
+    cluster.running(server).atomix().map("/orders").await.expect("opens")
 }
 
 /// A server's program writes one order and reads all.
@@ -75,9 +75,9 @@ where
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_release_reads_what_the_other_wrote() {
-    let mut cluster = Cluster::in_memory(3).await;
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let mut id = 0;
     for upgraded in 0..=3 {
         for server in 0..3 {
@@ -89,16 +89,16 @@ async fn each_release_reads_what_the_other_wrote() {
             id += 1;
         }
         if upgraded < 3 {
-            cluster.stop(upgraded).await;
-            cluster.start_those_down().await;
+            cluster.stop(upgraded).await.expect("the server had not failed");
+            cluster.start_stopped().await;
         }
     }
 }
 
 /// The first release has no such variant: it can't read this order, and reads all others.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_value_that_only_one_release_knows_is_an_error_of_that_entry() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let old = orders::<first::Order>(&cluster, 0).await;
     let new = orders::<second::Order>(&cluster, 0).await;
     new.put(&1, &second::Order { state: second::State::Packed(3), ..of_second(1) }).await.expect("done");

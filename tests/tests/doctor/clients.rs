@@ -29,13 +29,10 @@ async fn load(atomix: Atomix) -> Result<Infallible, Box<dyn std::error::Error + 
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_healthy_cluster_under_load_has_no_finding() -> Test {
-    let servers = Servers::with(3, |_, builder| {
-        // A busy machine must cause no election. The servers take snapshots all the time.
-        builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3)).snapshot_log_bytes(256 << 10)
-    })
-    .await;
+    // The servers take snapshots all the time.
+    let servers = Servers::with(3, |_, builder| builder.snapshot_log_bytes(256 << 10)).await;
     let mut clients = JoinSet::new();
     for _ in 0..8 {
         clients.spawn(load(servers.client("load").await));
@@ -59,7 +56,7 @@ async fn a_healthy_cluster_under_load_has_no_finding() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_busiest_client_is_named_above_a_rate_and_at_a_limit() -> Test {
     let servers = Servers::with(1, |_, builder| builder.limit(Limit::LogRate, 100_000)).await;
     let (_quiet, noisy) = (servers.client("quiet").await, servers.client("noisy").await);
@@ -94,7 +91,7 @@ async fn the_busiest_client_is_named_above_a_rate_and_at_a_limit() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_long_wait_names_the_holder_and_its_remedy_ends_it() -> Test {
     let servers = Servers::start(1).await;
     let (holder, waiter) = (servers.client("hangs").await, servers.client("waits").await);

@@ -9,7 +9,7 @@ use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, GroupId, Index, WriteBatch};
 use atomix_storage::{MemoryStorage, Recovered, SnapshotWriter, Space, Storage, StorageError, StorageReader};
-use atomix_transport::{Connection, FrameReceiver, Listener, MemoryNetwork, Transport, TransportError};
+use atomix_transport::{Connection, FrameReceiver, Listener, Transport, TransportError};
 use bytes::Bytes;
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -104,9 +104,8 @@ impl Storage for Disk {
 }
 
 /// A network in which `other-NAME` is a further name of the server `NAME`.
-#[derive(Default)]
 pub(super) struct Route {
-    pub(super) network: MemoryNetwork,
+    pub(super) network: Arc<dyn Transport>,
     /// Whether only the further names lead anywhere, as with a tunnel.
     pub(super) is_tunnel: bool,
     /// A server whose handshake arrives with the feature level of the last release.

@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use atomix::Error;
 use atomix::doctor::Severity::{Critical, Warning};
-use atomix::doctor::{Doctor, Report, Subject};
-use atomix::{Error, Replica};
+use atomix::doctor::{Report, Subject};
+use atomix_tests::ClusterExt as _;
 
 use super::Test;
-use super::faults::{Disk, Route};
-use super::servers::{Servers, finding, name, report_of, says};
+use super::faults::Route;
+use super::servers::{Servers, finding, report_of, says};
 
 fn addresses(report: &Report) -> Vec<&str> {
     report.servers.iter().map(|server| server.address.as_str()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
     let mut servers = Servers::start(5).await;
     let doctor = servers.doctor();
@@ -24,8 +25,12 @@ async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
     servers.stop(0).await;
     let report = report_of(&doctor, &[(Warning, Subject::Tolerance), silent]).await;
     assert_eq!(report.survives, Some(1));
-    says(&report.findings[0], "survives 1 more failure; not ready, of 5 voters: server-0", "stop no other");
-    says(&report.findings[1], "server-0 (server 1) does not answer", "`atomix member remove 1`");
+    says(
+        &report.findings[0],
+        "survives 1 more failure; not ready, of 5 voters: 127.0.0.1:8701",
+        "stop no other",
+    );
+    says(&report.findings[1], "127.0.0.1:8701 (server 1) does not answer", "`atomix member remove 1`");
 
     servers.stop(1).await;
     let report = report_of(&doctor, &[(Critical, Subject::Tolerance), silent, silent]).await;
@@ -45,12 +50,11 @@ async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
     assert!(matches!(examined, Err(Error::Unreachable { .. })));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_learner_adds_no_tolerance_and_two_voters_have_none() -> Test {
     let servers = Servers::start(2).await;
-    let builder = Replica::builder("learner").transport(Arc::new(servers.network.clone()));
-    let builder = builder.storage(Box::new(Disk::default())).member_kind(atomix::MemberKind::Learner);
-    let learner = builder.join(servers.addresses()).await?;
+    let builder = servers.cluster.newcomer("learner").member_kind(atomix::MemberKind::Learner);
+    let learner = builder.join(servers.cluster.addresses()).await?;
     learner.ready().await?;
     let report = report_of(&servers.doctor(), &[(Warning, Subject::Tolerance)]).await;
     assert_eq!((report.survives, report.servers.len()), (Some(0), 3));
@@ -58,17 +62,19 @@ async fn a_learner_adds_no_tolerance_and_two_voters_have_none() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_counts_once_by_whatever_name_and_way_it_is_reached() {
     let mut servers = Servers::start(3).await;
     let follower = servers.follower().await;
-    let route = |is_tunnel| Arc::new(Route { network: servers.network.clone(), is_tunnel, earlier: None });
-    let names = Doctor::new(route(false), ["other-server-0", "server-0", "other-server-1", "other-server-2"]);
-    let tunnel = Doctor::new(route(true), format!("other-{}", name(follower)));
-    let stale = Doctor::new(route(false), ["server-0", "gone"]);
+    let route =
+        |is_tunnel| Arc::new(Route { network: servers.cluster.transport(), is_tunnel, earlier: None });
+    let names = ["other-127.0.0.1:8701", "127.0.0.1:8701", "other-127.0.0.1:8702", "other-127.0.0.1:8703"];
+    let names = servers.doctor_over(route(false), names);
+    let tunnel = servers.doctor_over(route(true), [format!("other-{}", servers.name(follower)).as_str()]);
+    let stale = servers.doctor_over(route(false), ["127.0.0.1:8701", "gone"]);
     for doctor in [&names, &tunnel] {
         let report = report_of(doctor, &[]).await;
-        assert_eq!(addresses(&report), ["server-0", "server-1", "server-2"]);
+        assert_eq!(addresses(&report), ["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"]);
         assert!(report.servers.iter().all(|server| server.setup.is_some()));
     }
     let report = report_of(&stale, &[(Warning, Subject::Unreachable)]).await;
@@ -78,37 +84,37 @@ async fn a_server_counts_once_by_whatever_name_and_way_it_is_reached() {
     for doctor in [&names, &tunnel] {
         let report =
             report_of(doctor, &[(Critical, Subject::Tolerance), (Warning, Subject::Unreachable)]).await;
-        assert_eq!(addresses(&report), ["server-0", "server-1", "server-2"]);
+        assert_eq!(addresses(&report), ["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"]);
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_with_an_empty_disk_does_not_pass_for_the_member_at_its_address() {
     let mut servers = Servers::start(3).await;
     servers.stop(2).await;
-    servers.disks[2] = Disk::default();
+    servers.replace_disk(2);
     servers.start_one(2).await;
     let expected =
         [(Critical, Subject::Tolerance), (Warning, Subject::Unreachable), (Warning, Subject::Notice)];
     let report = report_of(&servers.doctor(), &expected).await;
     says(&report.findings[1], "another data directory answers there", "`--join`");
-    says(&report.findings[2], "server-2 is no member", "follow the notice");
+    says(&report.findings[2], "127.0.0.1:8703 is no member", "follow the notice");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leaders_that_lose_their_network_make_elections_frequent() {
-    let servers = Servers::start(3).await;
+    let mut servers = Servers::start(3).await;
     for _ in 0..4 {
         let leader = servers.ready().await;
-        servers.cables[leader].cut();
+        servers.cluster.isolate(leader).expect("it runs");
         servers.deposed(leader).await;
-        servers.cables[leader].mend();
+        servers.cluster.heal(leader).expect("it runs");
     }
     let elections = finding(&servers.doctor(), Warning, Subject::Elections).await;
     says(&elections, "elections in the last 10 minutes", "check the network");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rolling_restart_leaves_no_finding() {
     let mut servers = Servers::start(5).await;
     for _ in 0..4 {

@@ -1,12 +1,11 @@
-//! Servers with disks and cables that a test controls, and the wait for a report.
+//! A cluster with disks that a test controls, and the wait for a report.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix::doctor::{Doctor, Finding, Report, Severity, Subject};
-use atomix::{Atomix, Replica, ReplicaBuilder};
-use atomix_tests::Cable;
-use atomix_transport::MemoryNetwork;
+use atomix::{Atomix, Cluster, Replica, ReplicaBuilder, Transport};
+use atomix_tests::{Cable, ClusterExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::faults::{Condition, Disk};
@@ -19,18 +18,10 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Changes the settings of the server with a number.
 type Settings = fn(usize, ReplicaBuilder) -> ReplicaBuilder;
 
-/// A cluster of `server-0`, `server-1`, and so on.
+/// A cluster, and the disk of each server.
 pub(super) struct Servers {
-    pub(super) network: MemoryNetwork,
-    pub(super) disks: Vec<Disk>,
-    /// The cables of the connections that each server dials.
-    pub(super) cables: Vec<Cable>,
-    replicas: Vec<Option<Replica>>,
-    settings: Settings,
-}
-
-pub(super) fn name(server: usize) -> String {
-    format!("server-{server}")
+    pub(super) cluster: Cluster,
+    disks: Arc<Mutex<Vec<Disk>>>,
 }
 
 impl Servers {
@@ -39,44 +30,53 @@ impl Servers {
     }
 
     pub(super) async fn with(count: usize, settings: Settings) -> Self {
-        let network = MemoryNetwork::new();
-        let mut servers = Servers {
-            disks: (0..count).map(|_| Disk::default()).collect(),
-            cables: (0..count).map(|_| Cable::new(Arc::new(network.clone()))).collect(),
-            replicas: (0..count).map(|_| None).collect(),
-            network,
-            settings,
+        let disks = Arc::new(Mutex::new(Vec::from_iter((0..count).map(|_| Disk::default()))));
+        let own = disks.clone();
+        let storage = move |server: usize, builder: ReplicaBuilder| {
+            builder.storage(Box::new(own.lock().expect("no panic")[server].clone()))
         };
-        for server in 0..count {
-            servers.start_one(server).await;
-        }
+        let cluster = Cluster::dev(count).configure(storage).configure(settings).await.expect("it starts");
+        let servers = Servers { cluster, disks };
         servers.ready().await;
         servers
     }
 
+    pub(super) fn disk(&self, server: usize) -> Disk {
+        self.disks.lock().expect("no panic")[server].clone()
+    }
+
+    /// Gives a server an empty disk for its next start.
+    pub(super) fn replace_disk(&self, server: usize) {
+        self.disks.lock().expect("no panic")[server] = Disk::default();
+    }
+
+    pub(super) fn repair_disks(&self) {
+        self.disks.lock().expect("no panic").iter().for_each(|disk| disk.set(Condition::Sound));
+    }
+
     pub(super) async fn start_one(&mut self, server: usize) {
-        let builder = Replica::builder(name(server))
-            .transport(Arc::new(self.cables[server].clone()))
-            .storage(Box::new(self.disks[server].clone()));
-        let starting = (self.settings)(server, builder).bootstrap(self.addresses());
-        self.replicas[server] = Some(starting.await.expect("it starts"));
+        self.cluster.restart(server).await.expect("it starts");
     }
 
     pub(super) async fn stop(&mut self, server: usize) {
         // A server whose disk has failed returns that error.
-        let _ = self.replicas[server].take().expect("it runs").shutdown().await;
+        let _ = self.cluster.stop(server).await;
     }
 
-    pub(super) fn addresses(&self) -> Vec<String> {
-        (0..self.replicas.len()).map(name).collect()
+    pub(super) fn name(&self, server: usize) -> String {
+        self.cluster.addresses()[server].to_string()
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = Option<&Replica>> {
+        (0..self.cluster.addresses().len()).map(|server| self.cluster.replica(server))
     }
 
     /// Waits until all running servers are ready in one term. Returns the leader.
     pub(super) async fn ready(&self) -> usize {
         until(|| {
             let leader = self.leader()?;
-            let term = self.replicas[leader].as_ref()?.status().term;
-            let mut statuses = self.replicas.iter().flatten().map(Replica::status);
+            let term = self.cluster.replica(leader)?.status().term;
+            let mut statuses = self.replicas().flatten().map(Replica::status);
             statuses.all(|status| status.is_ready() && status.term == term).then_some(leader)
         })
         .await
@@ -88,30 +88,40 @@ impl Servers {
     }
 
     fn leader(&self) -> Option<usize> {
-        let statuses = self.replicas.iter().enumerate();
-        let statuses = statuses.filter_map(|(server, replica)| Some((server, replica.as_ref()?.status())));
+        let statuses = self.replicas().enumerate();
+        let statuses = statuses.filter_map(|(server, replica)| Some((server, replica?.status())));
         let leaders = statuses.filter(|(_, status)| status.role == "leader");
         leaders.max_by_key(|(_, status)| status.term).map(|(server, _)| server)
     }
 
     pub(super) async fn follower(&self) -> usize {
-        (self.ready().await + 1) % self.replicas.len()
+        (self.ready().await + 1) % self.replicas().count()
     }
 
     pub(super) async fn client(&self, label: &str) -> Atomix {
-        let builder = Atomix::builder().transport(Arc::new(self.network.clone())).label(label);
-        builder.session_timeout(WAIT).connect(self.addresses()).await.expect("it connects")
+        // With latency, a client that never pauses does not stop the virtual clock.
+        let cable = Cable::new(self.cluster.transport()).with_latency(Duration::from_millis(10));
+        let builder = self.cluster.client_builder().transport(Arc::new(cable)).label(label);
+        builder.session_timeout(WAIT).connect(self.cluster.addresses()).await.expect("it connects")
     }
 
     pub(super) fn doctor(&self) -> Doctor {
-        Doctor::new(Arc::new(self.network.clone()), self.addresses())
+        self.doctor_over(self.cluster.transport(), self.cluster.address_list().split(','))
+    }
+
+    pub(super) fn doctor_over<'a>(
+        &self,
+        transport: Arc<dyn Transport>,
+        addresses: impl IntoIterator<Item = &'a str>,
+    ) -> Doctor {
+        Doctor::new(transport, addresses).host(self.cluster.host())
     }
 }
 
 impl Drop for Servers {
     fn drop(&mut self) {
         // The thread of a disk that hangs would never end.
-        self.disks.iter().for_each(|disk| disk.set(Condition::Sound));
+        self.repair_disks();
     }
 }
 

@@ -21,7 +21,7 @@ impl Fragile {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stopped_resources_come_before_dead_tasks_and_do_not_bury_them() -> Test {
     let servers =
         Servers::with(1, |_, builder| builder.registry(|registry| registry.with::<Fragile>())).await;
@@ -47,7 +47,7 @@ async fn stopped_resources_come_before_dead_tasks_and_do_not_bury_them() -> Test
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_largest_resource_is_named_as_the_state_nears_and_reaches_its_quota() -> Test {
     let servers = Servers::with(1, |_, builder| builder.limit(Limit::StateBytes, 1_000_000)).await;
     let atomix = servers.client("shop").await;

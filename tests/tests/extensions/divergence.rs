@@ -7,9 +7,9 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use atomix::ResourceError;
 use atomix::resource::prelude::*;
-use atomix_tests::Cluster;
+use atomix::{Cluster, ResourceError};
+use atomix_tests::ClusterExt as _;
 use serde::{Deserialize, Serialize};
 
 /// The next server that applies `slip` does it wrongly.
@@ -63,9 +63,9 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 
 type Call = fn(&DistributedCareless) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resource_with_different_copies_stops_and_nothing_else() {
-    let cluster = Cluster::hosting(|registry| registry.with::<Careless>(), 3).await;
+    let cluster = Cluster::dev(3).registry(|registry| registry.with::<Careless>()).await.expect("it starts");
     let atomix = cluster.client().await.expect("it connects");
     let map = atomix.map::<u64, u64>("/map").await.expect("it opens");
     let calls: [(&str, Call); 3] = [
@@ -93,14 +93,15 @@ async fn a_resource_with_different_copies_stops_and_nothing_else() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_odd_server_takes_the_state_of_the_others() {
-    let mut cluster = Cluster::hosting(|registry| registry.with::<Careless>(), 3).await;
+    let mut cluster =
+        Cluster::dev(3).registry(|registry| registry.with::<Careless>()).await.expect("it starts");
     let atomix = cluster.client().await.expect("it connects");
     let careless: DistributedCareless = within(atomix.get("/careless")).await.expect("it opens");
     within(careless.slip()).await.expect("done");
     within(async {
-        let is_replaced = |server| cluster.replica(server).status().counters.snapshots_installed > 0;
+        let is_replaced = |server| cluster.running(server).status().counters.snapshots_installed > 0;
         while !(0..3).any(is_replaced) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -109,8 +110,8 @@ async fn the_odd_server_takes_the_state_of_the_others() {
     for server in 0..3 {
         assert_eq!(within(careless.slips()).await, Ok(0));
         // Another one leads then, if this one did.
-        cluster.stop(server).await;
+        cluster.stop(server).await.expect("the server had not failed");
         assert_eq!(within(careless.slips()).await, Ok(0));
-        cluster.start_those_down().await;
+        cluster.start_stopped().await;
     }
 }

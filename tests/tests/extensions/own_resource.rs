@@ -5,8 +5,7 @@ use std::sync::Arc;
 use atomix::resource::{
     Answer, Apply, BadConfiguration, CommandContext, Handle, NoEvent, QueryContext, Resource, ResourceHandle,
 };
-use atomix::{Consistency, DistributedMap, Error, Replica, ResourceError};
-use atomix_storage::MemoryStorage;
+use atomix::{Atomix, Cluster, Consistency, DistributedMap, Error, Replica, ResourceError};
 use atomix_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 
@@ -66,22 +65,16 @@ impl ResourceHandle for Tally {
     }
 }
 
-async fn replica() -> Replica {
-    let replica = Replica::builder("here")
-        .transport(Arc::new(MemoryNetwork::new()))
-        .storage(Box::new(MemoryStorage::new()))
-        .registry(|registry| registry.with::<TallyState>())
-        .bootstrap(["here"])
-        .await
-        .expect("the server starts");
-    replica.ready().await.expect("the server gets ready");
-    replica
+async fn start() -> (Cluster, Atomix) {
+    let cluster =
+        Cluster::dev(1).registry(|registry| registry.with::<TallyState>()).await.expect("it starts");
+    let atomix = cluster.client().await.expect("it connects");
+    (cluster, atomix)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_own_resource_works_beside_those_of_atomix() {
-    let replica = replica().await;
-    let atomix = replica.atomix();
+    let (cluster, atomix) = start().await;
     let tally: Tally = atomix.get("/tally").await.expect("it opens");
     tally.0.command(&Add(2)).await.expect("done");
     assert_eq!(tally.0.command(&Add(3)).await.expect("done").1, 5);
@@ -95,7 +88,7 @@ async fn an_own_resource_works_beside_those_of_atomix() {
     let typed = ResourceError::WrongKind { path: "/tally".into(), wanted: "map", found: "test/tally".into() };
     assert_eq!(wrong, Error::Resource(typed));
     let _map: DistributedMap<String, String> = atomix.map("/map").await.expect("it opens");
-    replica.shutdown().await.expect("it had not failed");
+    cluster.shutdown().await.expect("it had not failed");
 }
 
 #[tokio::test]

@@ -4,13 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::time::Duration;
 
-use atomix::{
-    Atomix, DistributedMap, Error, MapError, NotDone, Replica, ResourceError, Status, cluster_status_over,
-};
+use atomix::{Cluster, DistributedMap, Error, MapError, NotDone, ResourceError, Status, cluster_status_over};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, Index, WriteBatch};
 use atomix_storage::{MemoryStorage, Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
-use atomix_transport::MemoryNetwork;
+use atomix_tests::ClusterExt as _;
 
 const WORKS: u8 = 0;
 const BROKEN: u8 = 1;
@@ -54,7 +52,6 @@ impl DiskControl {
     }
 }
 
-#[derive(Default)]
 struct Disk {
     storage: MemoryStorage,
     hand: DiskControl,
@@ -94,147 +91,115 @@ impl Storage for Disk {
     }
 }
 
-/// Replicas, each with a disk in a test's hand.
-struct Cluster {
-    network: Arc<MemoryNetwork>,
-    addresses: Vec<String>,
-    hands: Vec<DiskControl>,
-    replicas: Vec<Replica>,
+/// Starts servers, and returns the control of each one's disk.
+async fn start(servers: usize) -> (Cluster, Vec<DiskControl>, DistributedMap<String, u64>) {
+    let hands = Vec::from_iter((0..servers).map(|_| DiskControl::default()));
+    let own = hands.clone();
+    let builder = Cluster::dev(servers).configure(move |server, builder| {
+        builder.storage(Box::new(Disk { storage: MemoryStorage::new(), hand: own[server].clone() }))
+    });
+    let cluster = builder.await.expect("the cluster starts");
+    let map = cluster.client().await.expect("connected").map("/kept").await.expect("the map opens");
+    (cluster, hands, map)
 }
 
-impl Cluster {
-    async fn start(servers: usize) -> Self {
-        let network = Arc::new(MemoryNetwork::new());
-        let addresses: Vec<String> = (0..servers).map(|server| format!("server-{server}")).collect();
-        let (mut hands, mut replicas) = (Vec::new(), Vec::new());
-        for address in &addresses {
-            let disk = Disk::default();
-            hands.push(disk.hand.clone());
-            let builder =
-                Replica::builder(address.as_str()).transport(network.clone()).storage(Box::new(disk));
-            let addresses = addresses.iter().map(String::as_str);
-            replicas.push(builder.bootstrap(addresses).await.expect("the server starts"));
-        }
-        for replica in &replicas {
-            within(replica.ready()).await.expect("the server gets ready");
-        }
-        Cluster { network, addresses, hands, replicas }
-    }
-
-    fn leader(&self) -> usize {
-        let leads = |replica: &Replica| replica.status().role == "leader";
-        self.replicas.iter().position(leads).expect("somebody leads")
-    }
-
-    async fn client(&self) -> DistributedMap<String, u64> {
-        let addresses = self.addresses.iter().map(String::as_str);
-        let client = Atomix::builder().transport(self.network.clone()).connect(addresses).await;
-        within(client.expect("connected").map("/kept")).await.expect("the map opens")
-    }
-
-    /// Waits for what a server says of itself.
-    async fn says(&self, server: usize, what: impl Fn(&Status) -> bool) -> Status {
-        let mut statuses = self.replicas[server].statuses();
-        within(statuses.wait_for(|status| what(status))).await.expect("it runs").clone()
-    }
+/// Waits for what a server says of itself.
+async fn says(cluster: &Cluster, server: usize, what: impl Fn(&Status) -> bool) -> Status {
+    let mut statuses = cluster.running(server).statuses();
+    within(statuses.wait_for(|status| what(status))).await.expect("it runs").clone()
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), future).await.expect("in time")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_write_ends_its_server_and_no_other() {
-    let mut cluster = Cluster::start(3).await;
-    let map = cluster.client().await;
+    let (mut cluster, hands, map) = start(3).await;
     map.put("before", &1).await.expect("done");
 
-    let leader = cluster.leader();
-    cluster.hands[leader].set(BROKEN);
+    let leader = cluster.leader().await.expect("a leader");
+    hands[leader].set(BROKEN);
     let _unknown = map.put("during", &2);
-    let failure = within(cluster.replicas[leader].failed()).await;
+    let failure = within(cluster.running(leader).failed()).await;
     let Error::DiskFailed(reason) = &failure else { panic!("{failure}") };
     assert!(reason.contains("the disk is gone"), "{reason}");
-    assert_eq!(within(cluster.replicas[leader].ready()).await, Err(failure.clone()));
-    cluster.hands[leader].set(WORKS);
+    assert_eq!(within(cluster.running(leader).ready()).await, Err(failure.clone()));
+    hands[leader].set(WORKS);
 
     within(map.put("after", &3)).await.expect("done by the others");
     assert_eq!(within(map.get("before")).await.expect("answered"), Some(1));
     // Its own handles go to the others.
     let own: DistributedMap<String, u64> =
-        within(cluster.replicas[leader].atomix().map("/kept")).await.expect("the map opens");
+        within(cluster.running(leader).atomix().map("/kept")).await.expect("the map opens");
     assert_eq!(within(own.get("after")).await.expect("answered"), Some(3));
 
     // It stays up, and says why to whoever asks, from inside and from outside.
-    let status = cluster.says(leader, |status| status.role == "failed").await;
+    let status = says(&cluster, leader, |status| status.role == "failed").await;
     assert!(status.notice.contains("the disk is gone") && !status.is_ready() && !status.votes, "{status:?}");
     for _ in 0..3 {
-        let asked = cluster_status_over(cluster.network.clone(), cluster.addresses[leader].as_str()).await;
+        let asked = cluster_status_over(cluster.transport(), &cluster.addresses()[leader]).await;
         assert_eq!(asked.expect("it answers").notice, status.notice);
     }
     // Though the disk would work again, nothing was asked of it.
-    assert_eq!(cluster.hands[leader].calls_after_the_failure(), 0);
-    assert_eq!(within(cluster.replicas.remove(leader).shutdown()).await, Err(failure));
+    assert_eq!(hands[leader].calls_after_the_failure(), 0);
+    assert_eq!(within(cluster.stop(leader)).await, Err(failure));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_that_is_the_only_one_says_that_its_disk_failed() {
-    let mut cluster = Cluster::start(1).await;
-    let map = cluster.client().await;
+    let (mut cluster, hands, map) = start(1).await;
     map.put("before", &1).await.expect("done");
-    cluster.hands[0].set(BROKEN);
+    hands[0].set(BROKEN);
     let lost = map.put("during", &2);
-    let failure = within(cluster.replicas[0].failed()).await;
+    let failure = within(cluster.running(0).failed()).await;
     assert!(matches!(failure, Error::DiskFailed(_)), "{failure}");
-    let asked = cluster_status_over(cluster.network.clone(), cluster.addresses[0].as_str()).await;
+    let asked = cluster_status_over(cluster.transport(), &cluster.addresses()[0]).await;
     assert!(asked.expect("it answers").notice.contains("the disk is gone"));
-    assert_eq!(within(cluster.replicas.remove(0).shutdown()).await, Err(failure));
+    assert_eq!(within(cluster.stop(0)).await, Err(failure));
     drop(lost);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_full_disk_is_no_trouble_to_the_others() {
-    let cluster = Cluster::start(3).await;
-    let map = cluster.client().await;
+    let (cluster, hands, map) = start(3).await;
     map.put("before", &1).await.expect("done");
-    let former = cluster.leader();
-    cluster.hands[former].set(SCARCE);
-    let status = cluster.says(former, |status| status.full && status.role == "follower").await;
+    let former = cluster.leader().await.expect("a leader");
+    hands[former].set(SCARCE);
+    let status = says(&cluster, former, |status| status.full && status.role == "follower").await;
     assert!(!status.is_ready() && !status.notice.is_empty(), "{status:?}");
     within(map.put("after", &2)).await.expect("done by another leader");
-    cluster.hands[former].set(WORKS);
-    let status = cluster.says(former, |status| !status.full && status.is_ready()).await;
+    hands[former].set(WORKS);
+    let status = says(&cluster, former, |status| !status.full && status.is_ready()).await;
     assert!(status.notice.is_empty(), "{status:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_disks_refuse_commands_and_answer_queries_and_come_back_by_themselves() {
-    let cluster = Cluster::start(1).await;
-    let map = cluster.client().await;
+    let (cluster, hands, map) = start(1).await;
     map.put("before", &1).await.expect("done");
-    cluster.hands[0].set(SCARCE);
-    cluster.says(0, |status| status.full && !status.is_ready()).await;
+    hands[0].set(SCARCE);
+    says(&cluster, 0, |status| status.full && !status.is_ready()).await;
     let refused = within(map.put("refused", &2)).await;
     let full = matches!(refused, Err(MapError::Resource(ResourceError::NotDone(NotDone::Full))));
     assert!(full, "{refused:?}");
     assert_eq!(within(map.get("before")).await.expect("answered"), Some(1));
-    assert!(cluster.replicas[0].status().notice.contains("full"));
-    cluster.hands[0].set(WORKS);
-    within(cluster.replicas[0].ready()).await.expect("by itself");
+    assert!(cluster.running(0).status().notice.contains("full"));
+    hands[0].set(WORKS);
+    within(cluster.running(0).ready()).await.expect("by itself");
     within(map.put("after", &3)).await.expect("done");
     assert_eq!(within(map.get("refused")).await.expect("answered"), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_to_a_full_disk_is_done_when_there_is_room_again() {
-    let cluster = Cluster::start(1).await;
-    let map = cluster.client().await;
+    let (cluster, hands, map) = start(1).await;
     map.put("before", &1).await.expect("done");
-    cluster.hands[0].set(FULL);
+    hands[0].set(FULL);
     let during = map.put("during", &2);
-    cluster.says(0, |status| status.full && !status.is_ready()).await;
-    cluster.hands[0].set(WORKS);
+    says(&cluster, 0, |status| status.full && !status.is_ready()).await;
+    hands[0].set(WORKS);
     within(during).await.expect("done, late");
-    within(cluster.replicas[0].ready()).await.expect("by itself");
+    within(cluster.running(0).ready()).await.expect("by itself");
     assert_eq!(within(map.get("during")).await.expect("answered"), Some(2));
 }

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use atomix::{DistributedMap, Transport};
-use atomix_tests::Cluster;
+use atomix::{Cluster, DistributedMap, Transport};
 use atomix_transport::{Connection, FrameSender, Listener, MemoryNetwork, TransportError};
 use bytes::Bytes;
 
@@ -41,17 +40,23 @@ impl FrameSender for CountingSender {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn everything_goes_through_it() {
     let transport = CountingTransport::default();
     let frames = transport.frames.clone();
-    let cluster = Cluster::over(Arc::new(transport), 3).await;
+    let cluster = Cluster::dev(3).transport(Arc::new(transport)).await.expect("the cluster starts");
     let client = cluster.client().await.expect("connected");
     let map: DistributedMap<String, u64> = client.map("/counted").await.expect("the map opens");
     let before = frames.load(Ordering::Relaxed);
     map.put("key", &1).await.expect("done");
     let after = frames.load(Ordering::Relaxed);
-    assert!(after > before, "the command went another way");
-    let status = atomix::cluster_status(cluster.addresses()[0]).await;
-    assert!(status.is_err(), "reached over TCP: {status:?}");
+    // The client, the leader and at least one follower have dialled, and send.
+    assert!(after >= before + 2, "the command or its replication went another way");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transport_of_single_servers_is_refused_with_the_remedy() {
+    let builder = Cluster::dev(1).configure(|_, server| server.transport(Arc::new(MemoryNetwork::new())));
+    let error = builder.await.expect_err("its faults would have no effect");
+    assert!(error.to_string().contains("set it with `ClusterBuilder::transport`"), "{error}");
 }

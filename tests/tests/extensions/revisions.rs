@@ -1,7 +1,8 @@
 //! A resource whose code is mended after it has panicked, while the servers are replaced one by one (M5).
 
-use atomix::{Index, ResourceError, Resumed};
-use atomix_tests::Cluster;
+use atomix::{Cluster, Index, ResourceError, Resumed};
+use atomix_tests::ClusterExt as _;
+use tokio::sync::watch;
 
 /// The first release of a program, and the second, in which the cause of the panic is mended.
 macro_rules! release {
@@ -44,10 +45,18 @@ fn divide_if_possible(sum: u64, among: u64) -> u64 {
 release!(first, 1, divide);
 release!(second, 2, divide_if_possible);
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stopped_resource_does_nothing_until_it_is_resumed() {
     for servers in [1, 3] {
-        let mut cluster = Cluster::hosting(|registry| registry.with::<first::Share>(), servers).await;
+        let (upgrade, is_upgraded) = watch::channel(false);
+        let builder = Cluster::dev(servers).configure(move |_, server| {
+            if *is_upgraded.borrow() {
+                server.registry(|registry| registry.with::<second::Share>())
+            } else {
+                server.registry(|registry| registry.with::<first::Share>())
+            }
+        });
+        let mut cluster = builder.await.expect("the cluster starts");
         let atomix = cluster.client().await.expect("it connects");
         let share: first::DistributedShare = atomix.get("/share").await.expect("it opens");
         assert_eq!((share.add(10).await, share.add(10).await), (Ok(10), Ok(20)));
@@ -57,15 +66,15 @@ async fn a_stopped_resource_does_nothing_until_it_is_resumed() {
         for server in 0..servers {
             // A server that is replaced before it has applied the refused call needs another one to correct
             // it. No upgrade is that quick.
-            let mut statuses = cluster.replica(server).statuses();
+            let mut statuses = cluster.running(server).statuses();
             let snapshot = statuses.wait_for(|status| status.snapshot_index > Index::ZERO).await;
             drop(snapshot.expect("the server runs"));
         }
 
-        cluster.upgrade(|registry| registry.with::<second::Share>());
+        upgrade.send_replace(true);
         for server in 0..servers {
-            cluster.stop(server).await;
-            cluster.start_those_down().await;
+            cluster.stop(server).await.expect("the server had not failed");
+            cluster.start_stopped().await;
             assert_eq!(share.add(5).await, Err(ResourceError::Stopped(reason.clone())), "server {server}");
         }
         assert_eq!(atomix.resume("/share").await, Ok(Resumed::Resumed));

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix::coordination::group::{Task, Tasks};
-use atomix::{Atomix, DistributedMembershipGroup, GroupError};
-use atomix_tests::Cluster;
+use atomix::{Atomix, Cluster, DistributedMembershipGroup, GroupError};
+use atomix_tests::ClusterExt as _;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{kill, start};
+use crate::support::Program;
 
 const GROUP: &str = "group";
 /// How many members there are, and how many callers.
@@ -76,11 +75,11 @@ async fn call(client: Atomix, tally: Arc<Tally>, count: u64) {
             break Arc::new(members);
         }
     };
-    let workers: Vec<_> = (0..OUTSTANDING)
+    let workers: JoinSet<_> = (0..OUTSTANDING)
         .map(|worker| {
             let members = members.clone();
             let tally = tally.clone();
-            tokio::spawn(async move {
+            async move {
                 loop {
                     let all = members.all();
                     if all.is_empty() {
@@ -103,50 +102,45 @@ async fn call(client: Atomix, tally: Arc<Tally>, count: u64) {
                     };
                     assert_eq!(tally.ends.lock().expect("no panic").insert(number, end), None);
                 }
-            })
+            }
         })
         .collect();
-    for worker in workers {
-        worker.await.expect("no panic");
-    }
+    workers.join_all().await;
 }
 
 /// `ATOMIX_EXECUTIONS` sets their number.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn each_execution_ends_once_and_no_task_runs_twice() {
     let count = env::var("ATOMIX_EXECUTIONS").map_or(2_000, |count| count.parse().expect("a number"));
-    let mut cluster = Cluster::in_memory(3).await;
-    let transport = cluster.transport();
-    let addresses: Vec<String> = cluster.addresses().into_iter().map(Into::into).collect();
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let tally = Arc::new(Tally::default());
-    let member = || {
+    let member = |cluster: &Cluster| {
         let tally = tally.clone();
-        start(&transport, &addresses, |client| serve(client, tally))
+        Program::start(cluster, |client| serve(client, tally))
     };
-    let caller = || {
+    let caller = |cluster: &Cluster| {
         let tally = tally.clone();
-        start(&transport, &addresses, move |client| call(client, tally, count))
+        Program::start(cluster, move |client| call(client, tally, count))
     };
-    let mut members: Vec<Runtime> = (0..CLIENTS).map(|_| member()).collect();
-    let mut callers: Vec<Runtime> = (0..CLIENTS).map(|_| caller()).collect();
+    let mut members: Vec<Program> = (0..CLIENTS).map(|_| member(&cluster)).collect();
+    let mut callers: Vec<Program> = (0..CLIENTS).map(|_| caller(&cluster)).collect();
     let began = Instant::now();
     let mut kills = [0; 3];
-    for turn in 0_u64.. {
+    for turn in 0_usize.. {
         sleep(PACE).await;
         if tally.next.load(Ordering::Relaxed) >= count {
             break;
         }
-        let drawn = RandomState::new().hash_one(turn) as usize;
-        let kind = drawn % 3;
-        let client = drawn / 3 % CLIENTS;
+        let kind = turn % 3;
+        let client = turn / 3 % CLIENTS;
         kills[kind] += 1;
         match kind {
-            0 => kill(std::mem::replace(&mut members[client], member())),
-            1 => kill(std::mem::replace(&mut callers[client], caller())),
+            0 => std::mem::replace(&mut members[client], member(&cluster)).kill().await,
+            1 => std::mem::replace(&mut callers[client], caller(&cluster)).kill().await,
             _ => {
-                let leader = cluster.leader().await;
-                cluster.kill(leader);
-                cluster.start_those_down().await;
+                let leader = cluster.leader().await.expect("a leader");
+                cluster.kill(leader).await.expect("there is such a server");
+                cluster.start_stopped().await;
             }
         }
     }
@@ -159,7 +153,9 @@ async fn each_execution_ends_once_and_no_task_runs_twice() {
             ended = (is_over(), Instant::now());
         }
     }
-    members.into_iter().chain(callers).for_each(Runtime::shutdown_background);
+    for program in members.into_iter().chain(callers) {
+        program.kill().await;
+    }
     let runs = tally.runs.lock().expect("no panic");
     let ends = tally.ends.lock().expect("no panic");
     let mut counts: BTreeMap<End, u64> = BTreeMap::new();
@@ -181,6 +177,7 @@ async fn each_execution_ends_once_and_no_task_runs_twice() {
         began.elapsed()
     );
     println!("killed: {members} members, {callers} callers, {leaders} leaders");
+    assert!(members > 0 && callers > 0 && leaders > 0, "the tasks have ended before the kills");
     assert!(unheard <= (callers * OUTSTANDING) as u64, "{unheard} calls have not ended");
     assert!(counts[&End::Done] > count / 2, "most tasks run");
 }

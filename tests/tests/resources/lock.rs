@@ -3,22 +3,23 @@
 
 use std::time::Duration;
 
-use atomix::{Atomix, ClientId, Deleted, DistributedMap, Error, ResourceError};
-use atomix_tests::Cluster;
+use atomix::{ClientId, Cluster, Deleted, DistributedMap, Error, ResourceError};
+use atomix_tests::ClusterExt as _;
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_waiter_gets_its_grant_from_the_next_leader() {
-    let mut cluster = Cluster::in_memory(3).await;
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let (first, second) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
     let held = first.lock("/lock").await.unwrap();
     let wanted = second.lock("/lock").await.unwrap();
     let guard = held.lock().await.unwrap();
     let waiting = wanted.lock();
-    let leader = cluster.leader().await;
-    cluster.stop(leader).await;
-    assert_eq!(held.queue_len().await.unwrap(), 1);
+    let leader = cluster.leader().await.expect("a leader");
+    cluster.stop(leader).await.expect("the server had not failed");
+    // Only the waiter's own query comes after its request.
+    assert_eq!(wanted.queue_len().await.unwrap(), 1);
     assert!(guard.valid_for() > Duration::ZERO, "a change of leader takes nothing away");
     let token = guard.token();
     guard.unlock().await.unwrap();
@@ -27,9 +28,9 @@ async fn a_waiter_gets_its_grant_from_the_next_leader() {
     assert_eq!(wanted.holder().await.unwrap().map(|holder| holder.token), Some(next.token()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn fenced_writes_of_an_earlier_holder_are_refused() {
-    let cluster = Cluster::in_memory(3).await;
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let (first, second) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
     let map: DistributedMap<String, u64> = first.map("/guarded").await.unwrap();
     let lock = first.lock("/lock").await.unwrap();
@@ -46,11 +47,11 @@ async fn fenced_writes_of_an_earlier_holder_are_refused() {
     assert_eq!(map.get("a").await.unwrap(), Some(2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_comes_back_takes_the_lock_from_its_ghost() {
-    let cluster = Cluster::in_memory(3).await;
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let connect = || {
-        let builder = Atomix::builder().transport(cluster.transport()).client_id(ClientId(7));
+        let builder = cluster.client_builder().client_id(ClientId(7));
         builder.session_timeout(Duration::from_secs(600)).connect(cluster.addresses())
     };
     let before = connect().await.unwrap();
@@ -62,9 +63,9 @@ async fn a_client_that_comes_back_takes_the_lock_from_its_ghost() {
     assert_eq!(ghost.valid_for(), Duration::ZERO);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_ends_when_the_guard_is_lost() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let atomix = cluster.client().await.unwrap();
     let guard = atomix.lock("/lock").await.unwrap().lock().await.unwrap();
     let working = guard.run(std::future::pending::<()>());
@@ -72,9 +73,9 @@ async fn work_ends_when_the_guard_is_lost() {
     assert!(ended.is_err() && closed.is_ok());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_is_held_is_deleted_only_by_force_and_in_two_steps() {
-    let cluster = Cluster::in_memory(3).await;
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let (first, second) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
     let guard = first.lock("/lock").await.unwrap().lock().await.unwrap();
     let refused = second.delete("/lock").await;
@@ -91,9 +92,9 @@ async fn a_lock_that_is_held_is_deleted_only_by_force_and_in_two_steps() {
     assert!(another.is_some(), "another lock, and free");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guard_counts_from_its_first_moment_also_right_after_connecting() {
-    let cluster = Cluster::in_memory(3).await;
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
     for _ in 0..10 {
         let atomix = cluster.client().await.unwrap();
         let lock = atomix.lock("/lock").await.unwrap();
@@ -103,23 +104,23 @@ async fn a_guard_counts_from_its_first_moment_also_right_after_connecting() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn guards_dropped_out_of_contact_are_given_back_however_many() {
-    let mut cluster = Cluster::in_memory(3).await;
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let (atomix, other) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
     let mut guards = Vec::new();
     for number in 0..200 {
         guards.push(atomix.lock(&format!("/lock-{number}")).await.unwrap().lock().await.unwrap());
     }
     // No majority: nothing is answered while they are dropped, more than there is room for.
-    let leader = cluster.leader().await;
+    let leader = cluster.leader().await.expect("a leader");
     let rest = [0, 1, 2];
     let down: Vec<usize> = rest.into_iter().filter(|server| *server != leader).collect();
     for server in &down {
-        cluster.stop(*server).await;
+        cluster.stop(*server).await.expect("the server had not failed");
     }
     drop(guards);
-    cluster.start_those_down().await;
+    cluster.start_stopped().await;
     for number in 0..200 {
         let lock = other.lock(&format!("/lock-{number}")).await.unwrap();
         let guard = lock.try_lock_for(Duration::from_secs(20)).await.unwrap();
@@ -128,14 +129,14 @@ async fn guards_dropped_out_of_contact_are_given_back_however_many() {
 }
 
 /// A program that returns from `main` without closing its client. The session timeout is longer than any
-/// test.
+/// test. The program has a runtime of its own, so this test runs in real time.
 #[tokio::test]
 async fn a_program_that_ends_gives_its_locks_back() {
-    let cluster = Cluster::in_memory(3).await;
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let wanted = cluster.client().await.unwrap().lock("/lock").await.unwrap();
     for mut runtime in [Builder::new_current_thread(), Builder::new_multi_thread()] {
         for unlocks in [false, true] {
-            let builder = Atomix::builder().transport(cluster.transport());
+            let builder = cluster.client_builder();
             let builder = builder.session_timeout(Duration::from_secs(600));
             let addresses: Vec<String> = cluster.addresses().iter().map(ToString::to_string).collect();
             let runtime = runtime.enable_all().build().unwrap();

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use atomix::{Atomix, BusError, DistributedMessageBus, DistributedTopic, MessageError, StreamEnd};
-use atomix_tests::Cluster;
+use atomix::{Atomix, BusError, Cluster, DistributedMessageBus, DistributedTopic, MessageError, StreamEnd};
 use tokio::task::JoinSet;
 
 /// Two clients that go on working while other clients have problems.
@@ -49,7 +48,7 @@ async fn open_bus(client: &Atomix) -> DistributedMessageBus {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_problem_has_its_error_and_all_other_work_goes_on() {
-    let cluster = Cluster::on_this_machine(3).await;
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let mut others = Others::new(&cluster).await;
     let client = client(&cluster).await;
 

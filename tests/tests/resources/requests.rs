@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use atomix::{Atomix, BusError, DistributedMembershipGroup};
-use atomix_tests::{Cable, Cluster, Process};
+use atomix::{Atomix, BusError, Cluster, DistributedMembershipGroup};
+use atomix_tests::{Cable, ClusterExt as _, Process};
 use atomix_transport_tcp::TcpTransport;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -103,8 +103,8 @@ async fn every_request_between_processes_has_a_true_end() {
     if let Some((name, servers)) = env::var(PEER).ok().as_deref().and_then(|peer| peer.split_once(' ')) {
         return serve(name, servers).await;
     }
-    let cluster = Cluster::on_this_machine(3).await;
-    let servers = cluster.addresses().join(",");
+    let cluster = Cluster::dev(3).await.expect("the cluster starts");
+    let servers = cluster.address_list();
     let test = "resources::requests::every_request_between_processes_has_a_true_end";
     let start = |name| (name, Process::start(test, PEER, &format!("{name} {servers}")));
     let mut peers: BTreeMap<&str, Process> = NAMES.into_iter().map(start).collect();

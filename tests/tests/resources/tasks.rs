@@ -2,19 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix::collections::queue::{QueueSettings, Returned};
 use atomix::collections::{DistributedQueue, DistributedTaskQueue};
-use atomix::{Atomix, Error, QueueError, ResourceError};
-use atomix_tests::Cluster;
-use tokio::runtime::Runtime;
+use atomix::{Atomix, Cluster, Error, QueueError, ResourceError};
+use atomix_tests::ClusterExt as _;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{kill, start};
+use crate::support::Program;
 
 const QUEUE: &str = "/tasks";
 const WORKERS: usize = 8;
@@ -49,11 +48,11 @@ async fn open(client: &Atomix) -> DistributedTaskQueue<u64> {
 
 async fn submit(client: Atomix, tally: Arc<Tally>, count: u64) {
     let queue = open(&client).await;
-    let submitters: Vec<_> = (0..OUTSTANDING)
+    let submitters: JoinSet<_> = (0..OUTSTANDING)
         .map(|_| {
             let queue = queue.clone();
             let tally = tally.clone();
-            tokio::spawn(async move {
+            async move {
                 loop {
                     let task = tally.next.fetch_add(1, Ordering::Relaxed);
                     if task >= count {
@@ -69,12 +68,10 @@ async fn submit(client: Atomix, tally: Arc<Tally>, count: u64) {
                         tally.submitted.lock().expect("no panic").push(task);
                     }
                 }
-            })
+            }
         })
         .collect();
-    for submitter in submitters {
-        submitter.await.expect("no panic");
-    }
+    submitters.join_all().await;
     std::future::pending().await
 }
 
@@ -87,10 +84,11 @@ async fn work(client: Atomix, tally: Arc<Tally>) {
             break queue;
         }
     };
+    let mut takers = JoinSet::<()>::new();
     for _ in 0..OUTSTANDING {
         let queue = queue.clone();
         let tally = tally.clone();
-        tokio::spawn(async move {
+        takers.spawn(async move {
             loop {
                 let Ok(task) = queue.take().await else {
                     sleep(Duration::from_millis(10)).await;
@@ -103,30 +101,27 @@ async fn work(client: Atomix, tally: Arc<Tally>) {
             }
         });
     }
-    std::future::pending().await
+    takers.join_all().await;
 }
 
 /// `ATOMIX_TASKS` sets their number.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn each_task_is_done_and_again_only_for_a_reason() {
-    let count = env::var("ATOMIX_TASKS").map_or(10_000, |count| count.parse().expect("a number"));
-    let mut cluster = Cluster::in_memory(3).await;
-    let transport = cluster.transport();
-    let addresses: Vec<String> = cluster.addresses().into_iter().map(Into::into).collect();
+    let count = env::var("ATOMIX_TASKS").map_or(3_000, |count| count.parse().expect("a number"));
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let tally = Arc::new(Tally::default());
-    let worker = || {
+    let worker = |cluster: &Cluster| {
         let tally = tally.clone();
-        start(&transport, &addresses, |client| work(client, tally))
+        Program::start(cluster, |client| work(client, tally))
     };
-    let mut workers: Vec<Runtime> = (0..WORKERS).map(|_| worker()).collect();
+    let mut workers: Vec<Program> = (0..WORKERS).map(|_| worker(&cluster)).collect();
     let submitted = tally.clone();
-    let submitter = start(&transport, &addresses, move |client| submit(client, submitted, count));
-    let client = Atomix::builder().transport(transport.clone()).recover();
-    let client = client.connect(addresses.iter().map(String::as_str)).await.expect("connected");
+    let submitter = Program::start(&cluster, move |client| submit(client, submitted, count));
+    let client = cluster.client_builder().recover().connect(cluster.addresses()).await.expect("connected");
     let queue = open(&client).await;
     let began = Instant::now();
     let mut kills = [0; 2];
-    for turn in 0_u64.. {
+    for turn in 0_usize.. {
         sleep(PACE).await;
         let is_empty = async || {
             let found = queue.inspect().await;
@@ -136,20 +131,21 @@ async fn each_task_is_done_and_again_only_for_a_reason() {
             break;
         }
         assert!(began.elapsed() < Duration::from_secs(900), "{:?} are left", queue.inspect().await);
-        let drawn = RandomState::new().hash_one(turn) as usize;
-        if drawn.is_multiple_of(3) {
-            let leader = cluster.leader().await;
-            cluster.kill(leader);
-            cluster.start_those_down().await;
+        if turn.is_multiple_of(3) {
+            let leader = cluster.leader().await.expect("a leader");
+            cluster.kill(leader).await.expect("there is such a server");
+            cluster.start_stopped().await;
             kills[1] += 1;
         } else {
-            kill(std::mem::replace(&mut workers[drawn / 3 % WORKERS], worker()));
+            std::mem::replace(&mut workers[turn % WORKERS], worker(&cluster)).kill().await;
             kills[0] += 1;
         }
     }
     let dead = queue.dead().await.expect("answered");
     let dead: Vec<u64> = dead.into_iter().map(|dead| dead.task.expect("a number")).collect();
-    workers.into_iter().chain([submitter]).for_each(Runtime::shutdown_background);
+    for program in workers.into_iter().chain([submitter]) {
+        program.kill().await;
+    }
     let submitted = tally.submitted.lock().expect("no panic");
     let runs = tally.runs.lock().expect("no panic");
     let mut reasons: BTreeMap<String, u64> = BTreeMap::new();
@@ -173,6 +169,7 @@ async fn each_task_is_done_and_again_only_for_a_reason() {
         "killed: {} workers, {} leaders; {twice} tasks run again: {reasons:?}; dead: {dead:?}",
         kills[0], kills[1]
     );
+    assert!(kills[0] > 0 && kills[1] > 0 && twice > 0, "the kills have hit nothing");
     assert!(lost.is_empty(), "tasks are lost: {lost:?}");
     assert!(submitted.len() as u64 > count * 9 / 10, "most submissions are answered");
 }

@@ -1,11 +1,11 @@
 //! Watching a map of a whole cluster: each change once and in order, through the loss of leaders.
 
-use atomix::{DistributedMap, MapChange, WatchEnd};
-use atomix_tests::Cluster;
+use atomix::{Cluster, DistributedMap, MapChange, WatchEnd};
+use atomix_tests::ClusterExt as _;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_change_once_and_in_order_through_two_leaders() {
-    let mut cluster = Cluster::in_memory(3).await;
+    let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let (writer, watcher) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
     let written: DistributedMap<String, u64> = writer.map("/watched").await.unwrap();
     let watched: DistributedMap<String, u64> = watcher.map("/watched").await.unwrap();
@@ -15,9 +15,9 @@ async fn each_change_once_and_in_order_through_two_leaders() {
         for number in 1..=50 {
             written.put("key", &(round * 50 + number)).await.unwrap();
         }
-        let leader = cluster.leader().await;
-        cluster.stop(leader).await;
-        cluster.start_those_down().await;
+        let leader = cluster.leader().await.expect("a leader");
+        cluster.stop(leader).await.expect("the server had not failed");
+        cluster.start_stopped().await;
     }
     let MapChange::Current { entry, .. } = changes.next().await.unwrap() else { panic!("the state first") };
     let mut last = entry;
@@ -33,9 +33,9 @@ async fn each_change_once_and_in_order_through_two_leaders() {
 }
 
 /// More clients than the server's loop writes to itself.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_of_many_watchers_gets_each_change_in_order() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let mut watchers = Vec::new();
     for _ in 0..200 {
         let client = cluster.client().await.unwrap();
@@ -58,9 +58,9 @@ async fn each_of_many_watchers_gets_each_change_in_order() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_says_why_it_ends() {
-    let cluster = Cluster::in_memory(1).await;
+    let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let (writer, watcher) = (cluster.client().await.unwrap(), cluster.client().await.unwrap());
     let written: DistributedMap<String, u64> = writer.map("/watched").await.unwrap();
     let watched: DistributedMap<String, u64> = watcher.map("/watched").await.unwrap();

@@ -1,21 +1,19 @@
 //! Real handles over TLS, in a cluster with rules.
 
-use std::sync::Arc;
-
 use atomix::coordination::group::Tasks;
 use atomix::resource::prelude::*;
 use atomix::tls::{Authority, TlsFiles, Validity};
 use atomix::{
-    Atomix, AtomixBuilder, ClientState, Denial, Error, GroupError, Limit, NotDone, Replica, Right,
+    Atomix, AtomixBuilder, ClientState, Cluster, Denial, Error, GroupError, Limit, NotDone, Right,
     SessionEnd, Transaction, TransactionError, new_token,
 };
-use atomix_storage::MemoryStorage;
-use atomix_transport::MemoryNetwork;
+use atomix_tests::ClusterExt as _;
 use serde::{Deserialize, Serialize};
 
 type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-const SERVER: &str = "server:1";
+/// The address of the first server in virtual time.
+const SERVER: &str = "127.0.0.1:8701";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Seat;
@@ -30,31 +28,33 @@ impl Seat {
 
 /// One server. Each right has a client of its name, with that right below `/a`.
 struct TlsServer {
-    replica: Replica,
+    cluster: Cluster,
     authority: Authority,
-    network: Arc<MemoryNetwork>,
 }
 
 impl TlsServer {
     async fn start(log_rate: u64) -> Test<Self> {
         let authority = Authority::new("test", Validity::days(1))?;
-        let network = Arc::new(MemoryNetwork::new());
-        let builder =
-            Replica::builder(SERVER).transport(network.clone()).storage(Box::new(MemoryStorage::new()));
-        let builder = builder
-            .tls(authority.server(&[SERVER], Validity::days(1))?.files())
-            .limit(Limit::LogRate, log_rate);
-        let replica = builder.registry(Registry::with::<Seat>).bootstrap([SERVER]).await?;
-        let permissions = replica.atomix().permissions().await?;
+        let files = authority.server(&[SERVER], Validity::days(1))?.files();
+        let builder = Cluster::dev(1).registry(Registry::with::<Seat>);
+        let cluster = builder
+            .configure(move |_, server| server.tls(files.clone()).limit(Limit::LogRate, log_rate))
+            .await?;
+        let permissions = cluster.running(0).atomix().permissions().await?;
         permissions.add("operator", &[Right::Manage], "/").await?;
         for right in Right::ALL {
             permissions.add(right.name(), &[right], "/a").await?;
         }
-        Ok(TlsServer { replica, authority, network })
+        Ok(TlsServer { cluster, authority })
+    }
+
+    /// Returns the server's own client, which has all rights.
+    fn superuser(&self) -> Atomix {
+        self.cluster.running(0).atomix()
     }
 
     fn builder(&self, files: TlsFiles) -> AtomixBuilder {
-        Atomix::builder().transport(self.network.clone()).tls(files).recover()
+        self.cluster.client_builder().tls(files).recover()
     }
 
     async fn client(&self, name: &str) -> Test<Atomix> {
@@ -68,7 +68,7 @@ fn forbidden<T, E: std::fmt::Display>(result: Result<T, E>) {
     assert_eq!(message, Some(ResourceError::NotDone(NotDone::Forbidden).to_string()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_follows_data_that_only_a_writer_changes() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
     let (reader, writer) = (cluster.client("read").await?, cluster.client("write").await?);
@@ -103,7 +103,7 @@ async fn a_reader_follows_data_that_only_a_writer_changes() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_owner_holds_something() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
     let (owner, writer) = (cluster.client("own").await?, cluster.client("write").await?);
@@ -124,7 +124,7 @@ async fn only_an_owner_holds_something() -> Test {
     forbidden(seat.take().await);
     seat.leave().await?;
 
-    let permissions = cluster.replica.atomix().permissions().await?;
+    let permissions = cluster.superuser().permissions().await?;
     permissions.add("own", &[Right::Read], "/a").await?;
     permissions.remove("own", &[Right::Own], "/a").await?;
     guard.unlock().await?;
@@ -132,10 +132,10 @@ async fn only_an_owner_holds_something() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
-    let permissions = cluster.replica.atomix().permissions().await?;
+    let permissions = cluster.superuser().permissions().await?;
     let token = new_token()?;
     let without_certificate = || cluster.builder(TlsFiles::from_pem(cluster.authority.certificate_pem()));
     assert_eq!(without_certificate().connect([SERVER]).await.err(), Some(Error::Denied(Denial::Anonymous)));
@@ -154,7 +154,7 @@ async fn a_client_that_loses_one_right_recovers_with_the_others() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
     let cluster = TlsServer::start(2_000).await?;
     let client = cluster.client("manage").await?;
@@ -167,7 +167,7 @@ async fn a_client_above_its_rate_still_releases_its_lock() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reader_creates_no_map_and_no_own_resource_behind_a_deletion() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
     let (manager, reader) = (cluster.client("manage").await?, cluster.client("read").await?);
@@ -187,28 +187,24 @@ async fn a_reader_creates_no_map_and_no_own_resource_behind_a_deletion() -> Test
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_own_client_of_a_joining_replica_waits_until_its_server_is_a_member() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
     let files = cluster.authority.server(&["second:1"], Validity::days(1))?.files();
     let stranger = cluster.builder(files.clone()).connect([SERVER]).await;
     assert_eq!(stranger.err(), Some(Error::Denied(Denial::NotAMember)));
-    let builder = Replica::builder("second:1")
-        .transport(cluster.network.clone())
-        .storage(Box::new(MemoryStorage::new()));
+    let builder = cluster.cluster.newcomer("second:1");
     let second = builder.tls(files).registry(Registry::with::<Seat>).join([SERVER]).await?;
     assert_eq!(second.atomix().long("/number").await?.increment_and_get().await?, 1);
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lone_server_admits_its_own_certificate_whatever_that_names() -> Test {
     let files =
-        Authority::new("test", Validity::days(1))?.server(&["7", "server:2"], Validity::days(1))?.files();
-    let builder = Replica::builder(SERVER)
-        .transport(Arc::new(MemoryNetwork::new()))
-        .storage(Box::new(MemoryStorage::new()));
-    let replica = builder.tls(files).bootstrap([SERVER]).await?;
+        Authority::new("test", Validity::days(1))?.server(&["7", "127.0.0.1:2"], Validity::days(1))?.files();
+    let cluster = Cluster::dev(1).configure(move |_, server| server.tls(files.clone())).await?;
+    let replica = cluster.running(0);
     assert_eq!(replica.atomix().long("/number").await?.increment_and_get().await?, 1);
     Ok(())
 }
@@ -222,11 +218,11 @@ fn forbidden_part<T>(result: Result<T, TransactionError>) -> String {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_effect_of_a_transaction_needs_the_right_to_write() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
-    cluster.replica.atomix().permissions().await?.add("read", &[Right::Write], "/b").await?;
-    cluster.replica.atomix().map::<u8, i64>("/a/prices").await?.put(&1, &30).await?;
+    cluster.superuser().permissions().await?.add("read", &[Right::Write], "/b").await?;
+    cluster.superuser().map::<u8, i64>("/a/prices").await?.put(&1, &30).await?;
     let client = cluster.client("read").await?;
     let (prices, total) = (client.map::<u8, i64>("/a/prices").await?, client.long("/b/total").await?);
     let buy = async |changes_price: bool| {
@@ -246,12 +242,12 @@ async fn each_effect_of_a_transaction_needs_the_right_to_write() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_and_conditions_of_a_transaction_need_the_right_to_read() -> Test {
     let cluster = TlsServer::start(1 << 30).await?;
-    let permissions = cluster.replica.atomix().permissions().await?;
+    let permissions = cluster.superuser().permissions().await?;
     permissions.add("write", &[Right::Read], "/b").await?;
-    cluster.replica.atomix().long("/b/secret").await?.set(7).await?;
+    cluster.superuser().long("/b/secret").await?.set(7).await?;
     let client = cluster.client("write").await?;
     let (own, secret) = (client.long("/a/own").await?, client.long("/b/secret").await?);
     let first = client.session().await?.id();

@@ -1,44 +1,51 @@
 //! Clients that a test can kill. The other fixtures are in the library of this package.
 
-use std::sync::{Arc, mpsc};
-use std::thread;
+use std::sync::Arc;
 use std::time::Duration;
 
-use atomix::{Atomix, Transport};
-use tokio::runtime::{Builder, Runtime};
+use atomix::{Atomix, Cluster};
+use atomix_tests::Cable;
+use tokio::task::JoinHandle;
 
-/// A client in a runtime of its own.
-pub(crate) fn start<F: Future<Output = ()> + Send + 'static>(
-    transport: &Arc<dyn Transport>,
-    addresses: &[String],
-    run: impl FnOnce(Atomix) -> F + Send + 'static,
-) -> Runtime {
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-    let transport = transport.clone();
-    let addresses = addresses.to_vec();
-    runtime.spawn(async move {
-        loop {
-            let builder = Atomix::builder().transport(transport.clone()).recover();
-            let builder = builder.session_timeout(Duration::from_secs(1));
-            // There may be no leader now.
-            if let Ok(client) = builder.connect(addresses.iter().map(String::as_str)).await {
-                return run(client).await;
-            }
-        }
-    });
-    runtime
+/// Time of a frame between a client and a server. Kills hit requests that are under way.
+const LATENCY: Duration = Duration::from_millis(20);
+
+/// A program with a client.
+pub(crate) struct Program {
+    cable: Cable,
+    task: JoinHandle<()>,
 }
 
-/// Stops a client without a word, as when its machine loses power. A runtime that only ends tells the
-/// cluster.
-pub(crate) fn kill(client: Runtime) {
-    let (stopped, stops) = mpsc::channel();
-    client.spawn(async move {
-        let _ = stopped.send(());
-        loop {
-            thread::park();
+impl Program {
+    /// Starts a program. Its own tasks must end with the future of `run`.
+    pub(crate) fn start<F: Future<Output = ()> + Send + 'static>(
+        cluster: &Cluster,
+        run: impl FnOnce(Atomix) -> F + Send + 'static,
+    ) -> Self {
+        let cable = Cable::new(cluster.transport()).with_latency(LATENCY);
+        let transport = Arc::new(cable.clone());
+        let host = cluster.host();
+        let addresses = cluster.addresses();
+        let task = tokio::spawn(async move {
+            loop {
+                let builder = Atomix::builder().transport(transport.clone()).host(host.clone()).recover();
+                // There may be no leader now.
+                if let Ok(client) = builder.session_timeout(Duration::from_secs(1)).connect(&addresses).await
+                {
+                    return run(client).await;
+                }
+            }
+        });
+        Program { cable, task }
+    }
+
+    /// Stops the program without a word to the cluster, as when its machine loses power. Fails if the program
+    /// has panicked.
+    pub(crate) async fn kill(mut self) {
+        self.cable.cut();
+        self.task.abort();
+        if let Err(error) = (&mut self.task).await {
+            assert!(error.is_cancelled(), "{error}");
         }
-    });
-    let _ = stops.recv();
-    client.shutdown_background();
+    }
 }

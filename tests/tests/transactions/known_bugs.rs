@@ -46,7 +46,7 @@ async fn attempts<T>(
     Ok(seen.take())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_removal_of_a_key_that_was_read_is_a_conflict() -> Test {
     let (_cluster, _, map) = start().await?;
     let seen = attempts(
@@ -58,7 +58,7 @@ async fn the_removal_of_a_key_that_was_read_is_a_conflict() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_expiry_of_a_key_that_was_read_is_a_conflict() -> Test {
     let (_cluster, _, map) = start().await?;
     // On a slow machine, the key can expire before its read.
@@ -74,7 +74,7 @@ async fn the_expiry_of_a_key_that_was_read_is_a_conflict() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_map_that_was_replaced_after_a_read_gets_no_write() -> Test {
     let (cluster, _, map) = start().await?;
     let other = cluster.client().await?;
@@ -88,7 +88,7 @@ async fn a_map_that_was_replaced_after_a_read_gets_no_write() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_change_within_a_range_that_was_read_is_a_conflict() -> Test {
     let (_cluster, _, map) = start().await?;
     for (key, lengths) in [(5, &[1][..]), (0, &[1]), (4, &[1, 2])] {
@@ -99,7 +99,7 @@ async fn only_a_change_within_a_range_that_was_read_is_a_conflict() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_read_after_an_own_addition_still_has_conflicts() -> Test {
     let (_cluster, client, map) = start().await?;
     let counter = client.long("/counter").await?;
@@ -112,7 +112,7 @@ async fn a_read_after_an_own_addition_still_has_conflicts() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_closure_never_sees_half_of_another_transaction() -> Test {
     let (_cluster, _, map) = start().await?;
     let runs = Cell::new(0);
@@ -135,7 +135,7 @@ async fn a_closure_never_sees_half_of_another_transaction() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn several_writes_of_one_key_happen_in_order() -> Test {
     let (_cluster, _, map) = start().await?;
     let (view, mut changes) = (map.view().await?, map.watch().await?);
@@ -157,7 +157,7 @@ async fn several_writes_of_one_key_happen_in_order() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_absent_key_has_no_value_and_no_version() -> Test {
     let (_cluster, client, _) = start().await?;
     let map = client.map::<u32, Option<u8>>("/options").await?;
@@ -178,7 +178,7 @@ async fn an_absent_key_has_no_value_and_no_version() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_returns_the_version_of_a_write_that_keeps_its_value() -> Test {
     let (_cluster, _, map) = start().await?;
     let before = map.get_versioned(&1).await?.expect("present").version;
@@ -189,7 +189,7 @@ async fn a_commit_returns_the_version_of_a_write_that_keeps_its_value() -> Test 
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_transaction_names_its_part_and_sends_no_event() -> Test {
     let (_cluster, client, map) = start().await?;
     let (topic, full) = (client.topic::<String>("/topic").await?, client.long("/full").await?);
@@ -209,7 +209,7 @@ async fn a_refused_transaction_names_its_part_and_sends_no_event() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_read_that_is_not_awaited_stops_the_commit() -> Test {
     let (_cluster, client, map) = start().await?;
     let queue = client.queue::<u8>("/queue").await?;
@@ -224,7 +224,7 @@ async fn a_failed_read_that_is_not_awaited_stops_the_commit() -> Test {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closures_that_contend_for_one_key_all_commit() -> Test {
     let (_cluster, _, map) = start().await?;
     let mut closures = JoinSet::new();

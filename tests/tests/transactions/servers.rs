@@ -1,19 +1,15 @@
 //! Servers that refuse transactions: at their quota, and during an upgrade.
 
-use std::sync::Arc;
-
-use atomix::{Limit, NotDone, Replica, ResourceError, Transaction, TransactionError};
-use atomix_storage::MemoryStorage;
-use atomix_tests::Cluster;
-use atomix_transport::MemoryNetwork;
+use atomix::{Cluster, Limit, NotDone, ResourceError, Transaction, TransactionError};
+use atomix_tests::ClusterExt as _;
+use tokio::sync::watch;
 
 use super::{Test, until};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn at_the_quota_a_transaction_may_remove_and_not_store() -> Test {
-    let builder = Replica::builder("server").transport(Arc::new(MemoryNetwork::new()));
-    let builder = builder.storage(Box::new(MemoryStorage::new())).limit(Limit::StateBytes, 100_000);
-    let replica = builder.bootstrap(["server"]).await?;
+    let cluster = Cluster::dev(1).configure(|_, server| server.limit(Limit::StateBytes, 100_000)).await?;
+    let replica = cluster.running(0);
     let map = replica.atomix().map::<u32, String>("/map").await?;
     let set = replica.atomix().set::<u32>("/set").await?;
     set.add(&1).await?;
@@ -44,10 +40,18 @@ async fn at_the_quota_a_transaction_may_remove_and_not_store() -> Test {
     .await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn transactions_begin_when_the_last_server_is_upgraded() -> Test {
-    let mut cluster = Cluster::hosting(|registry| registry.as_of("(transactions)", 0), 3).await;
-    cluster.upgrade(|registry| registry);
+    let (upgrade, is_upgraded) = watch::channel(false);
+    let builder = Cluster::dev(3).configure(move |_, server| {
+        if *is_upgraded.borrow() {
+            server
+        } else {
+            server.registry(|registry| registry.as_of("(transactions)", 0))
+        }
+    });
+    let mut cluster = builder.await?;
+    upgrade.send_replace(true);
     let client = cluster.client().await?;
     let (plain, counted) = (client.long("/plain").await?, client.long("/counted").await?);
     let add = || {
@@ -65,14 +69,14 @@ async fn transactions_begin_when_the_last_server_is_upgraded() -> Test {
             }
             writes += 1;
             assert_eq!(plain.increment_and_get().await?, writes);
-            let leader = cluster.leader().await;
+            let leader = cluster.leader().await.expect("a leader");
             if restarts_leader && leader < server {
-                cluster.stop(leader).await;
-                cluster.start_those_down().await;
+                cluster.stop(leader).await.expect("the server had not failed");
+                cluster.start_stopped().await;
             }
         }
-        cluster.stop(server).await;
-        cluster.start_those_down().await;
+        cluster.stop(server).await.expect("the server had not failed");
+        cluster.start_stopped().await;
     }
     until(async || Ok(add().await.is_ok())).await?;
     assert_eq!(read().await?, 1);

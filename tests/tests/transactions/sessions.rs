@@ -25,7 +25,7 @@ async fn lose_session(client: &Atomix, operator: &Atomix) -> EndingSession {
     ending
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_closure_goes_on_in_the_next_session_and_its_reads_still_count() -> Test {
     let cluster = Cluster::dev(1).await?;
     let (client, other) = clients(&cluster).await?;
@@ -51,7 +51,7 @@ async fn a_closure_goes_on_in_the_next_session_and_its_reads_still_count() -> Te
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guard_and_a_task_of_a_lost_session_stop_their_transactions() -> Test {
     let cluster = Cluster::dev(1).await?;
     let (client, other) = clients(&cluster).await?;
@@ -96,7 +96,7 @@ async fn a_guard_and_a_task_of_a_lost_session_stop_their_transactions() -> Test 
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn handles_of_two_clients_are_refused() -> Test {
     let cluster = Cluster::dev(1).await?;
     let (ada, bob) = (cluster.client().await?, cluster.client().await?);

@@ -1,5 +1,7 @@
 //! The settings of a cluster in this process, and its start.
 
+use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use super::ports::{in_memory, reserve, store_ports, stored_ports, unusable};
 use super::{Cluster, Server};
 use crate::credentials::default_transport;
 use crate::families::families;
-use crate::{Error, Join};
+use crate::{Error, Join, ReplicaBuilder};
 
 /// Settings of a [`Cluster`]. Awaiting it starts the servers.
 ///
@@ -28,11 +30,38 @@ pub struct ClusterBuilder {
     port: u16,
     pub(super) data_dir: Option<PathBuf>,
     pub(super) registry: Registry,
+    pub(super) configure: Configure,
+    transport: Option<AssertUnwindSafe<Network>>,
+}
+
+/// The closures of [`ClusterBuilder::configure`], in the order of the calls.
+#[derive(Default)]
+pub(super) struct Configure(Vec<AssertUnwindSafe<Box<Change>>>);
+
+type Change = dyn Fn(usize, ReplicaBuilder) -> ReplicaBuilder + Send + Sync;
+
+impl Configure {
+    pub(super) fn apply(&self, server: usize, builder: ReplicaBuilder) -> ReplicaBuilder {
+        self.0.iter().fold(builder, |builder, change| (change.0)(server, builder))
+    }
+}
+
+impl fmt::Debug for Configure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Configure").finish_non_exhaustive()
+    }
 }
 
 impl ClusterBuilder {
     pub(super) fn new(servers: usize) -> Self {
-        ClusterBuilder { servers, port: 0, data_dir: None, registry: families() }
+        ClusterBuilder {
+            servers,
+            port: 0,
+            data_dir: None,
+            registry: families(),
+            configure: Configure::default(),
+            transport: None,
+        }
     }
 
     /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data
@@ -53,6 +82,45 @@ impl ClusterBuilder {
     /// Adds kinds of resources to those of Atomix.
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);
+        self
+    }
+
+    /// Changes the settings of servers. The closure gets the number of a server, and runs at each of its
+    /// starts. So it can also give a restarted server other settings, as a deployment would.
+    ///
+    /// A [storage](ReplicaBuilder::storage) that the closure sets replaces the cluster's. A restarted server
+    /// has the data of that storage, so an empty one stands for a lost disk. If the servers get TLS, connect
+    /// clients through [`Cluster::client_builder`], with their own files.
+    ///
+    /// The cluster sets host, transport and data directory itself, because its faults and its ports depend on
+    /// them. The start fails if the closure sets one of the last two: use this builder's methods for them.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
+    /// use atomix::{Cluster, Limit};
+    ///
+    /// let cluster = Cluster::dev(3).configure(|_, server| server.limit(Limit::StateBytes, 1 << 20)).await?;
+    /// # cluster.shutdown().await }
+    /// ```
+    pub fn configure(
+        mut self,
+        change: impl Fn(usize, ReplicaBuilder) -> ReplicaBuilder + Send + Sync + 'static,
+    ) -> Self {
+        self.configure.0.push(AssertUnwindSafe(Box::new(change)));
+        self
+    }
+
+    /// Sets the transport of all servers and clients, in place of TCP or the network in memory. Their
+    /// addresses keep the form `127.0.0.1:PORT`.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
+    /// let network = std::sync::Arc::new(atomix_transport::MemoryNetwork::new());
+    /// let cluster = atomix::Cluster::dev(3).transport(network).await?;
+    /// # cluster.shutdown().await }
+    /// ```
+    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
+        self.transport = Some(AssertUnwindSafe(Network(transport)));
         self
     }
 
@@ -86,14 +154,15 @@ impl ClusterBuilder {
         if let Some(directory) = self.data_dir.as_deref().filter(|_| stored.is_empty()) {
             store_ports(directory, &ports).map_err(|error| unusable(directory, error))?;
         }
-        let (transport, host): (Arc<dyn Transport>, Arc<dyn Host>) = if is_paused {
-            (Arc::new(MemoryNetwork::new()), Arc::new(PausedHost::new()))
-        } else {
-            (default_transport()?, Arc::new(System))
+        let network = match &self.transport {
+            Some(own) => own.0.clone(),
+            None if is_paused => Network(Arc::new(MemoryNetwork::new())),
+            None => Network(default_transport()?),
         };
+        let host: Arc<dyn Host> = if is_paused { Arc::new(PausedHost::new()) } else { Arc::new(System) };
         let server = |port| Server { port, memory: MemoryStorage::new(), running: None };
         let servers = ports.into_iter().map(server).collect();
-        let mut cluster = Cluster { settings: self, servers, network: Network(transport), host, is_paused };
+        let mut cluster = Cluster { settings: self, servers, network, host, is_paused };
         match cluster.start().await {
             Ok(()) => Ok(cluster),
             // A server that has stopped by itself knows the cause.

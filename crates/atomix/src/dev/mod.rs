@@ -15,7 +15,9 @@ use tokio::time::{Instant, sleep};
 pub use self::builder::ClusterBuilder;
 use self::gate::{Condition, Gate, Network};
 use self::ports::Port;
-use crate::{Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, ResourceError, Status};
+use crate::{
+    Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, ResourceError, Status, Transport,
+};
 
 /// Longest wait for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +34,7 @@ const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 /// [isolate](Cluster::isolate) a server.
 ///
 /// On tokio's paused clock, as with `#[tokio::test(start_paused = true)]`, the cluster runs in virtual time.
-/// Its network is then in memory, so only [`Cluster::client`] and [`Cluster::client_builder`] reach it.
+/// Its network is then in memory, so clients come from [`Cluster::client`] or [`Cluster::client_builder`].
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -99,7 +101,36 @@ impl Cluster {
 
     /// Returns a builder for a client with other settings. Connect it to the [addresses](Cluster::addresses).
     pub fn client_builder(&self) -> AtomixBuilder {
-        Atomix::builder().transport(self.network.0.clone()).host(self.host.clone())
+        Atomix::builder().transport(self.transport()).host(self.host())
+    }
+
+    /// Returns the transport that reaches the servers. With it and [`Cluster::host`], a further
+    /// [`Replica`] can join, also in virtual time.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
+    /// let cluster = atomix::Cluster::dev(1).await?;
+    /// let status = atomix::cluster_status_over(cluster.transport(), &cluster.addresses()[0]).await?;
+    /// assert_eq!(status.role, "leader");
+    /// # cluster.shutdown().await }
+    /// ```
+    #[must_use]
+    pub fn transport(&self) -> Arc<dyn Transport> {
+        self.network.0.clone()
+    }
+
+    /// Returns the host whose clock the cluster reads. In virtual time, every client and server needs it.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
+    /// let cluster = atomix::Cluster::dev(1).await?;
+    /// let doctor = atomix::doctor::Doctor::new(cluster.transport(), cluster.addresses()).host(cluster.host());
+    /// assert_eq!(doctor.examine().await?.servers.len(), 1);
+    /// # cluster.shutdown().await }
+    /// ```
+    #[must_use]
+    pub fn host(&self) -> Arc<dyn Host> {
+        self.host.clone()
     }
 
     /// Returns the addresses of all servers, running or not.
@@ -222,11 +253,8 @@ impl Cluster {
         self.stop(server).await?;
         let addresses = self.addresses();
         let gate = Gate::new(self.network.clone(), self.host.clone());
-        let builder = Replica::builder(addresses[server].clone())
-            .registry(|_| self.settings.registry.clone())
-            .transport(gate.transport())
-            .host(self.host.clone())
-            .server_host(gate.host());
+        let builder =
+            Replica::builder(addresses[server].clone()).registry(|_| self.settings.registry.clone());
         let builder = if self.is_paused && addresses.len() == 1 {
             // No follower needs the heartbeats of a single server, and they would be most of the work in a
             // simulated hour.
@@ -234,7 +262,15 @@ impl Cluster {
         } else {
             builder
         };
+        let builder = self.settings.configure.apply(server, builder);
+        if let Some(setting) = builder.setting_of_cluster() {
+            let problem =
+                format!("`configure` can't set `{setting}`: set it with `ClusterBuilder::{setting}`");
+            return Err(Error::Settings(problem));
+        }
+        let builder = builder.transport(gate.transport()).host(self.host()).server_host(gate.host());
         let builder = match &self.settings.data_dir {
+            _ if builder.has_storage() => builder,
             Some(directory) => builder.data_dir(directory.join(format!("server-{server}"))),
             None => builder.storage(Box::new(self.servers[server].memory.clone())),
         };
@@ -260,7 +296,9 @@ impl Cluster {
         // A new cluster opens resources only after all servers have reported their kinds. A test may stop a
         // server at once.
         let probe = async {
-            let client = self.client().await?;
+            // The server's own credentials are accepted, whatever its settings are.
+            let (builder, servers) = self.replica(0).expect("all servers have started").client_builder();
+            let client = builder.connect(servers).await?;
             let opened = client.permissions().await.map(drop);
             opened.and(client.close().await)
         };

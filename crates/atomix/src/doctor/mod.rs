@@ -102,6 +102,12 @@ impl Doctor {
         }
     }
 
+    /// Sets another clock and other random numbers than those of the operating system.
+    pub fn host(mut self, host: Arc<dyn crate::Host>) -> Self {
+        self.options.host = host;
+        self
+    }
+
     /// Sets the longest wait for each answer. The default is 3 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

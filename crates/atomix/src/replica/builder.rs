@@ -242,6 +242,16 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Returns the name of a setting that a [`Cluster`](crate::Cluster) must make itself, if that is set.
+    pub(crate) fn setting_of_cluster(&self) -> Option<&'static str> {
+        let transport = self.credentials.has_own_transport().then_some("transport");
+        transport.or(self.data_dir.as_ref().map(|_| "data_dir"))
+    }
+
+    pub(crate) fn has_storage(&self) -> bool {
+        self.storage.is_some()
+    }
+
     /// Uses TLS for all connections, with the certificate of a server. The replica's own client has all
     /// rights while the server is a member.
     #[cfg(feature = "tls")]
