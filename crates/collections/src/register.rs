@@ -19,3 +19,14 @@ pub fn register(registry: Registry) -> Registry {
     let registry = registry.with::<MapState>().with::<Table>();
     registry.with::<Table<Sets>>().with::<Table<MultiMaps>>().with::<Queue>()
 }
+
+/// Returns a loop-back that audits each kind of this crate.
+#[cfg(test)]
+pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
+    atomix_testkit::loopback::Loopback::new(register(Registry::new()))
+        .audit::<MapState>()
+        .audit::<Table>()
+        .audit::<Table<Sets>>()
+        .audit::<Table<MultiMaps>>()
+        .audit::<Queue>()
+}

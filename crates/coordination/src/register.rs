@@ -24,3 +24,17 @@ pub fn register(registry: Registry) -> Registry {
     let registry = registry.with::<LockState>().with::<Lock>().with::<Election>();
     registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().with::<Group>().with::<Shards>()
 }
+
+/// Returns a loop-back that audits each kind of this crate.
+#[cfg(test)]
+pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
+    atomix_testkit::loopback::Loopback::new(register(Registry::new()))
+        .audit::<LockState>()
+        .audit::<Lock>()
+        .audit::<Election>()
+        .audit::<Semaphore>()
+        .audit::<Barrier>()
+        .audit::<Latch>()
+        .audit::<Group>()
+        .audit::<Shards>()
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix::{DistributedMap, Fencing, FencingToken, LockGuard};
+use atomix::DistributedMap;
 use atomix_http::{Gateway, Limits};
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -57,35 +57,6 @@ async fn a_conditional_write_needs_its_version() {
         // A version of a removed value never fits a later one.
         http.put(uri, 5).await.ok();
         assert_eq!(http.with("if-match", &unquoted).put(uri, 6).await.status, 412);
-    }
-}
-
-#[tokio::test]
-async fn a_fence_of_an_earlier_holder_is_refused() {
-    let world = World::new(1).await;
-    let lock = world.atomix.lock("/lock").await.unwrap();
-    let fenced = |guard: &LockGuard| {
-        let FencingToken { lock, token } = guard.fencing_token();
-        world.http.with("atomix-fence", &format!("{}.{}", lock.0, token.0))
-    };
-    let guard = lock.lock().await.unwrap();
-    let earlier = fenced(&guard);
-    guard.unlock().await.unwrap();
-    let guard = lock.lock().await.unwrap();
-    for (method, uri, body) in [
-        ("PUT", "/v1/maps/entry/m?key=k", "1"),
-        ("PUT", "/v1/maps/ttl/m?key=k", r#"{"ttl_ms": 90000}"#),
-        ("DELETE", "/v1/maps/entry/m?key=k", ""),
-        ("DELETE", "/v1/maps/entries/m?all=true", ""),
-        ("PUT", "/v1/values/value/v", "1"),
-        ("PUT", "/v1/values/ttl/v", r#"{"ttl_ms": null}"#),
-        ("DELETE", "/v1/values/value/v", ""),
-        ("PUT", "/v1/numbers/value/n", "1"),
-        ("PUT", "/v1/numbers/value/n?if_equals=1", "2"),
-        ("POST", "/v1/numbers/add/n", "1"),
-    ] {
-        assert_eq!(earlier.send(method, uri, body).await.problem(), (409, "fenced"), "{method} {uri}");
-        fenced(&guard).send(method, uri, body).await.ok();
     }
 }
 

@@ -9,6 +9,7 @@ mod holding;
 mod http2;
 mod idempotency;
 mod operators;
+mod options;
 mod origins;
 mod processes;
 mod queues;

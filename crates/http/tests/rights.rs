@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use atomix::{AccessToken, Atomix, Right, new_token};
 use atomix_http::Gateway;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::{Http, World, serve};
+use crate::support::{Http, World, sample, serve};
 
 /// A cluster with rules, and a gateway over a client that may do everything.
 struct Ruled {
@@ -78,31 +78,6 @@ async fn a_caller_without_rights_is_refused_on_every_route() {
         assert!(is_static.iter().any(|kind| reply.header("content-type").starts_with(kind)), "{path}");
     }
     println!("{} paths are refused; {} are files of the dashboard", api.len(), files.len());
-}
-
-/// Returns the smallest value that a schema allows.
-fn sample(description: &Value, schema: &Value) -> Value {
-    if let Some(name) = schema["$ref"].as_str() {
-        return sample(description, description.pointer(&name[1..]).unwrap());
-    }
-    if let Some(named) =
-        schema["oneOf"].as_array().and_then(|all| all.iter().find(|one| one["$ref"].is_string()))
-    {
-        return sample(description, named);
-    }
-    if let Some(first) = schema["enum"].get(0) {
-        return first.clone();
-    }
-    match schema["type"].as_str() {
-        Some("object") => {
-            let names =
-                schema["required"].as_array().into_iter().flatten().map(|name| name.as_str().unwrap());
-            names.map(|name| (name.to_owned(), sample(description, &schema["properties"][name]))).collect()
-        }
-        Some("boolean") => json!(true),
-        Some("string") => json!("1"),
-        _ => schema.get("minimum").filter(|least| least.as_u64() > Some(1)).cloned().unwrap_or(json!(1)),
-    }
 }
 
 #[tokio::test]

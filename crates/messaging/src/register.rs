@@ -17,3 +17,9 @@ use crate::topic::Topic;
 pub fn register(registry: Registry) -> Registry {
     registry.with::<Topic>().with::<Bus>()
 }
+
+/// Returns a loop-back that audits each kind of this crate.
+#[cfg(test)]
+pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
+    atomix_testkit::loopback::Loopback::new(register(Registry::new())).audit::<Topic>().audit::<Bus>()
+}

@@ -18,3 +18,12 @@ use crate::value::Value;
 pub fn register(registry: Registry) -> Registry {
     registry.with::<Value>().with::<Long>().with::<Ids>()
 }
+
+/// Returns a loop-back that audits each kind of this crate.
+#[cfg(test)]
+pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
+    atomix_testkit::loopback::Loopback::new(register(Registry::new()))
+        .audit::<Value>()
+        .audit::<Long>()
+        .audit::<Ids>()
+}

@@ -92,23 +92,6 @@ async fn a_wrong_call_exits_with_2() {
 }
 
 #[tokio::test]
-async fn an_unreachable_cluster_exits_with_3() {
-    let address = free_addresses(1).expect("a port").remove(0);
-    for arguments in [
-        &["map", "get", "/m", "k", "--timeout", "500ms", "--cluster", &address][..],
-        &["map", "put", "/m", "k", "v", "--timeout", "500ms", "--cluster", &address],
-        &["map", "watch", "/m", "--timeout", "500ms", "--cluster", &address],
-        &["lock", "run", "/l", "--timeout", "500ms", "--cluster", &address, "--", "true"],
-        &["lock", "status", "/l", "--timeout", "500ms", "--cluster", &address],
-        &["delete", "/m", "--timeout", "500ms", "--cluster", &address],
-        &["exists", "/m", "--timeout", "500ms", "--cluster", &address],
-        &["status", "--timeout", "500ms", "--cluster", &address],
-    ] {
-        run(arguments).await.check(3, &[&address]);
-    }
-}
-
-#[tokio::test]
 async fn a_command_of_the_demo_ends_with_its_standard_input() {
     let address = free_addresses(1).expect("a port").remove(0);
     // Without an end of standard input it would wait for the cluster for a minute.

@@ -2,5 +2,6 @@
 
 mod arguments;
 mod escaping;
+mod options;
 mod server_lists;
 mod stderr;

@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::{Registry, ResourceError, Session, StreamItem};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_resource::{ResourceError, Session, StreamItem};
+use atomix_testkit::loopback::ready;
 use proptest::prelude::*;
 
-use crate::{DistributedMap, DistributedMultiMap, DistributedSet, SetChange, register};
-
-fn loopback() -> Loopback {
-    Loopback::new(register(Registry::new()))
-}
+use crate::register::loopback;
+use crate::{DistributedMap, DistributedMultiMap, DistributedSet, SetChange};
 
 proptest! {
     #[test]
@@ -47,6 +44,10 @@ proptest! {
             prop_assert_eq!(ready(set.range(..).all()).unwrap(), model.iter().copied().collect::<Vec<_>>());
             prop_assert_eq!(ready(set.len()), Ok(model.len() as u64));
         }
+        for value in &model {
+            ready(set.remove(value)).unwrap();
+        }
+        loopback.assert_undone();
     }
 
     #[test]
@@ -83,6 +84,10 @@ proptest! {
             prop_assert_eq!(ready(map.len()), Ok(model.len() as u64));
             prop_assert_eq!(ready(map.pairs().all()).unwrap().len(), model.len());
         }
+        for key in keys {
+            ready(map.remove_all(key)).unwrap();
+        }
+        loopback.assert_undone();
     }
 }
 

@@ -10,6 +10,7 @@ use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 const PARTIES: u32 = 3;
 
@@ -58,7 +59,7 @@ proptest! {
     #[test]
     fn a_barrier_does_what_its_model_does(steps in vec((0usize..4, step()), 1..60)) {
         const BROKEN: Verdict<()> = Verdict::Refused(Refusal::Broken);
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let told = Arc::default();
         let mut expected = Told::new();
         let (observer, _events) = open(&loopback, &told);
@@ -116,12 +117,13 @@ proptest! {
             expected.sort_by_key(|(session, party, _)| (*session, *party));
             prop_assert_eq!(&told, &expected);
         }
+        loopback.assert_undone();
     }
 }
 
 #[test]
 fn a_barrier_says_how_many_parties_it_can_have() {
-    let session = Loopback::new(crate::register(Registry::new())).session();
+    let session = loopback().session();
     for parties in [0, 1_025] {
         let refused = ready(DistributedBarrier::open(&session, "/b", parties)).unwrap_err();
         assert!(matches!(refused, ResourceError::BadConfiguration(_)));

@@ -9,6 +9,7 @@ use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 use crate::token::Token;
 
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ fn open(loopback: &Loopback) -> Handle<Election> {
 proptest! {
     #[test]
     fn an_election_does_what_its_model_does(steps in vec((0usize..3, step()), 1..60)) {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let mut model = Model::default();
         let watcher = open(&loopback);
         let told: Arc<Mutex<Vec<Option<Leader>>>> = Arc::default();
@@ -135,6 +136,7 @@ proptest! {
                 prop_assert_eq!(ready(client.query(&asked, Consistency::Linearizable)).unwrap().1, leads);
             }
         }
+        loopback.assert_undone();
     }
 }
 

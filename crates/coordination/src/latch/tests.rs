@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
 use atomix_resource::{Consistency, Handle, Registry, Resource, Sequence, Sharing};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::ready;
 use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -26,7 +27,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #[test]
     fn a_latch_does_what_its_model_does(steps in vec(step(), 1..40), count in 0u64..10) {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let handle: Handle<Latch> =
             ready(Handle::open(&loopback.session(), "/l", &Some(count), Sharing::Shared)).unwrap();
         let passed: Arc<Mutex<Vec<Sequence>>> = Arc::default();
@@ -66,12 +67,13 @@ proptest! {
             prop_assert_eq!(found, Inspection { count, left, waiting: waiting.len() as u64 });
             prop_assert_eq!(&*passed.lock().unwrap(), &expected);
         }
+        loopback.assert_undone();
     }
 }
 
 #[test]
 fn a_latch_stays_open_when_no_client_has_it_open() {
-    let loopback = Loopback::new(crate::register(Registry::new()));
+    let loopback = loopback();
     let latch = ready(DistributedCountDownLatch::open(&loopback.session(), "/l", 1)).unwrap();
     assert_eq!(ready(latch.count_down(5)), Ok(0));
     drop(latch);
@@ -81,7 +83,7 @@ fn a_latch_stays_open_when_no_client_has_it_open() {
 
 #[test]
 fn more_requests_than_one_entry_grants_all_pass() {
-    let loopback = Loopback::new(crate::register(Registry::new()));
+    let loopback = loopback();
     let latch = ready(DistributedCountDownLatch::open(&loopback.session(), "/l", 1)).unwrap();
     let sessions: Vec<_> = (0..3).map(|_| loopback.session()).collect();
     let open = |session| ready(DistributedCountDownLatch::open(session, "/l", 1)).unwrap();

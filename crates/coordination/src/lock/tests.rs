@@ -1,10 +1,10 @@
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
-use atomix_resource::{Index, Registry, Resource, Sequence, SessionId};
-use atomix_testkit::loopback::Loopback;
+use atomix_resource::{Index, Resource, Sequence, SessionId};
 
 use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations};
 use super::state::Lock;
-use crate::{DistributedLock, DistributedSemaphore, register};
+use crate::register::loopback;
+use crate::{DistributedLock, DistributedSemaphore};
 
 /// `ATOMIX_LOCKS` sets another number.
 const LOCKS: usize = 5_000;
@@ -12,7 +12,7 @@ const LOCKS: usize = 5_000;
 #[tokio::test]
 async fn locks_and_semaphores_that_were_used_and_closed_leave_nothing_in_the_snapshot() {
     let locks = std::env::var("ATOMIX_LOCKS").map_or(LOCKS, |locks| locks.parse().expect("a number"));
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let session = loopback.session();
     let use_once = async |number: usize| {
         let lock = DistributedLock::open(&session, &format!("/jobs/{number}")).await.unwrap();

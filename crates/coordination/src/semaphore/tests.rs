@@ -12,6 +12,7 @@ use super::op::*;
 use super::state::limit::Limit;
 use super::*;
 use crate::LockError;
+use crate::register::loopback;
 use crate::tests::support::model::{Model, Subject, resizing_steps, run, steps};
 
 impl Subject for Semaphore {
@@ -54,7 +55,7 @@ proptest! {
 
 #[test]
 fn the_number_of_permits_is_part_of_the_semaphore() {
-    let session = Loopback::new(crate::register(Registry::new())).session();
+    let session = loopback().session();
     let missing = ready(atomix_resource::open::<DistributedSemaphore>(
         &session,
         "/s",
@@ -69,7 +70,7 @@ fn the_number_of_permits_is_part_of_the_semaphore() {
 }
 
 fn cluster() -> Loopback {
-    Loopback::new(crate::register(Registry::new()))
+    loopback()
 }
 
 fn open(session: &Arc<dyn Session>, permits: u32) -> DistributedSemaphore {

@@ -12,6 +12,7 @@ use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::election::op::StandWith;
 use crate::election::{DATA_BYTES, Election, LeaderWatch, LeaderWithData};
+use crate::register::loopback;
 use crate::{DistributedLeaderElection, LockError, register};
 
 /// The highest operation of released elections.
@@ -36,7 +37,7 @@ fn with(data: &str) -> Poll<Option<Option<String>>> {
 
 #[test]
 fn l24_a_watch_begins_with_the_leader_and_reports_each_vacancy() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let sessions = [0; 3].map(|_| loopback.session());
     let mut first = ready(open(&sessions[0]).on_election_with("first")).unwrap();
     let mut plain = ready(open(&sessions[1]).on_election()).unwrap();
@@ -63,7 +64,7 @@ fn l24_a_watch_begins_with_the_leader_and_reports_each_vacancy() {
 
 #[test]
 fn the_successor_of_an_evicted_leader_waits_for_its_guard() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let [first, second] = [0; 2].map(|_| open(&loopback.session()));
     let mut elections = ready(first.on_election()).unwrap();
     let evicted = ready(elections.next()).unwrap();
@@ -78,7 +79,7 @@ fn the_successor_of_an_evicted_leader_waits_for_its_guard() {
 
 #[test]
 fn a_slow_watch_names_neither_a_waiting_candidate_nor_a_former_leader() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let mut leaders = ready(open(&loopback.session()).watch_with_data()).unwrap();
     assert_eq!(next(&mut leaders), Poll::Ready(None));
     let sessions = [0; 3].map(|_| loopback.session());
@@ -92,7 +93,7 @@ fn a_slow_watch_names_neither_a_waiting_candidate_nor_a_former_leader() {
 
 #[test]
 fn a_candidate_and_a_watch_go_on_after_a_recovery() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let client = loopback.recovering();
     let election = open(&(client.clone() as Arc<dyn Session>));
     let mut leaders = ready(election.watch_with_data()).unwrap();
@@ -134,7 +135,7 @@ fn a_state_has_the_released_form_unless_a_candidate_has_data() {
 
 #[test]
 fn data_has_a_limit_and_goes_with_its_candidate() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let sessions = [0; 2].map(|_| loopback.session());
     let handle = ready(Handle::<Election>::open(&sessions[0], "/e", &(), Sharing::Shared)).unwrap();
     let too_large = StandWith { data: vec![0; DATA_BYTES + 1].into() };

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use atomix_resource::{NotDone, Registry, ResourceError, Session};
+use atomix_resource::{NotDone, ResourceError, Session};
 use atomix_session::RecoveringSession;
 use atomix_testkit::loopback::{Loopback, ready};
 
-use crate::{DistributedLeaderElection, DistributedLock, DistributedSemaphore, LockError, register};
+use crate::register::loopback;
+use crate::{DistributedLeaderElection, DistributedLock, DistributedSemaphore, LockError};
 
 fn client() -> (Loopback, Arc<RecoveringSession>, Arc<dyn Session>) {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let client = loopback.recovering();
     (loopback, client.clone(), client)
 }
@@ -83,7 +84,7 @@ fn s14_a_candidate_stands_again_as_the_last() {
 
 #[test]
 fn a_single_session_ends_all_that_uses_it() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let session = loopback.session();
     let election = ready(DistributedLeaderElection::open(&session, "/election")).unwrap();
     let mut elections = ready(election.on_election()).unwrap();

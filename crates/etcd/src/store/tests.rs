@@ -193,7 +193,7 @@ struct Clocked {
 
 impl Clocked {
     fn new() -> Self {
-        let cluster = Loopback::new(register(Registry::new()));
+        let cluster = Loopback::new(register(Registry::new())).audit::<Store>();
         let session: Arc<dyn Session> = cluster.session();
         Clocked { store: ready(Handle::open(&session, PATH, &(), Sharing::Shared)).unwrap(), cluster }
     }
@@ -217,6 +217,51 @@ impl Clocked {
 
     fn pass(&self, seconds: u64) {
         self.cluster.advance(Duration::from_secs(seconds));
+    }
+}
+
+/// Compacts a store without keys, and returns the smallest quota at which it takes a lease. A compaction keeps
+/// the changes of its own revision, so all stores first get the same last change.
+fn smallest_quota(it: &Clocked) -> u64 {
+    it.write(put("last", "", NO_LEASE), NO_QUOTA).unwrap();
+    let revision = it.write(delete(all()), NO_QUOTA).unwrap();
+    it.run(Compact { revision, quota: 0 }).unwrap();
+    it.pass(3_600);
+    let is_refused = |quota: &u64| match it.run(Grant { id: 9, seconds: 9, quota: *quota }) {
+        Ok(_) => it.run(Revoke { id: 9 }).is_err(),
+        Err(_) => true,
+    };
+    Vec::from_iter(0..4_096).partition_point(is_refused) as u64
+}
+
+#[test]
+fn a_random_history_with_leases_passes_the_audit_and_can_be_undone() {
+    for seed in 0..12 {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let it = Clocked::new();
+        let mut revision = 1;
+        for _ in 0..50 {
+            // Keys of different lengths have different weights.
+            let key = Bytes::from(vec![b'a'; [1, 2, 1_100][random.random_range(0..3)]]);
+            let id = random.random_range(1..3);
+            // The store may refuse a step, such as a put with a lease that has ended.
+            match random.random_range(0..12) {
+                0..2 => _ = it.run(Grant { id, seconds: 3, quota: NO_QUOTA }),
+                2..7 => {
+                    revision = it.write(put(key, "", random.random_range(0..3)), NO_QUOTA).unwrap_or(revision)
+                }
+                7 => _ = it.write(delete(Span::Key(key)), NO_QUOTA),
+                8 => _ = it.run(KeepAlive { id }),
+                9 => _ = it.run(Revoke { id }),
+                10 => it.pass(1),
+                _ => _ = it.run(Compact { revision, quota: NO_QUOTA }),
+            }
+        }
+        it.pass(5);
+        it.write(delete(all()), NO_QUOTA).unwrap();
+        let new = smallest_quota(&Clocked::new());
+        assert!((1..4_096).contains(&new));
+        assert_eq!(smallest_quota(&it), new, "seed {seed}");
     }
 }
 

@@ -114,3 +114,39 @@ async fn a_stop_ends_streams_with_an_error_after_which_clients_move() {
     let ((), ended) = tokio::join!(gateway.stop(), watching.try_next());
     assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
 }
+
+#[tokio::test]
+async fn a_watch_that_resumes_after_any_revision_that_it_has_reported_loses_nothing() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    // Each deletion has several events in one revision.
+    let mut last = 0;
+    for round in 0..3 {
+        for key in ["a", "b", "c"] {
+            etcd.put(key, vec![round; 200_000]).await;
+        }
+        let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
+        let deleted: DeleteRangeResponse = etcd.0.call("/etcdserverpb.KV/DeleteRange", delete).await.unwrap();
+        last = revision(deleted.header);
+    }
+    // Returns the revisions of all events, and each position with the number of events before it.
+    let read = async |start| {
+        let mut watching = etcd.watch(start).await.unwrap();
+        assert!(watching.next().await.created);
+        let (mut seen, mut positions) = (Vec::new(), Vec::new());
+        while positions.last().is_none_or(|(position, _)| *position < last) {
+            watching.ask_for_progress();
+            let response = watching.next().await;
+            let events = revisions(&response);
+            seen.extend(&events);
+            positions.push((events.last().copied().unwrap_or(revision(response.header)), seen.len()));
+        }
+        (seen, positions)
+    };
+    let (all, positions): (Vec<i64>, _) = read(1).await;
+    assert_eq!(all.len(), 18);
+    let of_events = all.iter().map(|position| (*position, all.partition_point(|other| other <= position)));
+    for (position, before) in positions.into_iter().chain(of_events).filter(|(position, _)| *position < last)
+    {
+        assert_eq!(read(position + 1).await.0, all[before..], "after {position}");
+    }
+}

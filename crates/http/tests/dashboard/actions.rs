@@ -10,11 +10,12 @@ use crate::support::{World, serve};
 const REVOKE: &str = "button[aria-label^=Revoke]";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn the_keyboard_revokes_the_grant_that_was_shown_and_ends_a_session() {
     let World { atomix, cluster, http, .. } = World::new(1).await;
     let lock = atomix.lock("/jobs/nightly").await.unwrap();
     let first = lock.lock().await.unwrap();
-    let Some(browser) = Browser::open(&http, "/#/holders").await else { return };
+    let browser = Browser::open(&http, "/#/holders").await;
     browser.tab_to(REVOKE).await;
     let other = cluster.client().await.unwrap();
     let other_guard = other.lock("/a/lock/in/the/row/above").await.unwrap().lock().await.unwrap();
@@ -61,14 +62,13 @@ async fn the_keyboard_revokes_the_grant_that_was_shown_and_ends_a_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn a_token_opens_its_own_folder_below_a_prefix() {
     let World { atomix, gateway, http, cluster: _cluster } = World::new(1).await;
     http.put("/v1/values/value/shop/motto", "\"first motto\"").await.ok();
     let [manager, reader] = add_rules(&atomix).await;
     let nested = serve(Router::new().nest("/tools/atomix", gateway.router())).await;
-    let Some(browser) = Browser::open(&nested, "/tools/atomix#/resources?path=/shop/motto").await else {
-        return;
-    };
+    let browser = Browser::open(&nested, "/tools/atomix#/resources?path=/shop/motto").await;
     let asks = "document.activeElement.name === 'token'";
     browser.until(asks).await;
     browser.press(&format!("a-guess{ENTER}")).await;

@@ -18,7 +18,6 @@ pub(super) const END: &str = "\u{e010}";
 /// An expression that is true while the page's stream is open.
 pub(super) const IS_LIVE: &str = "all('.badge').some((badge) => badge.textContent === 'live')";
 
-const SKIPPED: &str = "skipped: the tests in a browser need Chromium and chromedriver";
 /// A test that waits this long has hung.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Chromium reaches only loopback, and starts none of its own services. As root it can't use its sandbox.
@@ -48,20 +47,17 @@ pub(super) struct Browser {
 }
 
 impl Browser {
-    /// Opens a page. Returns `None`, and says so, on a machine without Chromium.
-    pub(super) async fn open(gateway: &Http, page: &str) -> Option<Self> {
+    /// Opens a page.
+    pub(super) async fn open(gateway: &Http, page: &str) -> Self {
         Self::at(&format!("http://{}{page}", gateway.address)).await
     }
 
     /// As [`Browser::open`], for a URL. All names below `test` lead to 127.0.0.1.
-    pub(super) async fn at(url: &str) -> Option<Self> {
+    pub(super) async fn at(url: &str) -> Self {
         let files = tempfile::tempdir().unwrap();
         let mut command = Command::new("chromedriver");
         command.arg("--port=0").env("TMPDIR", files.path()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let Ok(mut process) = command.kill_on_drop(true).spawn() else {
-            println!("{SKIPPED}");
-            return None;
-        };
+        let mut process = command.kill_on_drop(true).spawn().expect("chromedriver is installed");
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let port = loop {
             let line = lines.next_line().await.unwrap().expect("chromedriver names its port");
@@ -76,15 +72,11 @@ impl Browser {
             "goog:loggingPrefs": {"browser": "WARNING"},
         });
         let session = driver.post("/session", json!({"capabilities": {"alwaysMatch": wanted}})).await;
-        if session.json["value"]["message"].to_string().contains("cannot find Chrome binary") {
-            println!("{SKIPPED}");
-            return None;
-        }
         let session = session.ok();
         let session = format!("/session/{}", session["value"]["sessionId"].as_str().unwrap());
         let browser = Browser { driver, session, _process: process, _files: files };
         browser.load(url).await;
-        Some(browser)
+        browser
     }
 
     pub(super) async fn load(&self, url: &str) {

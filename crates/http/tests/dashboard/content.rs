@@ -28,6 +28,7 @@ async fn shows_as_text(browser: &Browser, shown: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn markup_is_text_on_each_page() {
     let World { atomix, cluster, http, .. } = World::new(1).await;
     let [name, key, value, label, error] = ["path", "key", "value", "label", "error"].map(marked_up);
@@ -45,7 +46,7 @@ async fn markup_is_text_on_each_page() {
         _ = queue.work(async |_: String| Err::<(), _>(std::io::Error::other(error.0.clone()))) => panic!("it has ended"),
     }
 
-    let Some(browser) = Browser::open(&http, &format!("/{}", page("resources", "map"))).await else { return };
+    let browser = Browser::open(&http, &format!("/{}", page("resources", "map"))).await;
     for shown in [name.1.clone(), before_escapes(&key), before_escapes(&value)] {
         shows_as_text(&browser, &shown).await;
     }
@@ -69,6 +70,7 @@ async fn markup_is_text_on_each_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn content_is_live_and_exact() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let map = atomix.map::<u64, (i64, String)>("/map").await.unwrap();
@@ -78,7 +80,7 @@ async fn content_is_live_and_exact() {
     let topic = atomix.topic::<u64>("/topic").await.unwrap();
     atomix.set::<u64>("/set").await.unwrap().add(&((1 << 53) + 1)).await.unwrap();
 
-    let Some(browser) = Browser::open(&http, "/#/resources?path=/map").await else { return };
+    let browser = Browser::open(&http, "/#/resources?path=/map").await;
     browser
         .until(&format!("shows('18446744073709551615') && shows('-9223372036854775807') && {IS_LIVE}"))
         .await;

@@ -33,9 +33,10 @@ async fn next_leader(controls: Controls, old: u64) -> (u64, u128) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn a_failover_appears_after_each_button() {
     let (_atomix, controls, http) = controlled(3).await;
-    let Some(browser) = Browser::open(&http, "/").await else { return };
+    let browser = Browser::open(&http, "/").await;
     for (fault, undo) in [("Kill", "Restart"), ("Freeze", "Heal"), ("Isolate", "Heal")] {
         browser.until("shows('All servers ready') && $('[data-role=leader] footer')").await;
         let old =

@@ -9,6 +9,7 @@ use crate::server::{authority, https};
 use crate::support::{World, serve};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn streams_and_actions_work_under_a_host_name() {
     let World { atomix, gateway, http, cluster: _cluster } =
         World::with(1, |it| it.host("atomix.test")).await;
@@ -18,7 +19,7 @@ async fn streams_and_actions_work_under_a_host_name() {
     let map = atomix.map::<u32, String>("/map").await.unwrap();
     let topic = atomix.topic::<String>("/topic").await.unwrap();
     let lock = atomix.lock("/lock").await.unwrap();
-    let Some(browser) = Browser::at("about:blank").await else { return };
+    let browser = Browser::at("about:blank").await;
     let port = http.address.port();
     for site in [
         format!("http://atomix.test:{port}"),
@@ -52,10 +53,11 @@ async fn streams_and_actions_work_under_a_host_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn a_page_of_another_origin_opens_no_stream_and_writes_nothing() {
     let World { atomix, http, cluster: _cluster, .. } = World::with(1, |it| it.host("atomix.test")).await;
     let other = serve(Router::new().fallback(async || Html("another site"))).await;
-    let Some(browser) = Browser::at("about:blank").await else { return };
+    let browser = Browser::at("about:blank").await;
     let api = format!("http://atomix.test:{}/v1", http.address.port());
     let requests = format!(
         "for (const mode of ['cors', 'no-cors']) for (const headers of [{{}}, {{'x-requested-with': 'a page'}}]) {{

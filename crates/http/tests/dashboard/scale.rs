@@ -31,9 +31,10 @@ const FILTER: &str = "const field = $('input[type=search]'); const times = []; \
     return times;";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
 async fn a_hundred_thousand_resources_in_one_folder_need_few_elements() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
-    let Some(browser) = Browser::open(&http, "/#/sessions").await else { return };
+    let browser = Browser::open(&http, "/#/sessions").await;
     let begun = Instant::now();
     let create = async |number: usize| {
         atomix.long(&format!("/all/r-{number:06}")).await.unwrap().set(number as i64 + 1).await.unwrap();

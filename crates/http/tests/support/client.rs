@@ -139,6 +139,16 @@ impl Events {
         }
     }
 
+    /// Returns the name and the data of the next event that is no change of the connection.
+    pub(crate) async fn next_of_resource(&mut self) -> (String, Value) {
+        loop {
+            let event = self.try_next().await.unwrap();
+            if !["suspended", "connected"].contains(&&*event.0) {
+                return event;
+            }
+        }
+    }
+
     /// Returns the data of the next event, which must have this name. Passes over changes of the connection.
     pub(crate) async fn expect(&mut self, name: &str) -> Value {
         loop {

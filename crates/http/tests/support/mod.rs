@@ -1,6 +1,7 @@
 //! A cluster with a gateway, and a small HTTP client.
 
 mod client;
+mod samples;
 
 use std::net::SocketAddr;
 
@@ -10,6 +11,7 @@ use axum::Router;
 use tokio::net::TcpListener;
 
 pub(crate) use self::client::{Http, Reply};
+pub(crate) use self::samples::sample;
 
 /// A cluster, a Rust client, and a gateway.
 pub(crate) struct World {

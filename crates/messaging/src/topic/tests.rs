@@ -9,17 +9,14 @@ use std::time::Duration;
 use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Bytes, Registry, Resource, ResourceError, Sequence, Session, limits};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::ready;
 use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 type Numbers = DistributedTopic<u64>;
-
-fn loopback() -> Loopback {
-    Loopback::new(crate::register(Registry::new()))
-}
 
 fn open(session: &Arc<dyn Session>) -> Numbers {
     ready(Numbers::open(session, "topic")).unwrap()
@@ -221,6 +218,7 @@ proptest! {
                 prop_assert_eq!(arrived(messages), std::mem::take(expected));
             }
         }
+        loopback.assert_undone();
     }
 }
 

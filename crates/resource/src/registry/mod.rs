@@ -2,6 +2,7 @@
 //! session opens a resource, it gets an instance, which its operations name.
 
 mod access;
+mod audit;
 mod calls;
 mod comparison;
 pub(crate) mod digest;

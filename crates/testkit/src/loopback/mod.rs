@@ -30,6 +30,7 @@
 //! # }
 //! ```
 
+mod audit;
 mod client;
 mod deliveries;
 #[cfg(test)]
@@ -62,6 +63,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::audit::Audit;
 use self::client::Client;
 use self::deliveries::Asked;
 use self::session::LoopbackSession;
@@ -98,6 +100,7 @@ struct World {
     asked: Vec<Asked>,
     /// The server of a later release, during [`check_upgrade`].
     beside: Option<NewServer>,
+    audit: Audit,
 }
 
 impl Loopback {
@@ -114,6 +117,7 @@ impl Loopback {
             expelled: BTreeMap::new(),
             asked: Vec::new(),
             beside: None,
+            audit: Audit::default(),
         };
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
@@ -298,6 +302,7 @@ impl World {
         };
         let effects = self.table.apply(&entry, &mut *self.machine);
         self.apply_beside(&entry, request, &effects);
+        self.audit(entry.id.index);
         for session in self.table.interventions().iter().filter_map(Intervention::expelled) {
             if let Some(client) = self.clients.get_mut(&session).filter(|client| !client.silent) {
                 client.silent = true;

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use atomix_resource::{Registry, Resource, Session};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_resource::{Resource, Session};
+use atomix_testkit::loopback::ready;
 
 use super::op::IdOperations;
 use super::*;
+use crate::register::loopback;
 
 #[test]
 fn no_id_is_given_out_twice() {
-    let loopback = Loopback::new(crate::register(Registry::new()));
+    let loopback = loopback();
     let sessions = [loopback.session(), loopback.session()];
     let open = |session, path| ready(DistributedIdGenerator::open(session, path)).unwrap();
     let mut all = BTreeSet::new();
@@ -32,7 +33,7 @@ fn no_id_is_given_out_twice() {
 
 #[test]
 fn the_ids_of_all_handles_of_a_client_ascend_together() {
-    let loopback = Loopback::new(crate::register(Registry::new()));
+    let loopback = loopback();
     let client = loopback.recovering();
     let session: Arc<dyn Session> = client.clone();
     let open = || ready(DistributedIdGenerator::open(&session, "/ids")).unwrap();

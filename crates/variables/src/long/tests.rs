@@ -1,11 +1,12 @@
 //! A number against a naive model, and the bytes of its operations.
 
 use atomix_resource::{CallError, Registry, Resource, Sequence};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::ready;
 use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 /// Some of them overflow when they are added.
 fn number() -> impl Strategy<Value = i64> {
@@ -15,7 +16,7 @@ fn number() -> impl Strategy<Value = i64> {
 proptest! {
     #[test]
     fn a_number_does_what_its_model_does(steps in vec((0u8..5, number(), number()), 1..40)) {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let long = ready(DistributedLong::open(&loopback.session(), "/n")).unwrap();
         let mut numbers = ready(long.watch()).unwrap();
         prop_assert_eq!(ready(numbers.next()), Ok(0));
@@ -48,12 +49,13 @@ proptest! {
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
         }
+        loopback.assert_undone();
     }
 }
 
 #[test]
 fn increments_of_one_client_ascend() {
-    let session = Loopback::new(crate::register(Registry::new())).session();
+    let session = loopback().session();
     let long = ready(DistributedLong::open(&session, "/n")).unwrap();
     let calls: Vec<_> = (0..100).map(|_| long.increment_and_get()).collect();
     let sums: Vec<i64> = calls.into_iter().map(|call| ready(call).unwrap()).collect();

@@ -8,11 +8,12 @@ use std::time::Duration;
 use atomix_resource::management::delete;
 use atomix_resource::stream::{Stream, StreamEnd};
 use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, Session, StreamItem, Ttl};
-use atomix_testkit::loopback::{Loopback, ready};
+use atomix_testkit::loopback::ready;
 use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -47,7 +48,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #[test]
     fn a_value_does_what_its_model_does(steps in vec(step(), 1..40)) {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let value: DistributedValue<u8> = ready(DistributedValue::open(&loopback.session(), "/v")).unwrap();
         let mut values = ready(value.watch()).unwrap();
         prop_assert_eq!(ready(values.next()), Ok(None));
@@ -117,12 +118,14 @@ proptest! {
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
         }
+        ready(value.clear()).unwrap();
+        loopback.assert_undone();
     }
 }
 
 #[test]
 fn a_value_of_another_type_is_reported_and_not_replaced() {
-    let session = Loopback::new(crate::register(Registry::new())).session();
+    let session = loopback().session();
     let words: DistributedValue<String> = ready(DistributedValue::open(&session, "/v")).unwrap();
     let numbers: DistributedValue<u8> = ready(DistributedValue::open(&session, "/v")).unwrap();
     let mut values = ready(numbers.watch()).unwrap();
@@ -141,7 +144,7 @@ fn a_value_of_another_type_is_reported_and_not_replaced() {
 
 #[test]
 fn the_values_are_a_stream_that_goes_on_behind_an_unreadable_one() {
-    let session = Loopback::new(crate::register(Registry::new())).session();
+    let session = loopback().session();
     let words: DistributedValue<String> = ready(DistributedValue::open(&session, "/v")).unwrap();
     ready(words.set("a word")).unwrap();
     let mut values = ready(ready(DistributedValue::<u8>::open(&session, "/v")).unwrap().watch()).unwrap();
@@ -154,7 +157,7 @@ fn the_values_are_a_stream_that_goes_on_behind_an_unreadable_one() {
 
 #[test]
 fn a_stream_of_an_unwritten_value_goes_on_after_a_recovery() {
-    let loopback = Loopback::new(crate::register(Registry::new()));
+    let loopback = loopback();
     let client = loopback.recovering();
     let session: Arc<dyn Session> = client.clone();
     let value: DistributedValue<u8> = ready(DistributedValue::open(&session, "/v")).unwrap();

@@ -35,10 +35,7 @@ use super::*;
 use crate::legacy::map::MapState;
 use crate::legacy::map::op::{Entries, *};
 use crate::register;
-
-fn loopback() -> Loopback {
-    Loopback::new(register(Registry::new()))
-}
+use crate::register::loopback;
 
 /// A map of the first release.
 fn map<V: Serialize + DeserializeOwned>(session: &Arc<dyn Session>) -> DistributedMap<String, V> {

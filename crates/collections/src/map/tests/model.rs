@@ -222,5 +222,7 @@ proptest! {
         prop_assert_eq!(watches(&loopback).len(), streams.len());
         check(&loopback, &maps[0], &mut model, &Step::Restore);
         check(&loopback, &maps[0], &mut model, &Step::Entries);
+        ready(maps[0].clear()).unwrap();
+        loopback.assert_undone();
     }
 }

@@ -159,6 +159,11 @@ proptest! {
             let expected = entries.into_iter().filter(|(key, _)| watched.contains(key));
             prop_assert_eq!(copy.clone(), expected.collect::<BTreeMap<_, _>>(), "after {:?}", step);
         }
+        // Each entry goes by itself: `clear` would reset the counters.
+        for key in model.keys() {
+            ready(maps[0].remove(key)).unwrap();
+        }
+        loopback.assert_undone();
     }
 }
 

@@ -8,6 +8,7 @@ use atomix_testkit::loopback::{Loopback, ready};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::register::loopback;
 use crate::{DistributedMap, DistributedMultiMap, DistributedSet, MapError, register};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -15,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 proptest! {
     #[test]
     fn deadlines_match_a_reference_model(steps in vec((0u8..10, 1u32..4), 1..40)) {
-        let loopback = Loopback::new(register(Registry::new()));
+        let loopback = loopback();
         let map: DistributedMap<u8, u8> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
         let mut model = Ttl::Absent;
         for (step, seconds) in steps {

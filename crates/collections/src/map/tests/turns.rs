@@ -13,6 +13,7 @@ use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::map::table::Table;
 use crate::map::table::op::{GetToUpdate, TakeTurn};
+use crate::register::loopback;
 use crate::{DistributedMap, MapChange, MapError, register};
 
 /// A map whose key 0 has a turn of one second, which its holder never ends.
@@ -24,7 +25,7 @@ struct Stuck {
 
 impl Stuck {
     fn new() -> Self {
-        let loopback = Loopback::new(register(Registry::new()));
+        let loopback = loopback();
         let holder = loopback.session();
         let table = ready(Handle::<Table>::open(&holder, "/map", &(), Sharing::Shared)).unwrap();
         let request = TurnRequest { key: KeyHash::of(&encode_key(&0u8).unwrap()), hold_ms: 1_000 };

@@ -8,6 +8,7 @@ use atomix_resource::permissions::{DistributedPermissions, Permissions, Right};
 use atomix_resource::{Bytes, Registry, ResourceError, Session, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
 
+use crate::register::loopback;
 use crate::{DistributedMap, MapError, register};
 
 fn open(session: &Arc<dyn Session>) -> DistributedMap<u8, u8> {
@@ -29,7 +30,7 @@ fn is_there(loopback: &Loopback) -> bool {
 
 #[test]
 fn an_unwritten_map_goes_with_its_session_and_its_handles_go_on() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let client = loopback.recovering();
     let session: Arc<dyn Session> = client.clone();
     let (map, second) = (open(&session), open(&session));
@@ -47,7 +48,7 @@ fn an_unwritten_map_goes_with_its_session_and_its_handles_go_on() {
 
 #[test]
 fn a_handle_does_not_bring_back_an_unwritten_map_that_was_deleted() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let client = loopback.recovering();
     let map = open(&(client.clone() as Arc<dyn Session>));
     ready(delete(&loopback.session(), "/map", false)).unwrap();
@@ -62,7 +63,7 @@ fn a_handle_does_not_bring_back_an_unwritten_map_that_was_deleted() {
 #[test]
 fn a_map_stays_once_an_earlier_client_has_opened_it() {
     for is_first in [true, false] {
-        let loopback = Loopback::new(register(Registry::new()));
+        let loopback = loopback();
         let (earlier, present) = (loopback.session(), loopback.session());
         let first = (!is_first).then(|| open(&present));
         open_unmarked(&earlier);
@@ -111,7 +112,7 @@ fn left_at_the_servers(loopback: &Loopback) -> (u8, bool) {
 
 #[test]
 fn the_instances_of_a_deleted_map_go_with_their_last_handles() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let first = open(&ada);
     let second = open(&ada);
@@ -128,7 +129,7 @@ fn the_instances_of_a_deleted_map_go_with_their_last_handles() {
 
 #[test]
 fn before_the_announcement_the_instances_of_a_deleted_map_stay_as_at_earlier_servers() {
-    let loopback = Loopback::new(register(Registry::new()));
+    let loopback = loopback();
     let session = loopback.session();
     open_unmarked(&session);
     let map = open(&loopback.session());

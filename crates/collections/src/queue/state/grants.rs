@@ -26,7 +26,7 @@ const FREE_INTERRUPTIONS: u32 = 3;
 const ITEM_BYTES: usize = 64;
 
 /// The right of a request to a task.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Grant {
     pub(super) task: Index,
     /// `None` for a `Take`.
@@ -35,6 +35,14 @@ pub(super) struct Grant {
     /// after a snapshot was read.
     #[serde(skip)]
     pub(super) handed_out: Option<ClusterTime>,
+}
+
+/// Shows only the replicated fields, so that equal states print alike.
+impl std::fmt::Debug for Grant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Grant { task, lease, handed_out: _ } = self;
+        f.debug_struct("Grant").field("task", task).field("lease", lease).finish_non_exhaustive()
+    }
 }
 
 /// The terms on which a worker has a task.

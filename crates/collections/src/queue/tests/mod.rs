@@ -22,12 +22,9 @@ use proptest::{collection::vec, prelude::*};
 use super::op::*;
 use super::*;
 use crate::register;
+use crate::register::loopback;
 
 type Numbers = DistributedTaskQueue<u8>;
-
-fn loopback() -> Loopback {
-    Loopback::new(register(Registry::new()))
-}
 
 fn poll<T>(future: &mut Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
     future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
@@ -312,6 +309,10 @@ proptest! {
             }
             loopback.snapshot_and_restore(register(Registry::new()));
         }
+        clients.iter().for_each(|(session, _)| loopback.close(session.id()));
+        loopback.settle();
+        remove_all(&watched);
+        loopback.assert_undone();
     }
 }
 
@@ -492,4 +493,18 @@ fn released_operations_never_change() {
     );
     let bytes = b"\x00\x00\x07\x00\x00\x01v\x02\x01\x01\x00\x00\x07\x00\x01\x01\x01\x01v\x02\x01v\x03";
     assert_eq!(postcard::to_allocvec(&events).unwrap(), bytes);
+}
+
+/// Removes all tasks of a queue that has none in hand.
+fn remove_all(queue: &Numbers) {
+    for state in [TaskState::Waiting, TaskState::Dead] {
+        for task in ready(queue.list(state, None)).unwrap() {
+            let removed = if state == TaskState::Dead {
+                ready(queue.discard(task.id))
+            } else {
+                ready(queue.cancel(task.id))
+            };
+            assert_eq!(removed, Ok(true));
+        }
+    }
 }

@@ -264,5 +264,8 @@ proptest! {
             world.compare();
             world.loopback.snapshot_and_restore(register(Registry::new()));
         }
+        world.taken.clear();
+        super::remove_all(&world.queue);
+        world.loopback.assert_undone();
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::op::*;
 use super::{Members, *};
+use crate::register::loopback;
 
 mod handles;
 mod serving;
@@ -31,10 +32,6 @@ impl Task for Double {
 
 fn open(session: &Arc<dyn Session>) -> Texts {
     ready(Texts::open(session, "group")).unwrap()
-}
-
-fn loopback() -> Loopback {
-    Loopback::new(crate::register(Registry::new()))
 }
 
 fn poll<T>(future: &mut Pin<&mut impl Future<Output = T>>) -> Poll<T> {
@@ -525,6 +522,10 @@ proptest! {
             let expected: Vec<_> = model.iter().map(|(id, (data, of, _))| (id.as_str(), *data, status(of))).collect();
             prop_assert_eq!(found, expected);
         }
+        for id in model.keys() {
+            ready(watcher.remove(id)).unwrap();
+        }
+        loopback.assert_undone();
     }
 }
 

@@ -10,6 +10,7 @@ use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -76,7 +77,7 @@ fn open(loopback: &Loopback, client: usize, received: &Arc<Mutex<[Vec<LockEvent>
 proptest! {
     #[test]
     fn a_lock_does_what_its_model_does(steps in vec((0usize..3, step(), 0u64..20), 1..80)) {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let mut model = Model::default();
         let received = Arc::default();
         let mut locks = [0, 1, 2].map(|client| open(&loopback, client, &received));
@@ -116,6 +117,7 @@ proptest! {
             prop_assert_eq!(inspection, Inspection { holder, waiting: model.queue.len().saturating_sub(1) as u64 });
             prop_assert_eq!(&*received.lock().unwrap(), &model.received);
         }
+        loopback.assert_undone();
     }
 }
 

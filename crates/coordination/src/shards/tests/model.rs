@@ -9,6 +9,7 @@ use atomix_resource::{Bytes, Handle, Index, Registry, Sequence, Sharing, Subscri
 use atomix_testkit::loopback::{Loopback, ready};
 use proptest::{collection::vec, prelude::*};
 
+use crate::register::loopback;
 use crate::shards::op::{Claim, Join, Leave, Release, ShardsEvent};
 use crate::shards::*;
 
@@ -76,7 +77,7 @@ struct Model {
 
 impl Model {
     fn new(count: u32) -> Self {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let shards = ready(DistributedShards::open(&loopback.session(), "/s", count)).unwrap();
         let table = ready(shards.table()).unwrap();
         let (processes, absent, held) = Default::default();

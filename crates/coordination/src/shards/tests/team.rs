@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use atomix_resource::{Registry, Session};
+use atomix_resource::Session;
 use atomix_testkit::loopback::{Loopback, ready};
 use tokio::sync::oneshot;
 
+use crate::register::loopback;
 use crate::shards::*;
 
 pub(super) const PATH: &str = "/shards";
@@ -60,7 +61,7 @@ pub(super) async fn deaf(_: Shard) -> HandlerResult {
 
 impl Team {
     pub(super) fn new(layout: impl Into<Layout>) -> Self {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         let operator = loopback.session();
         let shards = ready(DistributedShards::open(&operator, PATH, layout)).unwrap();
         Team {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::register::loopback;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict, Wait};
 use atomix_resource::{Call, Handle, Registry, Sequence, SessionId, Sharing, Subscription};
 use atomix_testkit::loopback::{Loopback, ready};
@@ -155,7 +156,7 @@ fn client<S: Subject>(loopback: &Loopback, configuration: &S::Configuration) -> 
 
 /// Takes the steps with a resource that has `total` permits, and with the model.
 pub(crate) fn run<S: Subject>(total: u32, configuration: &S::Configuration, steps: Vec<(usize, Step)>) {
-    let loopback = Loopback::new(crate::register(Registry::new()));
+    let loopback = loopback();
     let mut model = Model { total, granted: Vec::new(), waiting: Vec::new(), received: BTreeMap::new() };
     // Keeps the resource when all others have closed it.
     let observer = client::<S>(&loopback, configuration);
@@ -201,4 +202,5 @@ pub(crate) fn run<S: Subject>(total: u32, configuration: &S::Configuration, step
             assert_eq!(*received.lock().unwrap(), expected);
         }
     }
+    loopback.assert_undone();
 }

@@ -5,6 +5,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use atomix_coordination::legacy::lock::LockState;
+use atomix_coordination::lock::Lock;
 use atomix_coordination::{DistributedLock, register};
 use atomix_resource::{
     Consistency, Index, InstanceId, LocalTime, NotDone, Registry, Sequence, Session, SessionId, SessionState,
@@ -16,7 +18,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 pub(crate) fn loopback() -> Loopback {
-    Loopback::new(register(Registry::new()))
+    Loopback::new(register(Registry::new())).audit::<Lock>().audit::<LockState>()
 }
 
 /// The lock in a session of its own.

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{InstanceId, Registry, Resource, Sequence, Session, SessionId};
+use atomix_resource::{InstanceId, Resource, Sequence, Session, SessionId};
 use atomix_testkit::loopback::Loopback;
 use atomix_transport::{MemoryNetwork, Transport};
 use tokio::time::timeout;
 
 use super::op::*;
 use super::*;
+use crate::register::loopback;
 
 /// Clients of one cluster, and their network.
 struct World {
@@ -23,7 +24,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let loopback = Loopback::new(crate::register(Registry::new()));
+        let loopback = loopback();
         World { loopback, network: Arc::new(MemoryNetwork::new()) }
     }
 

@@ -48,8 +48,15 @@ pub struct WaitQueue<T: Clone> {
 ///
 /// Only operators see this. It is no part of the replicated state, because released snapshots have no room for
 /// it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 struct Arrivals(OrdMap<Caller, Index>);
+
+/// Shows no content, so that equal states print alike.
+impl std::fmt::Debug for Arrivals {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Arrivals").finish_non_exhaustive()
+    }
+}
 
 impl PartialEq for Arrivals {
     fn eq(&self, _: &Self) -> bool {

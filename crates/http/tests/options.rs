@@ -1,0 +1,296 @@
+//! Each option that several routes share, on all of them. The description of the API lists the routes, so a
+//! new route is tested as soon as it exists. Each is tried with all combinations of its other options.
+
+use atomix::collections::queue::TaskOptions;
+use atomix::{Atomix, Fencing as _, FencingToken, QueueSettings};
+use serde_json::{Value, json};
+
+use crate::support::{Http, Reply, World, sample};
+
+/// One way to call a route.
+#[derive(Clone, Debug)]
+struct Request {
+    method: String,
+    /// The resource is named after the route's tag.
+    uri: String,
+    header: Option<(&'static str, &'static str)>,
+    body: String,
+}
+
+impl Request {
+    async fn send(&self, http: &Http) -> Reply {
+        let http = match self.header {
+            Some((name, CURRENT)) => http.with(name, http.get(&self.entry()).await.header("etag")),
+            Some((name, value)) => http.with(name, value),
+            None => http.clone(),
+        };
+        http.send(&self.method, &self.uri, self.body.clone()).await
+    }
+
+    /// Returns the URI of the entry or value that the request writes.
+    fn entry(&self) -> String {
+        self.uri.replace("&ttl_ms=600000", "")
+    }
+}
+
+/// Stands for the present `ETag`.
+const CURRENT: &str = "current";
+
+/// Returns each route that has a parameter, with all ways to call it without that parameter.
+async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
+    let description = http.get("/v1/openapi.json").await.ok();
+    let mut routes = Vec::new();
+    for (path, item) in description["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            let parameters = operation["parameters"].as_array().map_or(&[][..], Vec::as_slice);
+            let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
+            // The tests in `holding` have the routes that need a session.
+            if !has(option) || has("Atomix-Session") {
+                continue;
+            }
+            let mut uris = vec![path.replace("{path}", operation["tags"][0].as_str().unwrap()) + "?"];
+            for parameter in parameters.iter().filter(|one| one["in"] == "query" && one["name"] != option) {
+                let name = parameter["name"].as_str().unwrap();
+                let value = if name.ends_with("_ms") {
+                    json!(600_000)
+                } else {
+                    sample(&description, &parameter["schema"])
+                };
+                let with =
+                    uris.iter().map(|uri| format!("{uri}&{name}={}", value.to_string().trim_matches('"')));
+                let with = Vec::from_iter(with);
+                uris = if parameter["required"] == true { with } else { [uris, with].concat() };
+            }
+            let mut headers = vec![None];
+            if has("If-Match") && !option.starts_with("If-") {
+                headers.extend([("if-match", CURRENT), ("if-match", "*"), ("if-none-match", "*")].map(Some));
+            }
+            let mut requests = Vec::new();
+            for (uri, body) in
+                uris.iter().flat_map(|uri| bodies(&description, operation).map(move |body| (uri, body)))
+            {
+                let request = |header: &_| Request {
+                    method: method.to_uppercase(),
+                    uri: uri.clone(),
+                    header: *header,
+                    body: body.clone(),
+                };
+                requests.extend(headers.iter().map(request));
+            }
+            routes.push(requests);
+        }
+    }
+    assert!(routes.len() > 1, "{option} is not shared");
+    routes
+}
+
+fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String> + use<> {
+    let bodies = match operation.pointer("/requestBody/content/application~1json/schema") {
+        None => return vec![String::new()].into_iter(),
+        Some(schema) => match schema["$ref"].as_str().and_then(|name| name.rsplit('/').next()) {
+            Some("Lifetime") => vec![json!({"ttl_ms": 600_000}), json!({"ttl_ms": null})],
+            Some("Transaction") => {
+                vec![json!({"then": [{"op": "long add", "path": "/numbers", "value": 1}]})]
+            }
+            // The prepared state has the number 1.
+            _ => vec![Some(sample(description, schema)).filter(|body| *body != 1).unwrap_or(json!(2))],
+        },
+    };
+    Vec::from_iter(bodies.iter().map(Value::to_string)).into_iter()
+}
+
+const TEXT_KEY: &str = "maps?key=1";
+const JSON_KEY: &str = "maps?key=1&json_key=true";
+
+/// Gives each kind of data a value, or removes the values. Returns the state.
+async fn prepare(http: &Http, has_values: bool) -> Value {
+    for uri in [
+        format!("/v1/maps/entry/{TEXT_KEY}"),
+        format!("/v1/maps/entry/{JSON_KEY}"),
+        "/v1/values/value/values".into(),
+    ] {
+        http.put(&uri, 1).await.ok();
+        if !has_values {
+            http.delete(&uri).await.ok();
+        }
+    }
+    http.put("/v1/numbers/value/numbers", 1).await.ok();
+    http.post("/v1/queues/push/queues", 1).await.ok();
+    state(http).await
+}
+
+/// Returns all that the routes can change, with versions.
+async fn state(http: &Http) -> Value {
+    let mut state = json!({});
+    for uri in [
+        format!("/v1/maps/entry/{TEXT_KEY}"),
+        format!("/v1/maps/entry/{JSON_KEY}"),
+        "/v1/values/value/values".into(),
+        "/v1/numbers/value/numbers".into(),
+        "/v1/queues/counts/queues".into(),
+        "/v1/tasks/counts/tasks".into(),
+    ] {
+        let reply = http.get(&uri).await;
+        assert!(reply.status == 200 || !uri.contains("counts"), "{uri}: {reply:?}");
+        state[uri] = json!([reply.json, reply.headers.get("etag").map(|tag| tag.to_str().unwrap())]);
+    }
+    state
+}
+
+async fn has_lifetime(http: &Http, entry: &str) -> bool {
+    let lifetime = http.get(&entry.replace("/entry/", "/ttl/").replace("/value/", "/ttl/")).await;
+    !lifetime.ok()["ttl_ms"].is_null()
+}
+
+#[tokio::test]
+async fn each_write_refuses_the_fence_of_an_earlier_holder() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let lock = atomix.lock("/lock").await.unwrap();
+    let fenced = |FencingToken { lock, token }| http.with("atomix-fence", &format!("{}.{}", lock.0, token.0));
+    let guard = lock.lock().await.unwrap();
+    let earlier = fenced(guard.fencing_token());
+    guard.unlock().await.unwrap();
+    let guard = lock.lock().await.unwrap();
+    let present = fenced(guard.fencing_token());
+    for route in routes_with(&http, "Atomix-Fence").await {
+        let mut successes = 0;
+        for request in &route {
+            let before = prepare(&http, request.header.is_none_or(|(name, _)| name == "if-match")).await;
+            let refused = request.send(&earlier).await;
+            assert_eq!(state(&http).await, before, "{request:?}");
+            assert!(refused.status >= 400, "{request:?}: {refused:?}");
+            if request.send(&present).await.status < 300 {
+                assert_eq!(refused.problem(), (409, "fenced"), "{request:?}");
+                successes += 1;
+            }
+        }
+        assert!(successes > 0, "{route:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_write_with_a_key_takes_effect_once() {
+    let world = World::new(1).await;
+    let (http, other) = (&world.http, &world.other_gateway().await);
+    let mut keys = 0..;
+    for route in routes_with(http, "Idempotency-Key").await {
+        let mut successes = 0;
+        // A repeat has the headers of its first request, and the present `ETag` changes.
+        for request in route.iter().filter(|request| request.header.is_none_or(|(_, value)| value != CURRENT))
+        {
+            prepare(http, true).await;
+            let request = Request { uri: with_task(&world.atomix, &request.uri).await, ..request.clone() };
+            let key = keys.next().unwrap().to_string();
+            let first = request.send(&http.with("idempotency-key", &key)).await;
+            let after = state(http).await;
+            let repeat = request.send(&other.with("idempotency-key", &key)).await;
+            assert_eq!((repeat.status, &repeat.json), (first.status, &first.json), "{request:?}");
+            assert_eq!(state(http).await, after, "{request:?}");
+            if first.status < 300 {
+                assert_eq!(repeat.header("idempotent-replayed"), "true", "{request:?}");
+                successes += 1;
+            }
+        }
+        assert!(successes > 0, "{route:?}");
+    }
+}
+
+/// If a URI names a task by its id, creates a task that fits the route. Returns the URI with that id.
+async fn with_task(atomix: &Atomix, uri: &str) -> String {
+    let Some(uri) = uri.strip_suffix("&id=1") else { return uri.into() };
+    let path = format!("/tasks-{}", uri.split('/').nth(3).unwrap());
+    let tasks = atomix.task_queue::<u8>(&path, QueueSettings::default().attempts(1)).await.unwrap();
+    let id = tasks.submit_with(&1, TaskOptions::new()).await.unwrap().id;
+    if !uri.contains("/cancel/") {
+        tasks.take().await.unwrap().fail("a test").await.unwrap();
+    }
+    format!("{}&id={}", uri.replace("/tasks?", &format!("{path}?")), id.0)
+}
+
+#[tokio::test]
+async fn each_write_checks_its_condition() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    for (option, header) in [("If-Match", ("if-match", "\"1\"")), ("If-None-Match", ("if-none-match", "*"))] {
+        for request in routes_with(&http, option).await.into_iter().flatten() {
+            let before = prepare(&http, true).await;
+            let refused = Request { header: Some(header), ..request.clone() }.send(&http).await;
+            assert_eq!(refused.status, 412, "{request:?} with {header:?}");
+            assert_eq!(state(&http).await, before, "{request:?} with {header:?}");
+            Request { header: Some(("if-match", CURRENT)), ..request.clone() }.send(&http).await.ok();
+            assert_ne!(state(&http).await, before, "{request:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_write_sets_its_time_to_live() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    for request in routes_with(&http, "ttl_ms").await.into_iter().flatten() {
+        for lifetime in ["&ttl_ms=600000", ""] {
+            prepare(&http, request.header.is_none_or(|(name, _)| name == "if-match")).await;
+            let written =
+                Request { uri: request.uri.clone() + lifetime, ..request.clone() }.send(&http).await;
+            // `If-Match` of a value takes no `*`.
+            if written.status != 400 || request.header != Some(("if-match", "*")) {
+                written.ok();
+                assert_eq!(has_lifetime(&http, &request.uri).await, !lifetime.is_empty(), "{request:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_route_with_a_key_in_json_leaves_the_text_key_alone() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let requests = routes_with(&http, "json_key").await.into_iter().flatten();
+    let names_entry = |request: &Request| request.uri.contains("&key=") && !request.uri.contains("/events/");
+    for request in requests.filter(|request| names_entry(request) && request.header.is_none()) {
+        prepare(&http, true).await;
+        http.delete(&format!("/v1/maps/entry/{TEXT_KEY}")).await.ok();
+        Request { uri: request.uri.clone() + "&json_key=true", ..request.clone() }.send(&http).await.ok();
+        assert_eq!(http.get(&format!("/v1/maps/entry/{TEXT_KEY}")).await.status, 404, "{request:?}");
+    }
+}
+
+#[tokio::test]
+async fn each_stream_resumes_at_each_of_its_ids_without_a_loss() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let election = atomix.election("/elections").await.unwrap();
+    let group = atomix.group::<()>("/groups").await.unwrap();
+    let mut candidacy = None;
+    for route in routes_with(&http, "Last-Event-ID").await {
+        let uri = &route[0].uri;
+        let mut first = http.events(uri).await;
+        first.expect("ready").await;
+        let mut ids = vec![first.last_id.clone()];
+        let mut events = Vec::new();
+        for number in 2..7 {
+            match uri.split('/').nth(2).unwrap() {
+                "maps" => {
+                    // One log entry with two events.
+                    let put = |key| json!({"op": "map put", "path": "/maps", "key": key, "value": number});
+                    http.post("/v1/transactions", json!({"then": [put("a"), put("b")]})).await.ok();
+                    events.push(first.next_of_resource().await);
+                    ids.push(first.last_id.clone());
+                }
+                "values" => _ = http.put("/v1/values/value/values", number).await.ok(),
+                "numbers" => _ = http.put("/v1/numbers/value/numbers", number).await.ok(),
+                "topics" => _ = http.post("/v1/topics/messages/topics", number).await.ok(),
+                "elections" if candidacy.take().is_some() => {}
+                "elections" => candidacy = Some(election.on_election().await.unwrap()),
+                "groups" if number % 2 == 0 => _ = group.join().await.unwrap(),
+                "groups" => _ = group.leave().await.unwrap(),
+                other => panic!("add a change that causes an event of {other}"),
+            }
+            events.push(first.next_of_resource().await);
+            ids.push(first.last_id.clone());
+        }
+        for (position, id) in ids.iter().enumerate() {
+            let mut resumed = http.with("last-event-id", id).events(uri).await;
+            resumed.expect("ready").await;
+            for event in &events[position..] {
+                assert_eq!(&resumed.next_of_resource().await, event, "{uri} after {id}");
+            }
+        }
+    }
+}

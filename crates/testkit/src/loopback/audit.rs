@@ -1,0 +1,193 @@
+//! Properties that hold for every kind of resource, whatever a test does with it.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use atomix_protocol::{Index, ResourceId};
+use atomix_resource::{Registry, Resource};
+use atomix_session::StateMachine;
+
+use super::{Loopback, World, empty_table};
+
+/// Number of entries, and bytes of a snapshot, up to which each entry is audited.
+const EACH_ENTRY: (u64, usize) = (1_000, 16 << 10);
+/// Characters that a report shows on each side of a difference.
+const CONTEXT: usize = 200;
+
+/// The kinds that are audited.
+#[derive(Default)]
+pub(super) struct Audit {
+    /// Each describes all states of its kind.
+    kinds: Vec<fn(&Registry) -> String>,
+    /// Index of the next entry that is audited.
+    next: Index,
+    /// Entries and bytes of each resource at its creation.
+    first_sizes: BTreeMap<ResourceId, [u64; 2]>,
+}
+
+impl Loopback {
+    /// Checks after each log entry that each state of this kind equals the state that its snapshot restores.
+    /// The check compares their `Debug` output. So it finds an index or a counter that a command has not kept
+    /// up to date, although the snapshot leaves it out. Such a mistake makes a restarted server differ from
+    /// the others. If a snapshot may lose a field, leave that field out of `Debug`.
+    ///
+    /// The call that causes a difference panics. In a long history or a large state, the check runs less
+    /// often, so that the time of a test does not grow with the square of its size.
+    ///
+    /// ```
+    /// use atomix_resource::Registry;
+    /// use atomix_resource::permissions::Permissions;
+    /// use atomix_testkit::loopback::Loopback;
+    ///
+    /// let loopback = Loopback::new(Registry::new().with::<Permissions>()).audit::<Permissions>();
+    /// let _session = loopback.session();
+    /// loopback.assert_undone();
+    /// ```
+    ///
+    /// # Panics
+    /// If the state machine is no `Registry` with this kind.
+    #[must_use]
+    pub fn audit<R: Resource + Debug>(self) -> Self {
+        let mut world = self.world.lock();
+        let has_kind = world.registry().kinds().iter().any(|kind| kind.kind == R::KIND);
+        assert!(has_kind, "the registry lacks the kind `{}`", R::KIND);
+        world.audit.kinds.push(|registry| format!("{:?}", Vec::from_iter(registry.states_of::<R>())));
+        drop(world);
+        self
+    }
+
+    /// Closes all sessions, and checks that nothing is left: no timer, and no resource that is larger than at
+    /// its creation. Call it at the end of a test that has removed its data. See [`Loopback::audit`] for an
+    /// example.
+    ///
+    /// # Panics
+    /// If something is left, or if the test has not begun with [`Loopback::audit`].
+    #[track_caller]
+    pub fn assert_undone(&self) {
+        let sessions = Vec::from_iter(self.world.lock().clients.keys().copied());
+        for session in sessions {
+            let is_open = self.world.lock().client(session).is_ok();
+            if is_open {
+                self.close(session);
+            }
+        }
+        self.settle();
+        let world = self.world.lock();
+        let mut left = world.registry().describe_leftovers();
+        for (id, path, [entries, bytes]) in world.registry().sizes_from(ResourceId(0)) {
+            let first = world.audit.first_sizes.get(&id).expect("`audit` comes before the first resource");
+            if entries > first[0] || bytes > first[1] {
+                left.push(format!(
+                    "{path} has {entries} entries and {bytes} bytes, and began with {first:?}"
+                ));
+            }
+        }
+        drop(world);
+        assert!(left.is_empty(), "after the end of all sessions, this is left: {}", left.join("; "));
+    }
+}
+
+impl World {
+    fn registry(&self) -> &Registry {
+        let registry = self.machine.for_local_reads().and_then(|machine| machine.downcast_ref());
+        registry.expect("only a `Registry` can be audited")
+    }
+
+    /// Audits the state after an entry.
+    pub(super) fn audit(&mut self, index: Index) {
+        // A second panic would abort the process.
+        if self.audit.kinds.is_empty() || std::thread::panicking() {
+            return;
+        }
+        // The id of a resource is the index of its creation.
+        let created = self.registry().sizes_from(ResourceId(index.0)).next().map(|(id, _, size)| (id, size));
+        self.audit.first_sizes.extend(created);
+        if index < self.audit.next {
+            return;
+        }
+        let snapshot = self.snapshot();
+        let running = self.registry();
+        let mut restored = running.clone();
+        empty_table(&restored).restore(&snapshot, &mut restored).expect("a snapshot just taken can be read");
+        for describe in self.audit.kinds.iter().chain([&(Registry::describe_indexes as fn(&_) -> _)]) {
+            if let Some((running, restored)) = difference(&describe(running), &describe(&restored)) {
+                panic!(
+                    "after entry {index}, the state differs from the one that its snapshot restores\n \
+                     running: {running}\nrestored: {restored}"
+                );
+            }
+        }
+        let is_small = index.0 < EACH_ENTRY.0 && snapshot.len() < EACH_ENTRY.1;
+        self.audit.next = Index(if is_small { index.0 } else { index.0 + index.0 / 2 });
+    }
+}
+
+/// Returns both texts around their first difference.
+fn difference(one: &str, other: &str) -> Option<(String, String)> {
+    if one == other {
+        return None;
+    }
+    let common = one.chars().zip(other.chars()).take_while(|(one, other)| one == other).count();
+    let around = |text: &str| text.chars().skip(common.saturating_sub(CONTEXT)).take(2 * CONTEXT).collect();
+    Some((around(one), around(other)))
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_resource::prelude::*;
+    use atomix_resource::{Sharing, open};
+    use serde::{Deserialize, Serialize};
+
+    use super::super::ready;
+    use super::*;
+
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[expect(unreachable_pub, reason = "the handle is public")]
+    pub struct Pile {
+        items: Vec<u8>,
+        #[serde(skip)]
+        has_peeked: bool,
+    }
+
+    #[resource(kind = "test/pile", handle = DistributedPile)]
+    impl Pile {
+        #[command(1)]
+        fn push(&mut self) {
+            self.items.push(0);
+        }
+        #[command(2)]
+        fn pop(&mut self) {
+            self.items.pop();
+        }
+        #[command(3)]
+        fn peek(&mut self) {
+            self.has_peeked = true;
+        }
+    }
+
+    fn pile() -> (Loopback, DistributedPile) {
+        let loopback = Loopback::new(Registry::new().with::<Pile>()).audit::<Pile>();
+        let pile: DistributedPile = ready(open(&loopback.session(), "/pile", &(), Sharing::Shared)).unwrap();
+        ready(pile.push()).unwrap();
+        (loopback, pile)
+    }
+
+    #[test]
+    fn a_history_that_is_undone_passes() {
+        let (loopback, pile) = pile();
+        ready(pile.pop()).unwrap();
+        loopback.assert_undone();
+    }
+
+    #[test]
+    #[should_panic(expected = "this is left: /pile has")]
+    fn a_state_that_has_grown_is_found() {
+        pile().0.assert_undone();
+    }
+
+    #[test]
+    #[should_panic(expected = "has_peeked: true")]
+    fn a_field_that_the_snapshot_does_not_restore_is_found() {
+        drop(pile().1.peek());
+    }
+}
