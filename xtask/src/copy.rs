@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Contents of files, by their relative paths.
-pub(crate) type Files = BTreeMap<String, Vec<u8>>;
+pub type Files = BTreeMap<String, Vec<u8>>;
 
 /// Reads all files below a folder.
-pub(crate) fn read(folder: &Path) -> io::Result<Files> {
+pub fn read(folder: &Path) -> io::Result<Files> {
     read_some(folder, &[""])
 }
 
 /// Reads some files and folders below `root`.
-pub(crate) fn read_some(root: &Path, paths: &[&str]) -> io::Result<Files> {
+pub fn read_some(root: &Path, paths: &[&str]) -> io::Result<Files> {
     let mut files = Files::new();
     let mut unread = Vec::from_iter(paths.iter().map(PathBuf::from));
     while let Some(path) = unread.pop() {
@@ -32,7 +32,7 @@ pub(crate) fn read_some(root: &Path, paths: &[&str]) -> io::Result<Files> {
 
 /// Makes these files the only ones in a folder. Writes only files that differ, so that cargo compiles only
 /// what has changed.
-pub(crate) fn write(folder: &Path, files: &Files) -> io::Result<()> {
+pub fn write(folder: &Path, files: &Files) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let there = read(folder)?;
     for path in there.keys().filter(|path| !files.contains_key(*path)) {

@@ -28,11 +28,5 @@ pub(crate) fn run() -> Result<End> {
     if !has_passed {
         println!("dashboard: to mend the format, run `npm ci && npm run fix` in {}", source.display());
     }
-    // The tests pass without it, and their runner hides what they print.
-    if has_passed && output(Command::new("chromedriver").arg("--version")).is_err() {
-        return Ok(End::Skipped(
-            "the files are checked, but the tests in a browser need `chromedriver`".into(),
-        ));
-    }
     Ok(has_passed.into())
 }

@@ -30,7 +30,7 @@ pub(crate) fn run() -> Result<End> {
     if missing.is_empty() {
         return Ok(End::Passed);
     }
-    Ok(End::Skipped(format!("missing platforms: `rustup target add {}`", missing.join(" "))))
+    Ok(End::Skipped(format!("needs further platforms: `rustup target add {}`", missing.join(" "))))
 }
 
 /// Whether rustc has the standard library of a platform.

@@ -27,7 +27,7 @@ pub(crate) fn run() -> Result<End> {
     )?;
     if tool("schemathesis", &target).is_none() {
         println!("python: mypy leaves out the hooks of schemathesis, which is not installed");
-        files.retain(|path| !path.starts_with("xtask/src/schema/"));
+        files.retain(|path| !path.starts_with("xtask/product/src/schema/"));
     }
     let mut check = Command::new(mypy);
     pass(check.arg("--strict").arg("--cache-dir").arg(target.join("mypy")).args(&files).current_dir(root()))?;
@@ -35,13 +35,13 @@ pub(crate) fn run() -> Result<End> {
 }
 
 /// Returns a program from the environment that `.ci/run` creates, or else from the `PATH`.
-pub(crate) fn tool(name: &str, target: &Path) -> Option<PathBuf> {
+pub fn tool(name: &str, target: &Path) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::iter::once(target.join("python/bin")).chain(std::env::split_paths(&path));
     folders.map(|folder| folder.join(name)).find(|program| program.is_file())
 }
 
 /// Returns the end of a task that lacks these programs.
-pub(crate) fn missing(programs: &str) -> End {
+pub fn missing(programs: &str) -> End {
     End::Skipped(format!("needs {programs}: `pip install -r .ci/requirements.txt`"))
 }

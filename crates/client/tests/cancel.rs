@@ -1,20 +1,17 @@
 //! Drops every future of the client at each of its await points, and checks that nothing is left of it in the
 //! client or on the server.
 
-#[expect(dead_code, reason = "only the tests of events use all of it")]
-mod support;
-
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use crate::support::{Script, Server, options};
 use atomix_client::{Client, status};
 use atomix_protocol::Address;
 use atomix_protocol::client::Consistency;
 use atomix_transport::{MemoryNetwork, Transport};
-use support::{Script, Server, options};
 use tokio::runtime::Handle;
 use tokio::task::yield_now;
 use tokio::time::timeout;

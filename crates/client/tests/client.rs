@@ -1,12 +1,10 @@
 //! Tests the driver against a scripted server: outputs that it carries out, and the end of pending commands
 //! when the driver stops.
 
-#[expect(dead_code, reason = "only the tests of events use all of it")]
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{SESSION, Script, Server, options};
 use atomix_client::{Client, ClientError, ClientOptions, status};
 use atomix_protocol::client::{ClientResponse, Consistency};
 use atomix_protocol::codec::Frame;
@@ -15,7 +13,6 @@ use atomix_protocol::{Address, ClusterId, GroupId, Index, Sequence, ServerId};
 use atomix_session::{NotDone, Session, SessionError, SessionState};
 use atomix_transport::{MemoryNetwork, Transport};
 use bytes::Bytes;
-use support::{SESSION, Script, Server, options};
 
 /// Submits a command without regard to its sequence.
 fn submit(session: &Arc<dyn Session>, command: impl Into<Bytes>) -> atomix_session::Completion {

@@ -1,14 +1,11 @@
 //! Configured servers that belong to different clusters.
 
-#[expect(dead_code, reason = "only the tests of events use all of it")]
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::{Script, Server, options};
 use atomix_client::{Client, ClientError};
 use atomix_protocol::{Address, ClusterId};
 use atomix_transport::{Listener, MemoryNetwork, Transport};
-use support::{Script, Server, options};
 
 /// Starts one server in each of these clusters, and one that accepts connections but never responds.
 async fn servers(clusters: &[(&str, u128)]) -> (MemoryNetwork, Box<dyn Listener>) {

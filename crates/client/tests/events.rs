@@ -1,17 +1,15 @@
 //! Events through the driver: sinks get those of their instance, in order, until the subscription or the
 //! session ends.
 
-mod support;
-
 use std::sync::{Arc, Weak};
 use std::thread;
 
+use crate::support::{SESSION, Script, Server, options};
 use atomix_client::Client;
 use atomix_protocol::{Index, InstanceId};
 use atomix_session::{EventSink, Session, SessionState};
 use atomix_transport::MemoryNetwork;
 use parking_lot::Mutex;
-use support::{SESSION, Script, Server, options};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 

@@ -261,7 +261,7 @@ fn random_histories_are_safe_and_end_in_agreement() {
     for seed in seeds {
         let outcome = std::panic::catch_unwind(|| run(seed));
         let Ok((met, entries, reads)) = outcome else {
-            panic!("seed {seed} failed: SEED={seed} cargo test -p atomix-raft --test random");
+            panic!("seed {seed} failed: SEED={seed} cargo test -p atomix-raft random::");
         };
         add(&mut stats, &met);
         committed += entries;

@@ -1,6 +1,6 @@
 //! `Deadlines` against a naive model: a list of keys, each with the time at which it rings.
 
-#![allow(missing_docs, missing_debug_implementations, reason = "a resource for tests")]
+#![allow(unreachable_pub, reason = "a resource for tests")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

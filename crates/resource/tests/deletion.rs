@@ -1,13 +1,11 @@
 //! Deleting resources, and looking them up by path (M1, L3).
 
-mod desk;
-
 use std::sync::Arc;
 
+use crate::desk::{Desk, Leave, Look, Sit, handle, registry};
 use atomix_resource::management::{Deleted, delete, exists};
 use atomix_resource::{Consistency, ResourceError, Session, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
-use desk::{Desk, Leave, Look, Sit, handle, registry};
 
 fn pair() -> (Loopback, Arc<dyn Session>, Arc<dyn Session>) {
     let loopback = Loopback::new(registry());
@@ -96,7 +94,7 @@ fn l3_a_forced_deletion_completes_when_the_holders_session_ends() {
 fn timers_of_a_deleted_resource_have_no_effect() {
     let (loopback, ada, bob) = pair();
     let desk = handle(&ada, "/desk");
-    ready(desk.command(&desk::Remind(50))).unwrap();
+    ready(desk.command(&crate::desk::Remind(50))).unwrap();
     ready(delete(&bob, "/desk", false)).unwrap();
     handle(&bob, "/desk");
     loopback.snapshot_and_restore(registry());

@@ -1,14 +1,12 @@
 //! Events reach the clients that have the resource open: once, in order, and before the reply of the same log
 //! entry (E1, E5).
 
-mod desk;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::desk::{Desk, DeskEvent, Leave, Remind, Sit, Watch, handle, registry};
 use atomix_resource::{Handle, Index, Session, Sharing, Subscription};
 use atomix_testkit::loopback::{Loopback, ready};
-use desk::{Desk, DeskEvent, Leave, Remind, Sit, Watch, handle, registry};
 use parking_lot::Mutex;
 
 type Seen = Arc<Mutex<Vec<(Index, DeskEvent)>>>;

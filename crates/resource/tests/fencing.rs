@@ -1,14 +1,12 @@
 //! Writes that carry the fencing token of a lock, and guards of own resources.
 
-mod desk;
-
 use std::sync::Arc;
 
+use crate::desk::{Desk, Look, Note, Sit, handle, registry};
 use atomix_resource::fencing::{FenceRefusal, Fenced, FencingToken};
 use atomix_resource::management::delete;
 use atomix_resource::{Consistency, Handle, Index, ResourceId, Session};
 use atomix_testkit::loopback::{Loopback, ready};
-use desk::{Desk, Look, Note, Sit, handle, registry};
 
 fn note(guarded: &Handle<Desk>, lock: ResourceId, token: Index) -> Result<u64, FenceRefusal> {
     let token = FencingToken { lock, token };
@@ -60,7 +58,7 @@ fn m1_tokens_of_a_deleted_lock_are_refused_even_if_its_path_has_a_new_lock() {
     let (guarded, lock) = (handle(&session, "/guarded"), handle(&session, "/lock"));
     let (token, _) = ready(lock.command(&Sit)).unwrap();
     assert_eq!(note(&guarded, lock.resource(), token), Ok(1));
-    ready(lock.command(&desk::Leave)).unwrap();
+    ready(lock.command(&crate::desk::Leave)).unwrap();
     ready(delete(&session, "/lock", false)).unwrap();
     handle(&session, "/lock");
     assert_eq!(note(&guarded, lock.resource(), token), Err(FenceRefusal::NoSuchLock));

@@ -1,8 +1,7 @@
 //! Levels of kinds (M2, M3). All replicas refuse operations above the level of their kind. A replica stops if
 //! its binary lacks an operation at or below the level.
 
-mod desk;
-
+use crate::desk::Desk;
 use atomix_protocol::envelope::{self, Envelope, OpenReply, OpenResource, OperationStatus, Sharing};
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
 use atomix_resource::{Registry, Resource};
@@ -10,7 +9,6 @@ use atomix_session::{
     Context, KindLevel, Levels, Published, QueryContext, StateMachine, TRANSACTIONS, Timers,
 };
 use bytes::Bytes;
-use desk::Desk;
 
 const SESSION: SessionId = SessionId(1);
 

@@ -1,17 +1,12 @@
 //! Clients and servers joined by an unreliable link, without consensus. One test checks all promises at
 //! random, and the others check one rule each.
 
-#[path = "support/ledger.rs"]
-mod ledger;
-#[path = "support/world/mod.rs"]
-mod world;
-
 use std::time::Duration;
 
+use crate::support::world::{Coverage, Faults, RESERVE, TIMEOUT, WINDOW, World};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{ClusterId, Sequence};
 use atomix_session::{NotDone, SessionError, SessionState};
-use world::{Coverage, Faults, RESERVE, TIMEOUT, WINDOW, World};
 
 const CONSISTENCIES: [Consistency; 3] =
     [Consistency::Linearizable, Consistency::Sequential, Consistency::Causal];

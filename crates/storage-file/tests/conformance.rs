@@ -1,15 +1,11 @@
 //! The conformance suite over files.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
 use std::rc::Rc;
 
+use crate::support::{CrashDisk, Fate, Image};
 use atomix_storage::Storage;
 use atomix_storage_file::{Disk, FileOptions, FileStorage, FolderDisk};
 use atomix_testkit::conformance::storage::{self, Moment, Place, Recorded};
-use support::{CrashDisk, Fate, Image};
 
 fn check(segment_bytes: u64, mut fresh: impl FnMut() -> Box<dyn FnMut() -> Box<dyn Disk>>) {
     storage::suite(&mut || {

@@ -4,17 +4,13 @@
 //! After each, everything acknowledged must be found, nothing else may be found, and the storage must
 //! continue to work.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
 use atomix_storage::{Recovered, Storage, StorageError};
 
-use support::workload::{
+use crate::support::workload::{
     Model, SEGMENT, Step, append, configure, describe, entries, entry, id, identify, index, last_begun, run,
     term, vote, write_snapshot,
 };
-use support::{CrashDisk, Fate, Image, OpenStorage, Operation, open};
+use crate::support::{CrashDisk, Fate, Image, OpenStorage, Operation, open};
 
 /// A workload that ran to its end.
 struct Ran {

@@ -1,18 +1,14 @@
 //! Rare combinations that could lose data: crashes during repairs, a disk that fills up at the wrong moment,
 //! and damage to repaired data.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
 use std::io::ErrorKind;
 
-use atomix_storage::{Storage, StorageError};
-use support::workload::{
+use crate::support::workload::{
     Model, SEGMENT, after, append, describe, entries, id, identify, index, last_begun, run, snapshot_data,
     term, vote,
 };
-use support::{CrashDisk, Fate, Image, open};
+use crate::support::{CrashDisk, Fate, Image, open};
+use atomix_storage::{Storage, StorageError};
 
 /// Everything of a segment's first batch reached the disk except the header. The next batch reuses the
 /// number, starts with the same entries, is shorter, and is torn too. The remains of the first one must not

@@ -4,19 +4,15 @@
 //! Data before the damage is returned. The server does not vote until a leader has sent the rest again. Then
 //! everything must be as before.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
+use crate::support::workload::{
+    self, Model, SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, repair_until,
+    replace, run, term, vote,
+};
+use crate::support::{CrashDisk, Fate, Image, OpenStorage, open};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, WriteBatch};
 use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::Disk;
-use support::workload::{
-    self, Model, SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, repair_until,
-    replace, run, term, vote,
-};
-use support::{CrashDisk, Fate, Image, OpenStorage, open};
 
 /// A directory after some steps and a clean end, the data that must be found, and every entry that was ever
 /// in the log.

@@ -1,7 +1,5 @@
 //! The real directory as a disk.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 use std::fs::Permissions;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -175,7 +173,7 @@ fn holds_a_folder() {
 fn one_process_at_a_time() {
     let folder = tempfile::tempdir().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "holds_a_folder", "--nocapture"])
+        .args(["--exact", "folder::holds_a_folder", "--nocapture"])
         .env(CHILD, folder.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

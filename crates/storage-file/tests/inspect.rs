@@ -1,17 +1,13 @@
 //! Inspects directories for every row of the decision table. The report must match the decision of a start,
 //! and nothing may change.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
+use crate::support::workload::{
+    SEGMENT, Step, after, append, entries, id, identify, index, log, repair_until, replace, run, term,
+};
+use crate::support::{CrashDisk, Fate, Image, open};
 use atomix_protocol::{Entry, Index};
 use atomix_storage::{Recovered, StorageError};
 use atomix_storage_file::inspect::{Inspection, Part, Record, RecordKind, RecordState, Report, Verdict};
-use support::workload::{
-    SEGMENT, Step, after, append, entries, id, identify, index, log, repair_until, replace, run, term,
-};
-use support::{CrashDisk, Fate, Image, open};
 
 const ALL: u64 = u64::MAX;
 

@@ -1,16 +1,12 @@
 //! Inspects real directories. Nothing in them changes, and no permission to write is needed.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use crate::support::workload::{SEGMENT, Step, append, entries, id, identify, index, run, term};
 use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::inspect::Inspection;
 use atomix_storage_file::{Disk, FileOptions, FileStorage, FolderDisk};
-use support::workload::{SEGMENT, Step, append, entries, id, identify, index, run, term};
 
 /// Writes a log of three segments, and a snapshot.
 fn write(path: &Path) {

@@ -1,9 +1,5 @@
 //! A running storage finds damage in its files, and a snapshot replaces them (D11).
 
-#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic")]
-
-mod support;
-
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -175,7 +171,7 @@ fn d11_a_file_that_is_cut_short_on_a_full_disk_fails_no_write_for_good() {
         let name = if is_mark { "mark".into() } else { disk.image().named("log-").pop().unwrap() };
         disk.allocate(&name, 10).unwrap();
         disk.fill(true);
-        running.run(&support::workload::replace(LAST, Vec::new()));
+        running.run(&crate::support::workload::replace(LAST, Vec::new()));
         assert!(running.finds_damage(), "{name}");
         disk.fill(false);
         assert!(running.repair() && !running.finds_damage(), "{name}");
@@ -208,7 +204,7 @@ fn d11_an_older_snapshot_replaces_a_received_one_only_if_that_is_unreadable() {
     flip(&mut disk, &name, 70);
     assert!(running.storage.reader().unwrap().snapshot(received, 0, 10).is_err());
     running.run(&Step::Publish(older));
-    running.run(&support::workload::replace(older, entries(3, 41..=42, 10)));
+    running.run(&crate::support::workload::replace(older, entries(3, 41..=42, 10)));
     let found = open(&CrashDisk::new(disk.image()), SEGMENT).unwrap();
     assert!(running.model.is(&found) && found.recovered.damage.is_empty(), "{:?}", found.recovered);
 }
@@ -234,7 +230,7 @@ fn d11_writes_go_on_after_a_real_file_was_removed_or_cut_short() {
             }
             assert!(running.finds_damage(), "{name} {removes}");
             running.run(&vote(term(2)));
-            running.run(&support::workload::replace(LAST, Vec::new()));
+            running.run(&crate::support::workload::replace(LAST, Vec::new()));
             assert_eq!(running.storage.probe(), Ok(true));
             running.storage.find_damage();
             assert!(running.repair() && !running.finds_damage(), "{name} {removes}");
@@ -256,7 +252,7 @@ fn d11_a_file_that_a_copy_replaces_under_writes_loses_nothing() {
         let (place, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut running = on_folder(place.path());
         running.storage.begin_repair().unwrap();
-        running.run(&support::workload::replace(LAST, Vec::new()));
+        running.run(&crate::support::workload::replace(LAST, Vec::new()));
         let newest = |prefix: &str| {
             let names = std::fs::read_dir(place.path()).unwrap().map(|file| file.unwrap().path());
             let has_data =
@@ -275,7 +271,7 @@ fn d11_a_file_that_a_copy_replaces_under_writes_loses_nothing() {
                 std::fs::remove_file(moved).unwrap();
             }
         }
-        running.run(&support::workload::replace(LAST, Vec::new()));
+        running.run(&crate::support::workload::replace(LAST, Vec::new()));
         running.run(&vote(term(2)));
         if !is_manifest {
             assert!(running.storage.find_damage().is_some());

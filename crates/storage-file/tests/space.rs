@@ -1,12 +1,8 @@
 //! The log leaves room for a snapshot, and gives space back.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
+use crate::support::workload::{Step, append, entries, id, identify, index, run, term};
+use crate::support::{CrashDisk, Image, open};
 use atomix_storage::{Storage, StorageError};
-use support::workload::{Step, append, entries, id, identify, index, run, term};
-use support::{CrashDisk, Image, open};
 
 const SEGMENT: u64 = 8_192;
 /// Length of the manifests and the mark.

@@ -1,13 +1,9 @@
 //! Segments that a newer part of the log has replaced. Their entries must never return after a later loss.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
-mod support;
-
-use support::workload::{
+use crate::support::workload::{
     SEGMENT, Step, after, append, entries, entry, id, identify, index, replace, run, term,
 };
-use support::{CrashDisk, Image, OpenStorage, open};
+use crate::support::{CrashDisk, Image, OpenStorage, open};
 
 fn single(of: u64) -> impl Fn(u64) -> Step {
     move |at| append(entries(of, at..=at, 61))

@@ -27,7 +27,12 @@ pub(super) fn check(metadata: &Metadata) -> Vec<Violation> {
         let problems = package.shipped().filter_map(|used| check_edge(metadata, row, used));
         violations.extend(problems.map(|(rule, problem)| (rule, format!("{name} -> {problem}"))));
         // With one binary in `crates/`, `cargo run` works without arguments.
-        for binary in package.binaries() {
+        if let Some(second) = package.targets_of("test").nth(1) {
+            let remedy = "each is linked anew, so make it a module of the first";
+            violations
+                .push((Rule::OneTest, format!("{name} has a second integration test, `{second}`: {remedy}")));
+        }
+        for binary in package.targets_of("bin") {
             if is_in(package, "crates") && (name != "atomix-cli" || binary != "atomix") {
                 violations.push((
                     Rule::OneBinary,
@@ -213,8 +218,11 @@ mod tests {
     #[test]
     fn a_second_binary_fails() {
         let mut metadata = metadata(&[("atomix-server", &[])]);
-        metadata.packages[0].targets =
-            vec![crate::metadata::Target { name: "atomixd".into(), kind: vec!["bin".into()] }];
+        metadata.packages[0].targets = vec![crate::metadata::Target {
+            name: "atomixd".into(),
+            kind: vec!["bin".into()],
+            ..Default::default()
+        }];
         assert_eq!(check(&metadata).len(), 1);
     }
 }

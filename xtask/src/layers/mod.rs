@@ -48,7 +48,8 @@ const DRIVER: &str =
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
 const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
-const XTASK: &str = "atomix cli etcd harness macros protocol server storage storage-file testkit transport";
+const TASKS: &str =
+    "atomix cli etcd harness macros protocol server storage storage-file testkit transport xtask";
 
 /// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our
 /// crates lack the prefix `atomix-`.
@@ -85,7 +86,8 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("cli", Only("atomix etcd http"), Any),
     ("testkit", AllBut("atomix cli etcd http sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
-    ("xtask", Only(XTASK), Any),
+    ("xtask", Only("harness"), Any),
+    ("product-tasks", Only(TASKS), Any),
     ("harness", Only("atomix cli"), Any),
     (
         "bench",
@@ -124,6 +126,8 @@ enum Rule {
     /// Nor does it get one through its dependencies.
     IndirectTokioFeature,
     OneBinary,
+    /// A crate has at most one binary of integration tests.
+    OneTest,
     Lints,
     NoStd,
     BanList,

@@ -24,8 +24,12 @@ const PLANTS: &[Plant] = &[
         it.trees.get_mut("atomix-collections").map(|tree| tree.push_str("tokio feature \"net\" (*)\n"))
     }),
     (Rule::OneBinary, "`atomixd`", |it| {
-        let binary = Target { name: "atomixd".into(), kind: vec!["bin".into()] };
+        let binary = Target { name: "atomixd".into(), kind: vec!["bin".into()], ..Target::default() };
         package(it, "atomix-server").map(|package| package.targets.push(binary))
+    }),
+    (Rule::OneTest, "`more`", |it| {
+        let test = Target { name: "more".into(), kind: vec!["test".into()], ..Target::default() };
+        package(it, "atomix-server").map(|package| package.targets.push(test))
     }),
     (Rule::Lints, "crates/client/Cargo.toml", |it| erase(it, "crates/client/Cargo.toml", "[lints]")),
     (Rule::NoStd, "crates/protocol", |it| erase(it, "crates/protocol/src/lib.rs", NO_STD)),

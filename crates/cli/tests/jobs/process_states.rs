@@ -91,9 +91,10 @@ fn holding<'a>(all: &'a str, state: &'a str) -> Vec<&'a str> {
 }
 
 fn supervisor_of(holder: &Process) -> Pid {
-    let found =
-        std::process::Command::new("pgrep").args(["-P", &holder.pid().to_string()]).output().expect("pgrep");
-    Pid::from_raw(String::from_utf8_lossy(&found.stdout).trim().parse().expect("one child")).expect("an id")
+    let threads = fs::read_dir(format!("/proc/{}/task", holder.pid())).expect("the holder runs");
+    let children = threads.flatten().map(|thread| fs::read_to_string(thread.path().join("children")));
+    let found: String = children.flatten().collect();
+    Pid::from_raw(found.trim().parse().expect("one child")).expect("an id")
 }
 
 #[tokio::test]
@@ -117,10 +118,8 @@ async fn a_job_that_has_stopped_its_supervisor_ends_although_the_holder_is_stopp
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_job_ends_without_proc() {
-    if !namespace::are_allowed() {
-        return;
-    }
     let ((cluster, all), shell) = (cluster(1).await, with_program());
     for (state, end) in
         [("deep", "holder"), ("hopping", "holder"), ("traced", "supervisor"), ("zombie", "lock")]
@@ -140,10 +139,8 @@ async fn a_job_ends_without_proc() {
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_job_ends_with_the_proc_of_another_namespace() {
-    if !namespace::are_allowed() {
-        return;
-    }
     let ((cluster, all), shell) = (cluster(1).await, with_program());
     // The first process of the namespace stays, because its end would kill all others.
     let mut holder =

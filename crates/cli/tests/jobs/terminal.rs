@@ -27,6 +27,7 @@ async fn shows(running: &mut Process, words: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs script"]
 async fn a_command_reads_from_the_terminal_and_ctrl_c_reaches_it() {
     let (cluster, all) = cluster(1).await;
     let command = r#"trap 'echo told; exit 3' INT; read line; echo "read $line"; read line"#;
@@ -49,6 +50,7 @@ async fn a_command_reads_from_the_terminal_and_ctrl_c_reaches_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs script"]
 async fn ctrl_c_reaches_a_command_that_does_not_read() {
     let (cluster, all) = cluster(1).await;
     let command = "trap 'echo told; exit 3' INT; echo begun; while :; do sleep 0.05; done";
@@ -64,6 +66,7 @@ async fn ctrl_c_reaches_a_command_that_does_not_read() {
 
 /// A shell with job control gets the terminal back, and lets the command go on.
 #[tokio::test]
+#[ignore = "needs script"]
 async fn ctrl_z_stops_a_command_and_fg_continues_it() {
     let (cluster, all) = cluster(1).await;
     let script = r#"set -m; $run "$command"; echo "stopped"; read line; touch "$go"; fg; echo "code $?""#;

@@ -79,10 +79,8 @@ impl Containers {
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn s17_all_commands_work_through_one_follower_with_the_clients_own_rights() {
-    if !namespace::are_allowed() {
-        return;
-    }
     let net = Containers::new().await;
     let all = [0, 1, 2].map(|server| net.name(server)).join(",");
     let _servers = [0, 1, 2].map(|server| net.serve(server, &format!("--bootstrap {all}")));

@@ -43,10 +43,8 @@ async fn the_largest_resource_is_found_and_removed_at_the_quota() {
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_full_volume_is_read_backed_up_and_freed_by_a_deletion() {
-    if !namespace::are_allowed() {
-        return;
-    }
     let address = free_addresses(1).expect("an address").remove(0);
     let mut shell = Shell::new();
     shell.export("ATOMIX_CLUSTER", &address);

@@ -185,7 +185,7 @@ async fn a_client_learns_that_its_rights_hide_sessions_and_paths() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "prints times; run it with `--ignored --nocapture`"]
+#[ignore = "takes long; it prints times with `--ignored --nocapture`"]
 async fn lists_of_200_clients_with_10_000_locks() {
     let (cluster, all) = cluster(3).await;
     let mut shell = Shell::new();

@@ -241,10 +241,6 @@ fn start_server(cluster: &mut Cluster, server: usize, http: &[String]) {
 }
 
 async fn trial(rounds: usize) {
-    if program(Path::new("python3"), &["--version"]).output().await.is_err() {
-        println!("skipped: python3 is missing");
-        return;
-    }
     let mut trial = Trial::start().await;
     let builder = Atomix::builder().session_timeout(WAIT);
     let atomix = builder.connect(trial.cluster.addresses()).await.expect("a client");
@@ -303,6 +299,7 @@ fn check(history: &History, total: u64, sum: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs python3"]
 async fn a_python_script_and_rust_share_a_lock_and_a_map_under_faults() {
     trial(1).await;
 }
@@ -326,6 +323,7 @@ async fn refuse(listener: &TcpListener, (status, code, effect): (u16, &str, &str
 }
 
 #[tokio::test]
+#[ignore = "needs python3"]
 async fn the_python_script_gives_up_only_after_a_lasting_refusal_that_is_not_done() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -340,24 +338,19 @@ async fn the_python_script_gives_up_only_after_a_lasting_refusal_that_is_not_don
             refuse(&listener, problem).await;
         }
     });
-    let Ok(output) = timeout(WAIT, command.output()).await.expect("its end") else {
-        println!("skipped: python3 is missing");
-        return;
-    };
+    let output = timeout(WAIT, command.output()).await.expect("its end").expect("python3 runs");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.trim_end().ends_with("Refused: forbidden: a test"), "{errors}");
 }
 
 #[tokio::test]
+#[ignore = "needs python3"]
 async fn the_python_script_names_its_process_unless_the_server_refuses_that() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let mut command = program(Path::new("python3"), &["-c", SCRIPT, "1"]);
-    let Ok(script) = command.env("ATOMIX_URL", url).env("no_proxy", "*").env_remove("ATOMIX_TOKEN").spawn()
-    else {
-        println!("skipped: python3 is missing");
-        return;
-    };
+    command.env("ATOMIX_URL", url).env("no_proxy", "*").env_remove("ATOMIX_TOKEN");
+    let script = command.spawn().expect("python3 runs");
     let problem = (400, "malformed", "not-done");
     let first = timeout(WAIT, refuse(&listener, problem)).await.expect("a request");
     let pid = format!(r#""pid": {}}}"#, script.id().expect("it runs"));

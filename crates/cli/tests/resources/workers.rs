@@ -69,7 +69,8 @@ async fn exit_codes_can_postpone_delay_or_bury_a_task() {
 #[tokio::test]
 async fn a_late_command_goes_on_until_its_task_is_lost() {
     let (_cluster, shell) = with_tasks("a", "--patience 50ms --backoff none").await;
-    let is_in = async |state: &str| (listed(&shell).await[0]["state"] == state).then_some(());
+    // A list can miss a task that changes its state meanwhile.
+    let is_in = async |state: &str| (listed(&shell).await.first()?["state"] == state).then_some(());
     let mut first = shell.start("tasks run /t -- sh job");
     let command = begun(&mut first).await;
     shell.write("slow", "echo; read x; touch $ATOMIX_TASK_PROGRESS; read x");
@@ -144,7 +145,7 @@ async fn a_worker_outlives_its_session_but_no_command_outlives_its_worker() {
     let first = begun(&mut worker).await;
     worker.signal(Signal::STOP);
     gone(&first.pid).await;
-    let has_returned = async || (listed(&shell).await[0]["reason"] == "session ended").then_some(());
+    let has_returned = async || (listed(&shell).await.first()?["reason"] == "session ended").then_some(());
     until("the end of the session", WAIT, has_returned).await.expect("the task returns");
     worker.signal(Signal::CONT);
     let second = begun(&mut worker).await;
@@ -161,7 +162,7 @@ async fn a_task_that_was_in_hand_at_two_crashes_runs_alone() {
         begun(&mut worker).await;
         begun(&mut worker).await;
         worker.signal(Signal::KILL);
-        let has_returned = async || listed(&shell).await[1]["errors"].get(crashes - 1).map(drop);
+        let has_returned = async || listed(&shell).await.get(1)?["errors"].get(crashes - 1).map(drop);
         until("the end of the session", WAIT, has_returned).await.expect("the tasks return");
     }
     let mut worker = shell.start(work);

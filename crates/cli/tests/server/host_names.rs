@@ -93,9 +93,6 @@ impl HostsFile {
 }
 
 async fn the_first_server_is_frozen(has_tls: bool) {
-    if !namespace::are_allowed() {
-        return;
-    }
     let named = HostsFile::new(has_tls).await;
     let servers = named.form([0, 1, 2]).await;
     servers[0].signal(Signal::STOP);
@@ -104,20 +101,20 @@ async fn the_first_server_is_frozen(has_tls: bool) {
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_frozen_server_is_passed_over() {
     the_first_server_is_frozen(false).await;
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_frozen_server_is_passed_over_with_tls() {
     the_first_server_is_frozen(true).await;
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn a_server_without_a_cluster_and_the_joining_server_itself_are_passed_over() {
-    if !namespace::are_allowed() {
-        return;
-    }
     let named = HostsFile::new(false).await;
     let mut empty = named.serve(0, &format!("--join 127.0.0.13:{}", named.port));
     empty.says("serving").await;

@@ -7,7 +7,6 @@ use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::curl::lacks;
 use crate::support::process::spawn;
 use crate::support::run::{executable, program};
 use crate::support::shell::Shell;
@@ -62,10 +61,8 @@ async fn development_clusters_run_side_by_side_and_print_one_line() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn a_server_checks_hosts_except_for_probes_and_ends_streams_when_it_stops() {
-    if lacks("curl") {
-        return;
-    }
     let shell = Shell::new();
     let [own, http] = &free_addresses(2).expect("ports")[..] else { unreachable!() };
     shell.write("a.toml", format!("http = '{http}'\nhttp-host = ['a.example', 'b.example']\ndata-dir = 'd'"));
@@ -100,10 +97,8 @@ async fn a_server_checks_hosts_except_for_probes_and_ends_streams_when_it_stops(
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn callers_take_no_descriptor_that_consensus_needs() {
-    if lacks("curl") {
-        return;
-    }
     let shell = Shell::new();
     let [own, http] = &free_addresses(2).expect("ports")[..] else { unreachable!() };
     let line =

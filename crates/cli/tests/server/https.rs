@@ -5,7 +5,6 @@ use std::path::Path;
 use atomix_cli::cluster::free_addresses;
 use rustix::process::Signal;
 
-use crate::support::curl::lacks;
 use crate::support::process::{Process, spawn};
 use crate::support::run::program;
 use crate::support::shell::Shell;
@@ -88,10 +87,8 @@ impl Secured {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn callers_have_their_own_rights_at_each_server_and_after_a_change_of_the_leader() {
-    if lacks("curl") {
-        return;
-    }
     let cluster = Secured::start(3, async |_, _| ()).await;
     cluster.shell.out("map put /shop/m k none").await;
     cluster.shell.out("map put /bank/m k secret").await;
@@ -111,10 +108,8 @@ async fn callers_have_their_own_rights_at_each_server_and_after_a_change_of_the_
 }
 
 #[tokio::test]
+#[ignore = "needs curl and python3"]
 async fn strangers_are_refused_and_renewed_files_count_without_a_signal() {
-    if lacks("curl") {
-        return;
-    }
     let mut cluster = Secured::start(1, async |_, _| ()).await;
     let (shell, entry) = (&cluster.shell, cluster.entry(0, "shop/m"));
     shell.curl_until(&format!("{ADA} -X PUT -d 1 {entry}"), 201).await;
@@ -123,15 +118,13 @@ async fn strangers_are_refused_and_renewed_files_count_without_a_signal() {
     for path in ["live", "ready", "metrics"] {
         shell.curl_until(&format!("--cacert ca.pem https://{}/{path}", cluster.http[0]), 200).await;
     }
-    if !lacks("python3") {
-        let script = "import ssl, sys, urllib.request as u; c = ssl.create_default_context(cafile='ca.pem'); \
+    let script = "import ssl, sys, urllib.request as u; c = ssl.create_default_context(cafile='ca.pem'); \
             c.verify_flags |= ssl.VERIFY_X509_STRICT; c.load_cert_chain('ada.pem', 'ada.key'); \
             print(int(u.urlopen(sys.argv[1], context=c).read()))";
-        let mut python = program(Path::new("python3"), &["-c", script, &entry]);
-        python.current_dir(shell.path("")).env("no_proxy", "*");
-        let ended = spawn(python).ended().await;
-        assert_eq!(ended.out, "1\n", "{ended:?}");
-    }
+    let mut python = program(Path::new("python3"), &["-c", script, &entry]);
+    python.current_dir(shell.path("")).env("no_proxy", "*");
+    let ended = spawn(python).ended().await;
+    assert_eq!(ended.out, "1\n", "{ended:?}");
     for (name, folder) in [("prod", "new"), ("test", "other")] {
         shell.out(&format!("cert init {name} --dir {folder}")).await;
         shell.out(&format!("cert client ada --dir {folder}")).await;
@@ -149,10 +142,8 @@ async fn strangers_are_refused_and_renewed_files_count_without_a_signal() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn a_separate_certificate_is_renewed_and_callers_still_show_those_of_the_cluster() {
-    if lacks("curl") {
-        return;
-    }
     let settings = |name: &str| format!("http-cert = '{name}.pem'\nhttp-key = '{name}.key'");
     let mut cluster = Secured::start(1, async |shell, http| {
         for (ca, out) in [("first", "web"), ("second", "renewed"), ("third", "moved")] {

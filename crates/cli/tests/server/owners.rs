@@ -15,13 +15,12 @@ use crate::support::shell::Shell;
 const SERVICE: u32 = 54_321;
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn after_a_start_as_root_the_remedy_gives_the_directory_back() {
     let shell = Shell::new();
     fs::create_dir(shell.path("d")).expect("made");
     fs::set_permissions(shell.path(""), Permissions::from_mode(0o755)).expect("opened");
-    if chown(shell.path("d"), Some(SERVICE), Some(SERVICE)).is_err() {
-        return println!("skipped: only root can act as another user");
-    }
+    chown(shell.path("d"), Some(SERVICE), Some(SERVICE)).expect("root can give a directory away");
     // The other user may be unable to enter the directory of the build.
     let binary = shell.path("atomix");
     if fs::hard_link(executable(), &binary).is_err() {

@@ -8,15 +8,6 @@ use crate::support::process::{Process, spawn};
 use crate::support::run::{WAIT, program};
 use crate::support::shell::Shell;
 
-/// Returns whether a test must end because this machine lacks a program.
-pub(crate) fn lacks(program: &str) -> bool {
-    let is_missing = std::process::Command::new(program).arg("--version").output().is_err();
-    if is_missing {
-        println!("skipped: needs {program}");
-    }
-    is_missing
-}
-
 impl Shell {
     /// Starts curl with the words of a line. Its last line of output is the status, or 000.
     pub(crate) fn start_curl(&self, line: &str) -> Process {

@@ -92,6 +92,7 @@ fn a_new_file_gets_owner_group_and_mode() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs ACLs"]
 fn a_new_file_gets_the_access_control_list() {
     use rustix::fs::{XattrFlags, fgetxattr, setxattr};
     const NAME: &str = "system.posix_acl_access";
@@ -104,9 +105,7 @@ fn a_new_file_gets_the_access_control_list() {
     let list = [vec![2, 0, 0, 0], entries.concat()].concat();
     let root = tree(&[("old", 0o600)]);
     let old = root.path().join("old");
-    if setxattr(&old, NAME, &list, XattrFlags::empty()).is_err() {
-        return println!("skipped: the file system has no access control lists");
-    }
+    setxattr(&old, NAME, &list, XattrFlags::empty()).unwrap();
     let new = tempfile::tempfile_in(root.path()).unwrap();
     inherit(&new, &old).unwrap();
     let mut copied = vec![0; list.len()];
@@ -115,13 +114,14 @@ fn a_new_file_gets_the_access_control_list() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_stranger_s_file_in_a_public_directory_passes_nothing_on() {
     let root = tree(&[("tmp/", 0o1777), ("tmp/old", 0o666)]);
     let (old, link) = (root.path().join("tmp/old"), root.path().join("tmp/link"));
     symlink("old", &link).unwrap();
     assert_eq!(follow_links(&link).unwrap(), old);
-    if [&old, &link].iter().any(|path| std::os::unix::fs::lchown(path, Some(STRANGER), None).is_err()) {
-        return println!("skipped: only root can give a file away");
+    for path in [&old, &link] {
+        std::os::unix::fs::lchown(path, Some(STRANGER), None).unwrap();
     }
     let new = tempfile::tempfile_in(root.path()).unwrap();
     let before = identity(new.metadata());

@@ -1,6 +1,6 @@
 //! A resource for tests: a desk with one seat. Watchers get an event when a session takes or leaves the seat.
 
-#![allow(dead_code, unreachable_pub, reason = "each test file uses some of it")]
+#![allow(unreachable_pub, reason = "the resource is written as a user would")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

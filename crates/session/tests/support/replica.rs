@@ -7,7 +7,7 @@ use atomix_protocol::{
 use atomix_session::table::{Effect, Limits, Table};
 use bytes::Bytes;
 
-use crate::ledger::Ledger;
+use crate::support::ledger::Ledger;
 
 pub(crate) const TERM: Term = Term(3);
 const LIMITS: Limits = Limits { sessions: 200, window: 1_000 };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::ledger::reply;
-use crate::replica::{Replica, TERM, check_damage};
+use crate::support::ledger::reply;
+use crate::support::replica::{Replica, TERM, check_damage};
 use atomix_protocol::client::{EndReason, ReplyHeader, ReplyOutcome};
 use atomix_protocol::session::{Acknowledged, Close, CommandHeader, Expire, Open, RaiseLevel, SessionEntry};
 use atomix_protocol::{

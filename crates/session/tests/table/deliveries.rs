@@ -5,7 +5,7 @@ use atomix_protocol::{Index, Sequence, SessionId};
 use atomix_session::deliveries::Deliveries;
 use atomix_session::table::Backlog;
 
-use crate::replica::{Replica, TERM};
+use crate::support::replica::{Replica, TERM};
 
 const ONE: SessionId = SessionId(1);
 const MOST: Backlog = Backlog { events: 40, bytes: 1 << 20 };

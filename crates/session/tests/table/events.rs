@@ -6,7 +6,7 @@ use atomix_protocol::{EntryKind, Index, InstanceId, SessionId, Term, limits};
 use atomix_session::table::{Backlog, Effect, Event, Lookup};
 use bytes::Bytes;
 
-use crate::replica::{Replica, TERM, check_damage};
+use crate::support::replica::{Replica, TERM, check_damage};
 
 impl Replica {
     fn close(&mut self, session: u64) -> Vec<Effect> {

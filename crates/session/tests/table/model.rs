@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use atomix_protocol::SessionId;
 use proptest::prelude::*;
 
-use crate::events::{awaited, texts};
-use crate::replica::{Replica, TERM};
+use crate::support::replica::{Replica, TERM};
+use crate::table::events::{awaited, texts};
 
 /// Outboxes in their simplest form.
 #[derive(Default)]

@@ -3,8 +3,8 @@
 use atomix_protocol::{Entry, EntryId};
 use atomix_storage::{Recovered, StorageError};
 
-use crate::moves::Move;
-use crate::player::Player;
+use crate::crash_adversary::moves::Move;
+use crate::crash_adversary::player::Player;
 use crate::support::workload::{Model, append, index};
 use crate::support::{CrashDisk, Fate, Image, OpenStorage, open};
 

@@ -2,11 +2,13 @@
 //! server must not vote. It must not vote all the same, as long as the damage is still visible. When there is
 //! room, this becomes durable.
 
-use crate::check;
-use crate::moves::Damage;
-use crate::moves::How::{Cut, Flip, Lose};
-use crate::moves::Move::{self, Append, Compact, Crash, Full, HasRoom, Install, Repair, Restart, Truncate};
-use crate::player::Player;
+use crate::crash_adversary::check;
+use crate::crash_adversary::moves::Damage;
+use crate::crash_adversary::moves::How::{Cut, Flip, Lose};
+use crate::crash_adversary::moves::Move::{
+    self, Append, Compact, Crash, Full, HasRoom, Install, Repair, Restart, Truncate,
+};
+use crate::crash_adversary::player::Player;
 use crate::support::workload::index;
 
 fn append(lengths: &[usize]) -> Move {

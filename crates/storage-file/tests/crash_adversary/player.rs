@@ -6,8 +6,8 @@ use atomix_protocol::{Entry, EntryId, Index};
 use atomix_storage::{Storage, StorageError};
 use atomix_storage_file::FileStorage;
 
-use crate::Met;
-use crate::moves::{BESIDE_THE_MARK, Move, inflict, lacks_a_copy};
+use crate::crash_adversary::Met;
+use crate::crash_adversary::moves::{BESIDE_THE_MARK, Move, inflict, lacks_a_copy};
 use crate::support::workload::{
     Model, Step, append, configure, entry, id, identify, index, repair_until, replace, run, term, vote,
 };

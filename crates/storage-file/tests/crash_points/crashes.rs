@@ -1,10 +1,10 @@
 //! Plays every crash of a workload, and continues afterwards.
 
-use crate::acts::{Ran, Workload, ran};
-use crate::images::{Fingerprints, Seen, each_image, salt};
+use crate::crash_points::acts::{Ran, Workload, ran};
+use crate::crash_points::images::{Fingerprints, Seen, each_image, salt};
+use crate::crash_points::tally::Tally;
 use crate::support::workload::{Model, append, entry, run, term};
 use crate::support::{CrashDisk, Fate, OpenStorage};
-use crate::tally::Tally;
 
 /// Fate of everything that is not durable after a second crash.
 const FATES: [Fate; 5] =

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use atomix_protocol::Entry;
 
-use crate::acts::found;
-use crate::images::Seen;
+use crate::crash_points::acts::found;
+use crate::crash_points::images::Seen;
 use crate::support::workload::{Model, SEGMENT};
 use crate::support::{CrashDisk, Image, OpenStorage, open};
 

@@ -1,8 +1,6 @@
 //! A disk in memory that records every operation. A test can simulate a crash after any of them, with any
 //! fate of the unsynced ones.
 
-#![allow(dead_code, unreachable_pub, reason = "each test file is a crate and uses a part of it")]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -12,14 +10,14 @@ use atomix_storage_file::{Disk, FileOptions, FileStorage};
 
 use atomix_protocol::Entry;
 
-pub mod workload;
+pub(crate) mod workload;
 
 /// Disks write a sector completely or not at all.
-pub const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;
 
 /// The files of a directory, all of them durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Image {
+pub(crate) struct Image {
     names: BTreeMap<String, usize>,
     /// Contents, which images share until one of them writes.
     files: Vec<Arc<Vec<u8>>>,
@@ -27,7 +25,7 @@ pub struct Image {
 
 /// An operation that changes the disk.
 #[derive(Clone, Debug)]
-pub enum Operation {
+pub(crate) enum Operation {
     /// With `background`, the caller does not wait.
     Allocate {
         name: String,
@@ -55,7 +53,7 @@ pub enum Operation {
 
 /// What a crash does to an unsynced operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub(crate) enum Fate {
     Kept,
     Dropped,
     /// Keeps the sectors before this number. An operation on names is lost.
@@ -69,38 +67,38 @@ pub enum Fate {
 }
 
 impl Image {
-    pub fn file(&self, name: &str) -> &[u8] {
+    pub(crate) fn file(&self, name: &str) -> &[u8] {
         &self.files[self.names[name]]
     }
 
-    pub fn file_mut(&mut self, name: &str) -> &mut Vec<u8> {
+    pub(crate) fn file_mut(&mut self, name: &str) -> &mut Vec<u8> {
         Arc::make_mut(&mut self.files[self.names[name]])
     }
 
     /// Returns the same pointer for two images that share the content of this file.
-    pub fn share(&self, name: &str) -> *const Vec<u8> {
+    pub(crate) fn share(&self, name: &str) -> *const Vec<u8> {
         Arc::as_ptr(&self.files[self.names[name]])
     }
 
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.names.keys().cloned().collect()
     }
 
     /// Returns all names with this prefix, in order.
-    pub fn named(&self, begin: &str) -> Vec<String> {
+    pub(crate) fn named(&self, begin: &str) -> Vec<String> {
         self.names.keys().filter(|name| name.starts_with(begin)).cloned().collect()
     }
 
     /// Returns the length of a file without the zeros at its end.
-    pub fn used(&self, name: &str) -> usize {
+    pub(crate) fn used(&self, name: &str) -> usize {
         self.file(name).iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
     }
 
-    pub fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         self.names.remove(name).unwrap();
     }
 
-    pub fn add(&mut self, name: &str, bytes: Vec<u8>) {
+    pub(crate) fn add(&mut self, name: &str, bytes: Vec<u8>) {
         self.names.insert(name.to_owned(), self.files.len());
         self.files.push(Arc::new(bytes));
     }
@@ -175,7 +173,7 @@ fn write(file: &mut Arc<Vec<u8>>, offset: usize, bytes: &[u8]) {
 
 /// Clones and forks are handles to the same disk.
 #[derive(Clone, Debug)]
-pub struct CrashDisk {
+pub(crate) struct CrashDisk {
     state: Arc<Mutex<State>>,
 }
 
@@ -200,7 +198,7 @@ struct State {
 }
 
 impl CrashDisk {
-    pub fn new(image: Image) -> CrashDisk {
+    pub(crate) fn new(image: Image) -> CrashDisk {
         let now = image.clone();
         let state = State {
             begin: image,
@@ -218,62 +216,62 @@ impl CrashDisk {
     }
 
     /// Makes the operation with this number fail.
-    pub fn fail(&self, number: usize, kind: io::ErrorKind) {
+    pub(crate) fn fail(&self, number: usize, kind: io::ErrorKind) {
         self.fail_after(number, kind, 0);
     }
 
     /// Like [`CrashDisk::fail`]. If the operation is a write, this many of its bytes are written first.
-    pub fn fail_after(&self, number: usize, kind: io::ErrorKind, bytes: usize) {
+    pub(crate) fn fail_after(&self, number: usize, kind: io::ErrorKind, bytes: usize) {
         self.state.lock().unwrap().fail = Some((number, kind, bytes));
     }
 
     /// Lets all operations succeed again.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.state.lock().unwrap().fail = None;
     }
 
     /// Makes the disk report a volume of this size, and the free space in it.
-    pub fn tell_total(&self, total: u64) {
+    pub(crate) fn tell_total(&self, total: u64) {
         self.state.lock().unwrap().total = Some(total);
     }
 
     /// Sets whether the disk is full. A full disk has no room for new files and for longer ones.
-    pub fn fill(&self, full: bool) {
+    pub(crate) fn fill(&self, full: bool) {
         self.state.lock().unwrap().full = full;
     }
 
     /// From now on, files are created in the background on request.
-    pub fn prepares(&self) {
+    pub(crate) fn prepares(&self) {
         self.state.lock().unwrap().prepares = true;
     }
 
     /// Returns the number of requested operations, including failed ones.
-    pub fn attempts(&self) -> usize {
+    pub(crate) fn attempts(&self) -> usize {
         self.state.lock().unwrap().attempts
     }
 
-    pub fn operations(&self) -> Vec<Operation> {
+    pub(crate) fn operations(&self) -> Vec<Operation> {
         self.state.lock().unwrap().operations.clone()
     }
 
     /// Returns the files after the death of the process, without a crash of the machine.
-    pub fn image(&self) -> Image {
+    pub(crate) fn image(&self) -> Image {
         self.state.lock().unwrap().now.clone()
     }
 
     /// Returns the numbers of the operations that are not durable after the first `prefix`.
-    pub fn pending(&self, prefix: usize) -> Vec<usize> {
+    pub(crate) fn pending(&self, prefix: usize) -> Vec<usize> {
         self.state.lock().unwrap().pending(prefix)
     }
 
     /// Returns the files after a crash of the machine behind the first `prefix` operations.
-    pub fn crash(&self, prefix: usize, fate: impl Fn(usize) -> Fate) -> Image {
+    pub(crate) fn crash(&self, prefix: usize, fate: impl Fn(usize) -> Fate) -> Image {
         let point = self.crash_point(prefix);
         point.image(|place| fate(point.pending[place]))
     }
 
     /// Returns the moment after the first `prefix` operations.
-    pub fn crash_point(&self, prefix: usize) -> CrashPoint {
+    pub(crate) fn crash_point(&self, prefix: usize) -> CrashPoint {
         let pending = self.pending(prefix);
         let state = self.state.lock().unwrap();
         let first = pending.first().copied().unwrap_or(prefix);
@@ -284,7 +282,7 @@ impl CrashDisk {
     }
 
     /// Returns the same disk as if the process had ended after `prefix` operations.
-    pub fn killed_after(&self, prefix: usize) -> CrashDisk {
+    pub(crate) fn killed_after(&self, prefix: usize) -> CrashDisk {
         let state = self.state.lock().unwrap();
         let disk = CrashDisk::new(state.begin.clone());
         let mut past = disk.state.lock().unwrap();
@@ -298,24 +296,24 @@ impl CrashDisk {
 
 /// A moment at which the machine may crash.
 #[derive(Clone, Debug)]
-pub struct CrashPoint {
+pub(crate) struct CrashPoint {
     /// Files that are durable before the first operation that is not.
-    pub durable: Image,
+    pub(crate) durable: Image,
     first: usize,
     /// All operations from that one on.
     behind: Vec<Operation>,
     /// Numbers of the operations that are not durable.
-    pub pending: Vec<usize>,
+    pub(crate) pending: Vec<usize>,
 }
 
 impl CrashPoint {
     /// Returns an operation that is not durable, by its position among them.
-    pub fn operation(&self, place: usize) -> &Operation {
+    pub(crate) fn operation(&self, place: usize) -> &Operation {
         &self.behind[self.pending[place] - self.first]
     }
 
     /// Whether a file may be too short, because it was still being created at the crash.
-    pub fn is_unfinished(&self, place: usize) -> bool {
+    pub(crate) fn is_unfinished(&self, place: usize) -> bool {
         let Operation::Allocate { file, background, .. } = self.operation(place) else { return false };
         let last = self.pending[place] + 1 == self.first + self.behind.len();
         let written = |later: &Operation| matches!(later, Operation::Write { file: to, .. } if to == file);
@@ -324,7 +322,7 @@ impl CrashPoint {
 
     /// Returns the files after the crash. `fate` receives the position of each operation among those that are
     /// not durable.
-    pub fn image(&self, fate: impl Fn(usize) -> Fate) -> Image {
+    pub(crate) fn image(&self, fate: impl Fn(usize) -> Fate) -> Image {
         let mut image = self.durable.clone();
         let mut place = 0;
         for (at, operation) in self.behind.iter().enumerate() {
@@ -479,13 +477,13 @@ impl Disk for CrashDisk {
 }
 
 /// A storage on the disk, and the data that it found.
-pub struct OpenStorage {
-    pub storage: FileStorage,
-    pub recovered: Recovered,
-    pub entries: Vec<Entry>,
+pub(crate) struct OpenStorage {
+    pub(crate) storage: FileStorage,
+    pub(crate) recovered: Recovered,
+    pub(crate) entries: Vec<Entry>,
 }
 
-pub fn open(disk: &CrashDisk, segment_bytes: u64) -> Result<OpenStorage, StorageError> {
+pub(crate) fn open(disk: &CrashDisk, segment_bytes: u64) -> Result<OpenStorage, StorageError> {
     let mut storage = FileStorage::open(Box::new(disk.clone()), FileOptions { segment_bytes })?;
     let mut entries = Vec::new();
     let recovered = storage.recover(&mut |entry| entries.push(entry))?;

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use super::{CrashDisk, Image, OpenStorage, Operation, open};
 
 /// Default length of a segment. Most workloads need several segments.
-pub const SEGMENT: u64 = 1_024;
+pub(crate) const SEGMENT: u64 = 1_024;
 
 /// One call, or a few that belong together.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub(crate) enum Step {
     Write(WriteBatch),
     /// Writes and publishes a snapshot.
     Publish(EntryId),
@@ -26,46 +26,46 @@ pub enum Step {
     Reclaim,
 }
 
-pub fn term(term: u64) -> Term {
+pub(crate) fn term(term: u64) -> Term {
     Term(term)
 }
 
-pub fn index(index: u64) -> Index {
+pub(crate) fn index(index: u64) -> Index {
     Index(index)
 }
 
-pub fn id(term: Term, index: Index) -> EntryId {
+pub(crate) fn id(term: Term, index: Index) -> EntryId {
     EntryId::new(term, index)
 }
 
 /// Returns an entry whose payload has this length and identifies the entry.
-pub fn entry(term: Term, index: Index, length: usize) -> Entry {
+pub(crate) fn entry(term: Term, index: Index, length: usize) -> Entry {
     let payload: Vec<u8> = (0..length).map(|at| (term.0 * 31 + index.0 + at as u64) as u8 | 1).collect();
     let kind = if length == 0 { EntryKind::NoOp } else { EntryKind::Session };
     Entry { id: id(term, index), time: ClusterTime(index.0), kind, payload: Bytes::from(payload) }
 }
 
-pub fn entries(of: u64, indexes: RangeInclusive<u64>, length: usize) -> Vec<Entry> {
+pub(crate) fn entries(of: u64, indexes: RangeInclusive<u64>, length: usize) -> Vec<Entry> {
     indexes.map(|at| entry(term(of), index(at), length)).collect()
 }
 
-pub fn identify() -> Step {
+pub(crate) fn identify() -> Step {
     let identity = Some(Identity { incarnation: Incarnation(0xBEEF) });
     Step::Write(WriteBatch { identity, ..WriteBatch::default() })
 }
 
-pub fn vote(term: Term) -> Step {
+pub(crate) fn vote(term: Term) -> Step {
     let hard_state = Some(HardState { term, voted_for: Some(ServerId(1)) });
     Step::Write(WriteBatch { hard_state, ..WriteBatch::default() })
 }
 
-pub fn configure(index: Index) -> Step {
+pub(crate) fn configure(index: Index) -> Step {
     let configuration = Some(Configuration { index, ..Configuration::default() });
     Step::Write(WriteBatch { configuration, ..WriteBatch::default() })
 }
 
 /// Returns a large configuration: each member needs about 200 bytes.
-pub fn populate(index: Index, members: u64) -> Step {
+pub(crate) fn populate(index: Index, members: u64) -> Step {
     let member = |id: u64| Member {
         id: ServerId(id),
         incarnation: Incarnation(u128::from(id) << 70 | u128::from(index.0)),
@@ -83,20 +83,20 @@ pub fn populate(index: Index, members: u64) -> Step {
     Step::Write(WriteBatch { configuration, ..WriteBatch::default() })
 }
 
-pub fn repair_until(until: Option<Index>) -> Step {
+pub(crate) fn repair_until(until: Option<Index>) -> Step {
     Step::Write(WriteBatch { abstention: Some(until), ..WriteBatch::default() })
 }
 
-pub fn append(entries: Vec<Entry>) -> Step {
+pub(crate) fn append(entries: Vec<Entry>) -> Step {
     Step::Write(WriteBatch { entries, ..WriteBatch::default() })
 }
 
-pub fn replace(after: EntryId, entries: Vec<Entry>) -> Step {
+pub(crate) fn replace(after: EntryId, entries: Vec<Entry>) -> Step {
     Step::Write(WriteBatch { truncate_after: Some(after), entries, ..WriteBatch::default() })
 }
 
 /// Entries 1 to 10 in several segments. The fourth entry was replaced.
-pub fn log() -> Vec<Step> {
+pub(crate) fn log() -> Vec<Step> {
     vec![
         identify(),
         append(entries(1, 1..=4, 61)),
@@ -110,17 +110,17 @@ pub fn log() -> Vec<Step> {
 
 /// The data that must be found.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Model {
-    pub recovered: Recovered,
-    pub base: EntryId,
-    pub log: Vec<Entry>,
+pub(crate) struct Model {
+    pub(crate) recovered: Recovered,
+    pub(crate) base: EntryId,
+    pub(crate) log: Vec<Entry>,
 }
 
-pub fn snapshot_data(last: EntryId) -> Vec<u8> {
+pub(crate) fn snapshot_data(last: EntryId) -> Vec<u8> {
     (0..700 + last.index.0).map(|at| (at + last.index.0) as u8).collect()
 }
 
-pub fn describe(last: EntryId) -> SnapshotMeta {
+pub(crate) fn describe(last: EntryId) -> SnapshotMeta {
     let data = snapshot_data(last);
     SnapshotMeta {
         last,
@@ -132,16 +132,16 @@ pub fn describe(last: EntryId) -> SnapshotMeta {
 }
 
 impl Model {
-    pub fn last(&self) -> EntryId {
+    pub(crate) fn last(&self) -> EntryId {
         self.log.last().map_or(self.base, |entry| entry.id)
     }
 
-    pub fn id_at(&self, index: Index) -> Option<EntryId> {
+    pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
         let held = self.log.iter().map(|entry| entry.id).find(|id| id.index == index);
         held.or((index == self.base.index).then_some(self.base))
     }
 
-    pub fn apply(&mut self, step: &Step) {
+    pub(crate) fn apply(&mut self, step: &Step) {
         match step {
             Step::Write(batch) => self.write(batch),
             Step::Publish(last) => self.recovered.snapshot = Some(describe(*last)),
@@ -151,7 +151,7 @@ impl Model {
 
     /// Returns the states that a crash during a step may leave: the state before, prefixes of the step, and
     /// the state after it.
-    pub fn prefixes(&self, step: &Step) -> Vec<Model> {
+    pub(crate) fn prefixes(&self, step: &Step) -> Vec<Model> {
         let mut prefixes = vec![self.clone()];
         if let Step::Write(batch) = step {
             // The fields outside the log are written first, together. The part in the log is written together
@@ -165,7 +165,7 @@ impl Model {
     }
 
     /// Returns the state after a step.
-    pub fn after(&self, step: &Step) -> Model {
+    pub(crate) fn after(&self, step: &Step) -> Model {
         let mut after = self.clone();
         after.apply(step);
         after
@@ -189,27 +189,27 @@ impl Model {
     }
 
     /// Returns the entries that recovery returns.
-    pub fn handed_out(&self) -> Vec<Entry> {
+    pub(crate) fn handed_out(&self) -> Vec<Entry> {
         let start = self.recovered.snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last);
         let joined = self.id_at(start.index) == Some(start);
         self.log.iter().filter(|entry| joined && entry.id.index > start.index).cloned().collect()
     }
 
     /// Applies the effect of recovery: entries that it does not return leave the log.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         let start = self.recovered.snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last);
         if self.id_at(start.index) != Some(start) {
             (self.base, self.log) = (start, Vec::new());
         }
     }
 
-    pub fn is(&self, found: &OpenStorage) -> bool {
+    pub(crate) fn is(&self, found: &OpenStorage) -> bool {
         let found_state = Recovered { damage: Vec::new(), ..found.recovered.clone() };
         self.recovered == found_state && self.handed_out() == found.entries
     }
 }
 
-pub fn run(storage: &mut dyn Storage, step: &Step) -> Result<(), StorageError> {
+pub(crate) fn run(storage: &mut dyn Storage, step: &Step) -> Result<(), StorageError> {
     match step {
         Step::Write(batch) => storage.write(batch),
         Step::Publish(last) => {
@@ -223,7 +223,7 @@ pub fn run(storage: &mut dyn Storage, step: &Step) -> Result<(), StorageError> {
 }
 
 /// Writes a snapshot without publishing it.
-pub fn write_snapshot(storage: &mut dyn Storage, last: EntryId) -> Result<(), StorageError> {
+pub(crate) fn write_snapshot(storage: &mut dyn Storage, last: EntryId) -> Result<(), StorageError> {
     let mut writer = storage.snapshot_writer()?;
     writer.begin(last)?;
     for piece in snapshot_data(last).chunks(600) {
@@ -233,7 +233,7 @@ pub fn write_snapshot(storage: &mut dyn Storage, last: EntryId) -> Result<(), St
 }
 
 /// Returns a disk with an image, after some steps.
-pub fn after(image: Image, steps: &[Step]) -> CrashDisk {
+pub(crate) fn after(image: Image, steps: &[Step]) -> CrashDisk {
     let disk = CrashDisk::new(image);
     let mut opened = open(&disk, SEGMENT).unwrap();
     steps.iter().for_each(|step| run(&mut opened.storage, step).unwrap());
@@ -241,7 +241,7 @@ pub fn after(image: Image, steps: &[Step]) -> CrashDisk {
 }
 
 /// Returns the number of the last write that starts a segment.
-pub fn last_begun(disk: &CrashDisk) -> usize {
+pub(crate) fn last_begun(disk: &CrashDisk) -> usize {
     let begins =
         |done: &Operation| matches!(done, Operation::Write { bytes, .. } if bytes.starts_with(b"ATOMIXLG"));
     disk.operations().iter().rposition(begins).unwrap()

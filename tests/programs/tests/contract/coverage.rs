@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::tables;
+use crate::contract::tables;
 
 /// Files and folders with handles, below `crates`.
 const SOURCES: &[&str] = &[

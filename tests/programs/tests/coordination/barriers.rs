@@ -11,7 +11,7 @@ use atomix_sim::{Result, mark};
 use tokio::time::timeout;
 use tracing::info;
 
-use crate::client::{Client, exercise, expect, within};
+use crate::coordination::client::{Client, exercise, expect, within};
 
 #[rustfmt::skip]
 const MARKS: &[&str] = &[

@@ -10,8 +10,8 @@ use atomix_programs::simulate;
 use atomix_sim::{Result, mark, now};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::{Client, exercise, expect, lasts_until, within};
-use crate::ledger::{Ledger, Message};
+use crate::coordination::client::{Client, exercise, expect, lasts_until, within};
+use crate::coordination::ledger::{Ledger, Message};
 
 #[rustfmt::skip]
 const MARKS: &[&str] = &[

@@ -6,9 +6,9 @@ use atomix_programs::simulate;
 use atomix_sim::{Result, mark};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::{Client, exercise, expect};
-use crate::guards::Grants;
-use crate::succession::Succession;
+use crate::coordination::client::{Client, exercise, expect};
+use crate::coordination::guards::Grants;
+use crate::coordination::succession::Succession;
 
 #[rustfmt::skip]
 const MARKS: &[&str] = &[

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use crate::client::{Client, PROGRAMS, at_once, earliest_after, exercise, expect, lasts_until};
-use crate::ledger::{Ledger, Message};
+use crate::coordination::client::{Client, PROGRAMS, at_once, earliest_after, exercise, expect, lasts_until};
+use crate::coordination::ledger::{Ledger, Message};
 
 #[rustfmt::skip]
 const MARKS: &[&str] = &[

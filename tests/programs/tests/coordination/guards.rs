@@ -10,7 +10,7 @@ use atomix_sim::{Result, mark, now};
 use tokio::time::sleep;
 use tracing::info;
 
-use crate::client::{Client, at_once, earliest_after, within};
+use crate::coordination::client::{Client, at_once, earliest_after, within};
 
 /// The methods that all guards have.
 pub(crate) trait Guard {

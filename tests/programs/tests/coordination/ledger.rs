@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use atomix::{Effect, HasEffect};
 use serde::{Deserialize, Serialize};
 
-use crate::client::Client;
+use crate::coordination::client::Client;
 
 /// A message with a number that is unique in the run.
 #[derive(Clone, Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use atomix::{Atomix, DistributedLock, DistributedReadWriteLock, DistributedSemap
 use atomix_programs::simulate;
 use atomix_sim::{Fault, Result, Service, mark};
 
-use crate::client::{Client, exercise, expect};
-use crate::guards::{Grants, Ways};
+use crate::coordination::client::{Client, exercise, expect};
+use crate::coordination::guards::{Grants, Ways};
 
 #[rustfmt::skip]
 const MARKS: &[&str] = &[

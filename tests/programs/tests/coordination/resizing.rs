@@ -6,8 +6,8 @@ use atomix::{Atomix, DistributedSemaphore, LockError};
 use atomix_programs::simulate;
 use atomix_sim::{Result, mark};
 
-use crate::client::{Client, exercise, expect};
-use crate::guards::Grants;
+use crate::coordination::client::{Client, exercise, expect};
+use crate::coordination::guards::Grants;
 
 #[rustfmt::skip]
 const MARKS: &[&str] = &[

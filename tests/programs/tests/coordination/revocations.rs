@@ -8,7 +8,7 @@ use atomix_programs::simulate;
 use atomix_sim::{Result, mark, now};
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Client, exercise, expect, lasts_until};
+use crate::coordination::client::{Client, exercise, expect, lasts_until};
 
 const MARKS: &[&str] = &[
     "revocation.heeded",

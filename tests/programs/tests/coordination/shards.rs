@@ -11,7 +11,7 @@ use atomix_programs::{in_steps, simulate};
 use atomix_sim::{Fault, Process, Result, World, mark, now};
 use tokio::time::{sleep, timeout};
 
-use crate::client::earliest_after;
+use crate::coordination::client::earliest_after;
 
 const MACHINES: [&str; 5] = ["m0", "m1", "m2", "m3", "m4"];
 const GRACE: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ fn l20_shards_have_one_owner_and_move_only_as_needed() {
 }
 
 #[test]
-#[ignore = "a seed takes many seconds"]
+#[ignore = "takes many seconds for each seed"]
 fn a_thousand_shards() {
     simulate(MARKS, 4, |world| scenario(world, 1_000));
 }

@@ -8,9 +8,9 @@ use atomix_programs::simulate;
 use atomix_sim::{Result, mark, now};
 use tokio::time::sleep;
 
-use crate::client::{Client, at_once, exercise, expect, lasts_until};
-use crate::ledger::{Ledger, Message};
-use crate::succession::Succession;
+use crate::coordination::client::{Client, at_once, exercise, expect, lasts_until};
+use crate::coordination::ledger::{Ledger, Message};
+use crate::coordination::succession::Succession;
 
 const MARKS: &[&str] =
     &["topic.publish", "topic.publish_atomic", "topic.on_message", "topic.subscriptions", "topic.ended"];

@@ -8,8 +8,8 @@ use atomix::collections::map::Prefix;
 use atomix::{DistributedMap, DistributedSet, MapChange, WatchEnd};
 use atomix_sim::mark;
 
-use crate::item::Item;
-use crate::program::{Program, Step, check, run};
+use crate::data::item::Item;
+use crate::data::program::{Program, Step, check, run};
 
 const MARKS: &str = "map.pages map.starting_with map.current_first map.watch_key.current_first map.copy_from \
     map.catch_up map.finish map.with_queue map.remove_range.steps set.current_first";

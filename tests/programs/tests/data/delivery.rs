@@ -12,8 +12,8 @@ use atomix_programs::simulate;
 use atomix_sim::{Fault, mark, now};
 use tokio::time::{sleep, timeout};
 
-use crate::item::Item;
-use crate::program::{PATIENCE, Program, Step, check, ends, excuse, run};
+use crate::data::item::Item;
+use crate::data::program::{PATIENCE, Program, Step, check, ends, excuse, run};
 
 const MARKS: &str = "queue.take queue.take_for queue.inspect taken.done taken.fail taken.drop taken.run \
     tasks.submit tasks.full tasks.submit_and_wait.done tasks.submit_and_wait.dead tasks.work \

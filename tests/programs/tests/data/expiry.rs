@@ -9,9 +9,9 @@ use atomix::collections::Ttl;
 use atomix::{Atomix, DistributedMap, DistributedMultiMap, DistributedSet, DistributedValue};
 use atomix_sim::{mark, now};
 
-use crate::item::Item;
-use crate::program::{PATIENCE, Program, Step, check, run};
-use crate::subjects::own::DistributedShelf;
+use crate::data::item::Item;
+use crate::data::program::{PATIENCE, Program, Step, check, run};
+use crate::data::subjects::own::DistributedShelf;
 
 const MARKS: &str = "map.with_ttl map.put_for set.with_ttl multimap.with_ttl value.set_for own.timer \
     map.keeping_ttl set.add_for multimap.put_for value.renew \

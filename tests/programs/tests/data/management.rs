@@ -11,7 +11,7 @@ use atomix::{
 };
 use atomix_sim::mark;
 
-use crate::program::{Program, Step, check, ends, run};
+use crate::data::program::{Program, Step, check, ends, run};
 
 const MARKS: &str = "atomix.create atomix.exists atomix.keys atomix.keys_of atomix.delete atomix.delete_forced \
     atomix.resume atomix.close atomix.states taken.lost ids.next_id ids.next_block";

@@ -11,7 +11,7 @@ use atomix_programs::{PROGRAMS, deploy_with, simulate};
 use atomix_sim::{Process, World, now};
 use tokio::time::{sleep, timeout};
 
-use crate::subjects::own::Shelf;
+use crate::data::subjects::own::Shelf;
 
 /// The result of a step. A fault can end any step.
 pub(crate) type Step<T = ()> = Result<T, Error>;

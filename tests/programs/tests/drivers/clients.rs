@@ -7,7 +7,7 @@ use std::rc::Rc;
 use atomix::{Atomix, ClientState};
 use atomix_sim::{Fault, Process, Result, World};
 
-use crate::{SECOND, script};
+use crate::drivers::{SECOND, script};
 
 /// Runs `setup` on the machine `alice`, which then rests. Returns its result, for the script to look at.
 fn start<T: 'static>(world: &mut World, setup: impl AsyncFn(Process) -> Result<T> + 'static) -> T {

@@ -6,7 +6,7 @@ use atomix_programs::simulate;
 use atomix_sim::{Fault, Process, Result, World, mark};
 use tokio::time::sleep;
 
-use crate::{SECOND, script};
+use crate::drivers::{SECOND, script};
 
 /// Bytes of a request that is larger than the window of a connection.
 const LARGE: usize = 300_000;

@@ -8,7 +8,7 @@ use atomix_programs::simulate;
 use atomix_sim::{Fault, World};
 use tokio::time::sleep;
 
-use crate::{SECOND, script};
+use crate::drivers::{SECOND, script};
 
 /// Starts a program that increments a number. Returns the highest value that the cluster has acknowledged.
 fn count(world: &mut World, pause: Duration) -> Rc<Cell<i64>> {

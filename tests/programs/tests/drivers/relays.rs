@@ -11,7 +11,7 @@ use atomix_programs::simulate;
 use atomix_sim::{Fault, Process, Result, World, mark};
 use tokio::time::{sleep, timeout};
 
-use crate::{SECOND, script};
+use crate::drivers::{SECOND, script};
 
 const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
 const DOOR: &str = "door:80";

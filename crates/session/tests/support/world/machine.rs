@@ -7,7 +7,7 @@ use atomix_session::{
 };
 use bytes::Bytes;
 
-use crate::ledger::Ledger;
+use crate::support::ledger::Ledger;
 
 /// A ledger whose commands may be in the envelope of an instance.
 #[derive(Clone, Default)]

@@ -166,7 +166,7 @@ impl World {
                 match (&command.end, done.get(sequence)) {
                     (Some(Ok(outcome)), Some(done)) => {
                         assert_eq!((outcome.index, &command.body), (Index(done.index), &done.command));
-                        assert_eq!(outcome.body, crate::ledger::reply(done.index, &command.body));
+                        assert_eq!(outcome.body, crate::support::ledger::reply(done.index, &command.body));
                     }
                     (Some(Ok(_)), None) => panic!("S5: {sequence} was reported as done, but was not applied"),
                     (Some(Err(SessionError::NotDone(_))), Some(_)) => panic!("S5: {sequence} was done"),

@@ -2,7 +2,7 @@
 
 use atomix_protocol::EntryId;
 
-use crate::acts::{Act, Workload, both, steps, workload};
+use crate::crash_points::acts::{Act, Workload, both, steps, workload};
 use crate::support::workload::{
     Step, append, configure, entries, id, identify, index, populate, repair_until, replace, term, vote,
 };

@@ -6,7 +6,7 @@ pub(crate) mod room;
 pub(crate) mod snapshots;
 pub(crate) mod starts;
 
-use crate::acts::Workload;
+use crate::crash_points::acts::Workload;
 
 pub(crate) fn all() -> Vec<Workload> {
     let all =

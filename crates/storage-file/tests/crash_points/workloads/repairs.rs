@@ -2,7 +2,7 @@
 
 use atomix_protocol::{Entry, EntryId};
 
-use crate::acts::{Act, Begin, Workload, after, steps, workload};
+use crate::crash_points::acts::{Act, Begin, Workload, after, steps, workload};
 use crate::support::workload::{
     Step, append, entries, id, identify, index, repair_until, replace, term, vote,
 };

@@ -1,7 +1,7 @@
 //! Disks that fill up and get room again.
 
 use super::repairs::hole;
-use crate::acts::{Act, Begin, Workload, after, both, workload};
+use crate::crash_points::acts::{Act, Begin, Workload, after, both, workload};
 use crate::support::workload::{
     Step, append, entries, id, identify, index, repair_until, replace, term, vote,
 };

@@ -1,6 +1,6 @@
 //! Snapshots, compaction, and reused segments.
 
-use crate::acts::{Act, Begin, Workload, after, steps, workload};
+use crate::crash_points::acts::{Act, Begin, Workload, after, steps, workload};
 use crate::support::workload::{Step, append, entries, id, identify, index, replace, term};
 
 pub(crate) fn all() -> Vec<Workload> {

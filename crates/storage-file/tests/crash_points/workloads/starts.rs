@@ -3,7 +3,7 @@
 use atomix_protocol::EntryId;
 
 use super::repairs::broken_off;
-use crate::acts::{Act, Begin, Workload, after, both, workload};
+use crate::crash_points::acts::{Act, Begin, Workload, after, both, workload};
 use crate::support::workload::{
     Step, append, entries, id, identify, index, repair_until, replace, term, vote,
 };

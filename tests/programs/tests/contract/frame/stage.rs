@@ -14,8 +14,8 @@ use tokio::time::sleep;
 
 use super::call::IS_CAUGHT;
 use super::{Input, PATIENCE, Row, Table, Trap, Trial};
-use crate::known_failures::KNOWN_FAILURES;
-use crate::tables;
+use crate::contract::known_failures::KNOWN_FAILURES;
+use crate::contract::tables;
 
 const SERVER: &str = "server-1";
 const PROGRAM: &str = "program";
@@ -158,7 +158,7 @@ pub(crate) fn run_line(line: &'static str, program: impl AsyncFn(&Stage) + Send 
     } else if let Some(failure) = simulation.run(scenario).remove(0).failure {
         let test = std::thread::current().name().unwrap_or_default().to_owned();
         panic!(
-            "{failure}\nreplay: ATOMIX_SEED=0 ROWS=<row> cargo test -p atomix-programs --test contract -- {test} --nocapture"
+            "{failure}\nreplay: ATOMIX_SEED=0 ROWS=<row> cargo test -p atomix-programs -- {test} --nocapture"
         );
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix::Atomix;
 
-use crate::frame::{BURST, Background, Kind, Stage, Step, Table, Trial, Verdict, run_line};
+use crate::contract::frame::{BURST, Background, Kind, Stage, Step, Table, Trial, Verdict, run_line};
 
 /// Number of commands, and of queries, that keep a client's window full. The window has 1,024.
 const CROWD: usize = 1_100;
@@ -67,7 +67,7 @@ fn each_method_waits_in_a_crowd() {
 }
 
 #[test]
-#[ignore = "too slow for CI; run it with `--ignored`"]
+#[ignore = "takes minutes"]
 fn each_method_makes_a_crowd_of_its_own() {
     run_line("crowd_of_its_own", async |stage| {
         let check = async |trial: &mut Trial| {

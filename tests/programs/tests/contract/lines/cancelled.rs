@@ -2,7 +2,7 @@
 
 use tokio::runtime::Handle;
 
-use crate::frame::{Stage, Trial, Verdict, run_line};
+use crate::contract::frame::{Stage, Trial, Verdict, run_line};
 
 /// Sweeps of the first round. A leak must show in each round, and each has twice the sweeps of the one
 /// before.

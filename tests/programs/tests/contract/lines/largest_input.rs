@@ -1,7 +1,7 @@
 //! What was accepted can be delivered. The largest input ends no watch and no session, and one byte more is
 //! *not done*.
 
-use crate::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_line};
+use crate::contract::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_line};
 
 /// Most bytes by which the largest input may lie below the documented limit, which includes its encoding.
 const OVERHEAD: usize = 128;

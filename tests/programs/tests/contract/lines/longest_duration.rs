@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix::AtomixBuilder;
 
-use crate::frame::{Argument, Call, PATIENCE, Trial, Verdict, run_line};
+use crate::contract::frame::{Argument, Call, PATIENCE, Trial, Verdict, run_line};
 
 #[test]
 fn longest_duration() {

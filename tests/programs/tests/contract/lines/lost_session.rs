@@ -11,7 +11,7 @@ use atomix::{Atomix, AtomixBuilder, ClientState};
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
-use crate::frame::{
+use crate::contract::frame::{
     Background, Call, Kind, OUTAGE, Outcome, PATIENCE, Row, Stage, Table, Trial, Verdict, run_line,
 };
 

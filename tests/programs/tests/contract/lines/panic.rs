@@ -1,7 +1,7 @@
 //! The program's code harms only its own call. Each closure, future, `Serialize` and `Deserialize` of a row
 //! panics in turn.
 
-use crate::frame::{Kind, Outcome, Trap, Trial, Verdict, run_line};
+use crate::contract::frame::{Kind, Outcome, Trap, Trial, Verdict, run_line};
 
 #[test]
 fn panic_in_the_programs_code() {

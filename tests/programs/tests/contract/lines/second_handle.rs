@@ -1,6 +1,6 @@
 //! Two handles of one resource in one client agree, and dropping one does not harm the other.
 
-use crate::frame::{Trial, Verdict, run_line};
+use crate::contract::frame::{Trial, Verdict, run_line};
 
 #[test]
 fn second_handle() {

@@ -3,7 +3,7 @@
 use atomix::DistributedMessageBus;
 use atomix::messaging::{Consumer, Producer, Request};
 
-use crate::frame::{Background, Item, Step, Table, TableOf, burst, catch};
+use crate::contract::frame::{Background, Item, Step, Table, TableOf, burst, catch};
 
 const ADDRESS: &str = "program:0";
 

@@ -4,7 +4,7 @@ use atomix::collections::queue::QueueSettings;
 use atomix::resource::Sharing;
 use atomix::*;
 
-use crate::frame::{Input, Item, Table, TableOf, burst};
+use crate::contract::frame::{Input, Item, Table, TableOf, burst};
 
 /// Each row opens a resource and drops it unwritten. So the resource itself counts as a claim.
 pub(super) fn openings() -> Table {

@@ -9,7 +9,7 @@ use atomix::{DistributedMembershipGroup, GroupMember, ResourceError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::frame::{Background, Input, Item, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{Background, Input, Item, Step, Table, TableOf, burst, user_code};
 
 type Group = DistributedMembershipGroup<Item>;
 

@@ -9,7 +9,7 @@ use atomix::{
     DistributedReadWriteLock, DistributedSemaphore, Leadership,
 };
 
-use crate::frame::{Input, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{Input, Step, Table, TableOf, burst, user_code};
 
 #[expect(deprecated, reason = "released methods keep the contract too")]
 pub(super) fn lock() -> Table {

@@ -4,7 +4,7 @@ use atomix::collections::map::{MapView, Prefix};
 use atomix::{Consistency, DistributedMap, Version};
 
 use super::lasts;
-use crate::frame::{Input, Item, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{Input, Item, Step, Table, TableOf, burst, user_code};
 
 type Map = DistributedMap<Item, Item>;
 

@@ -1,6 +1,6 @@
 //! The tables of all handles.
 //!
-//! In a row, `x` is the [`Input`](crate::frame::Input). Before each call, the table's `reset` has run.
+//! In a row, `x` is the [`Input`](crate::contract::frame::Input). Before each call, the table's `reset` has run.
 
 mod bus;
 mod client;
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use atomix::resource::{Registry, Ttl};
 
-use crate::frame::Table;
+use crate::contract::frame::Table;
 
 pub(crate) fn all() -> Vec<Table> {
     vec![

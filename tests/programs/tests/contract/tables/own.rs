@@ -6,7 +6,7 @@ use atomix::Consistency;
 use atomix::resource::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use crate::frame::{Item, Table, TableOf, burst};
+use crate::contract::frame::{Item, Table, TableOf, burst};
 
 /// Holds one item.
 #[derive(Clone, Default, Serialize, Deserialize)]

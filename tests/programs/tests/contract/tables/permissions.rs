@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use atomix::permissions::{ANONYMOUS, Rule};
 use atomix::{AccessToken, DistributedPermissions, Right};
 
-use crate::frame::{Input, Step, Table, TableOf, burst};
+use crate::contract::frame::{Input, Step, Table, TableOf, burst};
 
 /// Prefix of the rules. It covers no resource of another row.
 const PREFIX: &str = "/elsewhere";

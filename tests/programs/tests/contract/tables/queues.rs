@@ -8,7 +8,7 @@ use atomix::collections::queue::QueueSettings;
 use atomix::{DistributedQueue, DistributedTaskQueue, Index};
 use tokio::sync::Notify;
 
-use crate::frame::{BURST, Background, Input, Item, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{BURST, Background, Input, Item, Step, Table, TableOf, burst, user_code};
 
 type Queue = DistributedQueue<Item>;
 type Tasks = DistributedTaskQueue<Item>;

@@ -3,7 +3,7 @@
 use atomix::{Consistency, DistributedMultiMap, DistributedSet};
 
 use super::lasts;
-use crate::frame::{Item, Table, TableOf, burst};
+use crate::contract::frame::{Item, Table, TableOf, burst};
 
 pub(super) fn set() -> Table {
     let table = TableOf::new(async |x| x.atomix.set::<Item>(&x.path).await)

@@ -7,7 +7,7 @@ use atomix::coordination::election;
 use atomix::shards::{self, Departure, DistributedShards, Presence, Shard, ShardMember};
 use tokio::sync::Notify;
 
-use crate::frame::{Input, Item, Step, Table, TableOf, user_code};
+use crate::contract::frame::{Input, Item, Step, Table, TableOf, user_code};
 
 type Shards = DistributedShards<Item>;
 

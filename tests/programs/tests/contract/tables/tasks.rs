@@ -6,7 +6,7 @@ use atomix::queue::{Failure, Schedule, TakenTask, TaskOptions, TaskState};
 use atomix::{DistributedTaskQueue, Index, QueueSettings};
 use tokio::sync::Notify;
 
-use crate::frame::{Input, Item, Step, Table, TableOf, user_code};
+use crate::contract::frame::{Input, Item, Step, Table, TableOf, user_code};
 
 type Tasks = DistributedTaskQueue<Item>;
 

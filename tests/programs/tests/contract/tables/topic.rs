@@ -2,7 +2,7 @@
 
 use atomix::{Delivery, DistributedTopic};
 
-use crate::frame::{BURST, Item, Table, TableOf, burst};
+use crate::contract::frame::{BURST, Item, Table, TableOf, burst};
 
 pub(super) fn topic() -> Table {
     let table = TableOf::new(async |x| x.atomix.topic::<Item>(&x.path).await)

@@ -6,7 +6,7 @@ use atomix::{
     Version,
 };
 
-use crate::frame::{Input, Item, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{Input, Item, Step, Table, TableOf, burst, user_code};
 
 type Map = DistributedMap<Item, Item>;
 

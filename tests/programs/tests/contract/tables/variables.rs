@@ -3,7 +3,7 @@
 use atomix::{Consistency, DistributedIdGenerator, DistributedLong, DistributedValue, Version};
 
 use super::lasts;
-use crate::frame::{Input, Item, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{Input, Item, Step, Table, TableOf, burst, user_code};
 
 pub(super) fn value() -> Table {
     let table = TableOf::new(async |x| x.atomix.value::<Item>(&x.path).await)

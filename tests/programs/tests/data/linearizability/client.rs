@@ -15,8 +15,8 @@ use tokio::task::coop::unconstrained;
 use super::history::{Call, History, Outcome, Role, Watch};
 use super::search;
 use super::table::{Change, Table};
-use crate::item::Item;
-use crate::program::{Program, Step, excuse, run};
+use crate::data::item::Item;
+use crate::data::program::{Program, Step, excuse, run};
 
 /// A call that was submitted.
 pub(crate) type Pending<'a, R = ()> = Pin<Box<dyn Future<Output = Step<R>> + 'a>>;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeBounds};
 
-use crate::item::Item;
+use crate::data::item::Item;
 
 pub(crate) const ALL_KEYS: Range<i64> = i64::MIN..i64::MAX;
 

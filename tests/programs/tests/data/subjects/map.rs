@@ -6,9 +6,9 @@ use atomix::collections::map::MapView;
 use atomix::{Atomix, Consistency, DistributedMap, LockGuard, MapChange, MapError, MapStream, Versioned};
 use tokio::time::timeout;
 
-use crate::item::Item;
-use crate::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
-use crate::program::Step;
+use crate::data::item::Item;
+use crate::data::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
+use crate::data::program::Step;
 
 const KEYS: i64 = 6;
 /// Size of a large item. All entries fit into one page, so each read and each removal is atomic.

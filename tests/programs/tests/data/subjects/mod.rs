@@ -1,4 +1,4 @@
-//! The resources whose calls the [checker](crate::linearizability) compares with its reference model.
+//! The resources whose calls the [checker](crate::data::linearizability) compares with its reference model.
 
 mod map;
 pub(crate) mod own;
@@ -14,8 +14,8 @@ use self::own::DistributedShelf;
 use self::queue::Queue;
 use self::sets::{MultiMap, Set};
 use self::variables::Value;
-use crate::linearizability::{check_subject, marks_of};
-use crate::program::check;
+use crate::data::linearizability::{check_subject, marks_of};
+use crate::data::program::check;
 
 #[test]
 fn collections_fit_their_model() {

@@ -8,9 +8,9 @@ use atomix::resource::stream::Events;
 use atomix::{Atomix, Consistency, Index, LockGuard};
 use serde::{Deserialize, Serialize};
 
-use crate::item::Item;
-use crate::linearizability::{ALL_KEYS, Change, Client, Pending, Subject};
-use crate::program::Step;
+use crate::data::item::Item;
+use crate::data::linearizability::{ALL_KEYS, Change, Client, Pending, Subject};
+use crate::data::program::Step;
 
 /// Items in numbered slots.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -4,8 +4,8 @@ use atomix::permissions::{ANONYMOUS, PermissionRefusal, Rule};
 use atomix::resource::CallError;
 use atomix::{AccessToken, Atomix, DistributedPermissions, Right};
 
-use crate::linearizability::{Client, Pending, Subject, Table};
-use crate::program::Step;
+use crate::data::linearizability::{Client, Pending, Subject, Table};
+use crate::data::program::Step;
 
 /// Key of the programs' own rule in the reference model. The key `n` is the rule of the client `user-n`.
 const MANAGER: i64 = -1;

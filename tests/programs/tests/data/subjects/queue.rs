@@ -1,11 +1,11 @@
-//! A queue whose items are popped. [`delivery`](crate::delivery) checks items that are taken.
+//! A queue whose items are popped. [`delivery`](crate::data::delivery) checks items that are taken.
 
 use atomix::collections::queue::{QueueChange, QueueStream};
 use atomix::{Atomix, DistributedQueue, LockGuard};
 
-use crate::item::Item;
-use crate::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
-use crate::program::Step;
+use crate::data::item::Item;
+use crate::data::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
+use crate::data::program::Step;
 
 /// In the reference model, the key of an item is its place.
 pub(super) type Queue = DistributedQueue<Item>;

@@ -3,9 +3,9 @@
 use atomix::collections::{SetChange, SetStream};
 use atomix::{Atomix, Consistency, DistributedMultiMap, DistributedSet, LockGuard, MapError};
 
-use crate::item::Item;
-use crate::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
-use crate::program::Step;
+use crate::data::item::Item;
+use crate::data::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
+use crate::data::program::Step;
 
 pub(super) type Set = DistributedSet<i64>;
 /// In the reference model, the pair of key 1 and value 2 is the key 12 of a set.

@@ -5,9 +5,9 @@ use atomix::variables::long::Overflow;
 use atomix::variables::value::Values;
 use atomix::{Atomix, Consistency, DistributedLong, DistributedValue, LockGuard, ValueError};
 
-use crate::item::Item;
-use crate::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
-use crate::program::Step;
+use crate::data::item::Item;
+use crate::data::linearizability::{ALL_KEYS, Change, Client, Pending, Subject, Table};
+use crate::data::program::Step;
 
 pub(super) type Value = DistributedValue<Item>;
 

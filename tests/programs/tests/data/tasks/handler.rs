@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::ledger::{ASKED_WAIT, End, Ledger, Run, at_least};
 use super::release::{Job, LEAST_PATIENCE, NEW_ATTEMPTS, QUEUE};
-use crate::program::{Program, Step, excuse};
+use crate::data::program::{Program, Step, excuse};
 
 /// The beginning of the message with which a handler panics on purpose.
 pub(super) const PANIC: &str = "a planned panic";

@@ -27,7 +27,7 @@ use tokio::time::sleep;
 use self::ledger::{Ledger, Task};
 use self::release::{Job, NEW_ATTEMPTS, QUEUE, Rollout, new_settings};
 use self::ticks::Ticks;
-use crate::program::{PATIENCE, Step, check, run_during};
+use crate::data::program::{PATIENCE, Step, check, run_during};
 
 const MARKS: &str = "submit.plain submit.options submit.batch submit.duplicate submit.outcome cancel.id cancel.key \
     submit.straggler run.Done run.Failed run.RetryAfter run.Permanent run.Postponed run.Panicked run.GivenBack run.Dropped \

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::handler::Service;
 use super::ledger::Ledger;
 use super::{submitter, workers};
-use crate::program::{Program, Step};
+use crate::data::program::{Program, Step};
 
 pub(super) const QUEUE: &str = "/jobs";
 

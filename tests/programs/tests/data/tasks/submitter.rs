@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::handler::Service;
 use super::ledger::{Fate, Ledger, Task, at_least};
 use super::release::{Job, NEW_ATTEMPTS, OLD_ATTEMPTS};
-use crate::program::Step;
+use crate::data::program::Step;
 
 /// Number of different keys.
 const KEYS: i64 = 3;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::workers::ended;
 use super::{DRAINING, LOOK};
-use crate::program::{Program, Step};
+use crate::data::program::{Program, Step};
 
 /// The name of each schedule, and the milliseconds between its ticks.
 const SCHEDULES: [(&str, u64); 2] = [("interval", 1_700), ("cron", 3_000)];

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::handler::{Handler, Service, excused};
 use super::ledger::{End, Fate, at_least};
 use super::release::{Decoded, LEAST_PATIENCE, LEAST_TIME_LIMIT, new_settings, until};
-use crate::program::{Program, Step, ends, excuse};
+use crate::data::program::{Program, Step, ends, excuse};
 
 /// Runs one worker with several handlers after the other, until the release ends. Each stops gracefully.
 pub(super) async fn pool<J: Decoded>(service: &Service<'_>, queue: &DistributedTaskQueue<J>) -> Step {

@@ -10,7 +10,7 @@ use atomix::{
 use atomix_sim::{Process, mark, now};
 
 use super::history::{Call, History, Key, Outcome, Part, Tick};
-use crate::program::Step;
+use crate::data::program::Step;
 
 /// The keys of the model below this one are accounts. An account without money has no entry in its map.
 pub(super) const MOST_ACCOUNTS: Key = 100;

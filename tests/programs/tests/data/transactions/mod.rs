@@ -27,7 +27,7 @@ use atomix_sim::{Process, World, mark};
 use self::bank::{Bank, Books, COMMITS, KEYS, MOST_ACCOUNTS, TOKEN};
 use self::history::{Call, Outcome, Part};
 use self::storm::{Storm, beat, insist};
-use crate::program::{PATIENCE, Step, check, excuse};
+use crate::data::program::{PATIENCE, Step, check, excuse};
 
 const MARKS: &str = "transfer.closure transfer.builder transfer.once transfer.guarded account.closed \
     read.after_write read.plain run.after_commit run.after_read order order.done audit.ranges audit.joined \

@@ -7,7 +7,7 @@ use atomix_programs::{PROGRAMS, deploy_with_timeout};
 use atomix_sim::{Fault, Process, World, now};
 use tokio::time::sleep;
 
-use crate::program::{Step, excuse};
+use crate::data::program::{Step, excuse};
 
 /// Programs act at multiples of this time, so that their transactions overlap.
 const BEAT: Duration = Duration::from_millis(150);

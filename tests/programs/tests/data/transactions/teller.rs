@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::bank::{Attempt, Bank, COMMITS, Draft, OPENING, ORDERS, TOKEN};
 use super::history::{Change, Key, Part};
-use crate::program::Step;
+use crate::data::program::Step;
 
 /// Most round trips of an audit that reads one group of accounts after the other.
 const AUDIT_STEPS: usize = 4;

@@ -10,8 +10,8 @@ use atomix_programs::simulate;
 use atomix_sim::{Process, mark};
 use atomix_storage::MemoryStorage;
 
-use crate::item::Item;
-use crate::program::Step;
+use crate::data::item::Item;
+use crate::data::program::Step;
 
 /// The id of an item is the number of the transaction that has written it.
 type Map = DistributedMap<u8, Item>;

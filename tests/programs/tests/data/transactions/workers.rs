@@ -13,7 +13,7 @@ use atomix_sim::{Process, mark};
 use tokio::time::sleep;
 
 use super::storm::{Storm, beat, insist};
-use crate::program::{PATIENCE, Step, check, excuse};
+use crate::data::program::{PATIENCE, Step, check, excuse};
 
 const MARKS: &str = "task.done task.again task.lost task.fails_after_commit task.closure";
 

@@ -9,7 +9,7 @@ use atomix::{ReplicaBuilder, Status};
 use atomix_sim::{Fault, World};
 use tokio::sync::watch;
 
-use crate::SECOND;
+use crate::drivers::SECOND;
 
 pub(super) const SERVERS: [&str; 3] = ["red", "green", "blue"];
 

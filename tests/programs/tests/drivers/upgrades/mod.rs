@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use self::fleet::{Fleet, Release, SERVERS};
 use self::limiter::{careless, first, second};
-use crate::{SECOND, script};
+use crate::drivers::{SECOND, script};
 
 const FIRST: Release = |registry| registry.with::<first::Limiter>();
 const SECOND_RELEASE: Release = |registry| registry.with::<second::Limiter>();

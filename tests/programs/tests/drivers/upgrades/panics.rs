@@ -10,7 +10,7 @@ use atomix_sim::mark;
 use tokio::time::sleep;
 
 use super::fleet::{Fleet, SERVERS};
-use crate::SECOND;
+use crate::drivers::SECOND;
 
 /// Number of receipts at which the first release panics.
 const FULL: usize = 150;
@@ -30,7 +30,7 @@ macro_rules! release {
             impl Till {
                 #[command(1)]
                 fn sell(&mut self, cx: &mut CommandContext<'_>) {
-                    let timer = cx.set_timer_after(crate::SECOND);
+                    let timer = cx.set_timer_after(crate::drivers::SECOND);
                     self.receipts.push((timer.0 ^ cx.time().0, "a receipt".repeat(20)));
                     let sum = self.receipts.iter().map(|(number, _)| number).sum();
                     let state = [self.receipts.len() as u64, sum, 0];

@@ -1,0 +1,18 @@
+//! Tests the storage on simulated and real disks: crashes, corruption, repair, and the format of its files.
+
+#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+
+mod conformance;
+mod crash;
+mod crash_adversary;
+mod crash_points;
+mod crash_repair;
+mod damage;
+mod folder;
+mod golden;
+mod inspect;
+mod inspect_folder;
+mod repair;
+mod space;
+mod superseded;
+mod support;

@@ -1,0 +1,4 @@
+//! Tests the in-process network, and the table of connections.
+
+mod conformance;
+mod links;

@@ -1,0 +1,5 @@
+//! Tests of the job that issues invoices.
+
+mod fenced;
+mod logic;
+mod unfenced;

@@ -1,0 +1,5 @@
+//! Tests of the hall: alone, on real servers, and in the simulator.
+
+mod hall;
+mod served;
+mod simulated;

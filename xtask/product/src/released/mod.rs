@@ -1,0 +1,110 @@
+//! `cargo xtask released`: data, servers and programs of released versions work with this tree.
+//!
+//! Each folder of `tests/released` belongs to one version, and is named after its commit. Its files select
+//! the checks, so no code here names a release. `tests/released/README.md` describes the files.
+//!
+//! | part | what must hold |
+//! |---|---|
+//! | `data` | its data directories open whole and stay usable, and its backup is restored |
+//! | `programs` | programs written against its public API compile unchanged, and pass |
+//! | `interfaces` | this tree still has its HTTP routes and its metrics |
+//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost |
+
+mod binaries;
+mod client;
+mod data;
+mod interfaces;
+mod kind;
+mod old;
+mod programs;
+mod record;
+mod release;
+mod script;
+mod servers;
+mod upgrade;
+
+use futures_util::future::try_join_all;
+
+use crate::server;
+use crate::task::{Context as _, End, Result};
+use binaries::Binaries;
+use release::Release;
+use script::Shell;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Action {
+    #[command(flatten)]
+    Check(Part),
+    /// Record a commit as released, in a new folder of tests/released
+    Record {
+        /// A commit that has the crates of this tree, such as HEAD
+        commit: String,
+    },
+}
+
+/// One part of the checks.
+#[derive(Clone, Copy, clap::Subcommand)]
+pub(crate) enum Part {
+    /// Check only data directories and backups
+    Data,
+    /// Check only programs written against the public API
+    Programs,
+    /// Check only the OpenAPI description and the metrics
+    Interfaces,
+    /// Check only the upgrade of a running cluster
+    Upgrade,
+}
+
+/// Runs one action. Without an action, checks all parts.
+pub(crate) async fn run(action: Option<Action>) -> Result<End> {
+    match action {
+        Some(Action::Record { commit }) => record::run(&commit).await,
+        Some(Action::Check(part)) => check(&[part]).await,
+        None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
+    }
+}
+
+async fn check(parts: &[Part]) -> Result<End> {
+    let releases = Release::all()?;
+    let mut skipped = Vec::new();
+    for part in parts {
+        match part {
+            Part::Data => {
+                let shell = Shell::new(server::build()?).with_programs(&Binaries::build(&releases)?);
+                // The checks mostly wait, and the data of each release has its own addresses.
+                let check = async |release| report(release, data::check(release, &shell).await);
+                try_join_all(releases.iter().map(check)).await?;
+            }
+            Part::Programs => {
+                let binaries = Binaries::build(&releases)?;
+                for release in releases.iter().filter(|release| release.has(release::PROGRAMS)) {
+                    report(release, programs::check(release, &binaries).await)?;
+                }
+            }
+            Part::Interfaces => {
+                let shell = Shell::new(server::build()?);
+                for release in releases.iter().filter(|release| release.has(interfaces::SCRIPT)) {
+                    report(release, interfaces::check(release, &shell).await)?;
+                }
+            }
+            Part::Upgrade => {
+                for release in &releases {
+                    if let Err(why) = old::fetch(release) {
+                        skipped.push(format!("{why}, for {}", release.name));
+                        continue;
+                    }
+                    let old = old::build(release)?;
+                    let new = server::build()?;
+                    report(release, upgrade::check(release, &old, &new).await)?;
+                }
+            }
+        }
+    }
+    Ok(if skipped.is_empty() { End::Passed } else { End::Skipped(skipped.join("; ").replace('\n', " ")) })
+}
+
+/// Prints what a release has passed.
+fn report(release: &Release, passed: Result<String>) -> Result<()> {
+    println!("released: {}: {}", release.name, passed.context(&release.name)?);
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! The server of a released version, built from history.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::release::{COMMIT, Release};
+use crate::command::{cargo, output, pass, words};
+use crate::copy;
+use crate::metadata::Metadata;
+use crate::task::{Context as _, Result, root};
+
+/// Places of source and binary in the target folder of a release.
+const SOURCE: &str = "source";
+const BINARY: &str = "debug/atomix";
+/// Beginnings of the names of this project's packages.
+const OWN_PACKAGES: [&str; 7] =
+    ["atomix", "bench", "example-", "fuzz-targets", "harness", "product-tasks", "xtask"];
+
+/// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else
+/// from the clone's origin.
+pub(super) fn fetch(release: &Release) -> Result<()> {
+    let target = target(release)?;
+    if target.join(BINARY).exists() {
+        return Ok(());
+    }
+    let folder = target.join(SOURCE);
+    let commit = release.text(COMMIT)?;
+    fs::create_dir_all(&folder)?;
+    git(&folder, &["init", "--quiet"])?;
+    let fetch = |from: &str| git(&folder, &["fetch", "--quiet", "--depth", "1", from, commit.trim()]);
+    fetch(&root().display().to_string())
+        .or_else(|_| fetch(git(root(), &["remote", "get-url", "origin"])?.trim()))
+        .context(
+            "needs git history, which neither this clone nor its origin has; try `git fetch --unshallow`",
+        )?;
+    git(&folder, &["checkout", "--quiet", "--force", "--detach", "FETCH_HEAD"]).map(drop)
+}
+
+/// Builds the binary `atomix` from the fetched source, unless an earlier run has built it.
+pub(super) fn build(release: &Release) -> Result<PathBuf> {
+    let target = target(release)?;
+    let source = target.join(SOURCE);
+    let binary = target.join(BINARY);
+    if !binary.exists() {
+        // The old crates get a version of their own, so that cargo does not confuse them with those of this
+        // tree.
+        let mut manifest = fs::read_to_string(source.join("Cargo.toml"))?;
+        let version = manifest.lines().find(|line| line.starts_with("version = ")).ok_or("no version")?;
+        let own = format!("\n{}+{}\"", version.trim_end_matches('"'), release.name);
+        manifest = manifest.replace(&format!("\n{version}"), &own);
+        fs::write(source.join("Cargo.toml"), with_our_profiles(&manifest, &source)?)?;
+        println!("released: building the server of {}", release.name);
+        share_dependencies(&source)?;
+        let shared = Metadata::load()?.target_directory;
+        let folders = [("CARGO_BUILD_BUILD_DIR", &shared), ("CARGO_TARGET_DIR", &target)];
+        pass(
+            cargo(&words("build --quiet --profile test --workspace --bin atomix"))
+                .current_dir(source)
+                .envs(folders),
+        )?;
+    }
+    Ok(binary)
+}
+
+/// Gives the dependencies in `source` the versions and features that they have in this tree, so that cargo
+/// compiles none of them again.
+///
+/// A further member depends on this tool. Cargo does not build that member, but it unifies the features of
+/// all members.
+fn share_dependencies(source: &Path) -> Result<()> {
+    let tool = env!("CARGO_MANIFEST_DIR");
+    let manifest = format!(
+        "[package]\nname = \"present\"\nedition = \"2024\"\n[dependencies]\nproduct-tasks.path = {tool:?}\n"
+    );
+    let files = [("Cargo.toml".into(), manifest.into_bytes()), ("src/lib.rs".into(), Vec::new())];
+    copy::write(&source.join("xtask/present"), &files.into())?;
+    let workspace = fs::read_to_string(source.join("Cargo.toml"))?;
+    fs::write(
+        source.join("Cargo.toml"),
+        workspace.replace("\nmembers = [", "\nmembers = [\"xtask/present\", "),
+    )?;
+    fs::copy(root().join("Cargo.lock"), source.join("Cargo.lock"))?;
+    Ok(())
+}
+
+/// Returns the folder in which the server of a release is built.
+fn target(release: &Release) -> Result<PathBuf> {
+    Ok(Metadata::load()?.target_directory.join("released").join(&release.name))
+}
+
+/// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile
+/// dependencies again. The crates of the release are not optimised, since that takes longer than they run.
+fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
+    const PROFILES: &str = "\n[profile.";
+    let ours = fs::read_to_string(root().join("Cargo.toml"))?;
+    let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
+    // A release lacks some packages of this tree, and its other ones get their line below. The lines of outside
+    // crates stay, or cargo would compile those again, with all their users.
+    let is_own = |line: &&str| OWN_PACKAGES.iter().any(|name| line.starts_with(name));
+    let ours = Vec::from_iter(ours.lines().filter(|line| !is_own(line))).join("\n");
+    let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
+    let mut manifest = format!("{rest}{PROFILES}{ours}\n");
+    for folder in fs::read_dir(source.join("crates"))? {
+        let folder = folder?.file_name().to_string_lossy().into_owned();
+        let package = if folder == "atomix" { folder } else { format!("atomix-{folder}") };
+        manifest += &format!("\n[profile.test.package.{package}]\nopt-level = 0\n");
+    }
+    Ok(manifest)
+}
+
+/// Runs git in a folder, and returns its output.
+pub(super) fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
+    let mut git = Command::new("git");
+    // A hook that runs this task has set these variables for its own repository.
+    git.env_remove("GIT_DIR").env_remove("GIT_INDEX_FILE").env_remove("GIT_WORK_TREE");
+    output(git.arg("-C").arg(folder).args(arguments))
+}

@@ -1,0 +1,60 @@
+//! Real server processes: the binary, options and checks that the tasks share.
+
+use std::path::PathBuf;
+
+use atomix::Status;
+use atomix_cli::cluster::Cluster;
+pub(crate) use harness::server::{atomix, files, finish, run, stop, used};
+
+use crate::command::{cargo, pass};
+use crate::metadata::Metadata;
+use crate::task::Result;
+
+/// The profile of this process, and of the servers that it builds.
+pub(crate) const PROFILE: &str = if cfg!(debug_assertions) { "test" } else { "release" };
+/// The folder of that profile below the target folder.
+pub(crate) const PROFILE_FOLDER: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
+
+/// Options of tasks that start server processes.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Seed of all random choices
+    #[arg(long, default_value_t = u64::from(std::process::id()), hide_default_value = true)]
+    pub(crate) seed: u64,
+    /// Server binary; built if not given
+    #[arg(long, value_name = "BINARY")]
+    with: Option<PathBuf>,
+}
+
+impl Options {
+    /// Returns the server's binary.
+    pub(crate) fn executable(&self) -> Result<PathBuf> {
+        self.with.clone().map_or_else(build, Ok)
+    }
+}
+
+/// Builds the server in the profile of this process, and returns its path.
+pub(crate) fn build() -> Result<PathBuf> {
+    // Together with this tool: alone, the server's dependencies would have fewer features and be compiled
+    // again.
+    let packages = ["--package", "atomix-cli", "--package", xtask::product::PACKAGE, "--bin", "atomix"];
+    pass(cargo(&["build", "--quiet", "--locked", "--profile", PROFILE]).args(packages))?;
+    Ok(Metadata::load()?.target_directory.join(PROFILE_FOLDER).join("atomix"))
+}
+
+/// Returns the number of a log's segment from the name of its file.
+pub(crate) fn segment_number(file: &str) -> Option<u64> {
+    u64::from_str_radix(file.strip_prefix("log-")?.strip_suffix(".seg")?, 16).ok()
+}
+
+/// Checks that no server reports damage, since the servers were only interrupted. An interrupted write may
+/// leave one of two copies incomplete: that is no damage, since the other copy is whole.
+pub(crate) async fn check_undamaged(cluster: &Cluster) -> Result<()> {
+    for (server, status) in (1..).zip(cluster.statuses().await) {
+        let Some(Status { damage, abstains_until, .. }) = status else { continue };
+        let harmless = damage.iter().all(|damage| damage.contains("the other copy is whole"));
+        ensure!(harmless, "server {server} reports damage: {damage:?}");
+        ensure!(abstains_until.is_none(), "server {server} does not vote before {abstains_until:?}");
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! `cargo xtask ci`: runs all checks that a change must pass. It never writes outside the target folder.
+//!
+//! Many checks wait for real servers. So a second lane compiles and simulates meanwhile, at the lowest
+//! priority. Cargo's lock on the target folder keeps the two lanes from building at the same time.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::time::Instant;
+use std::{fs, thread};
+
+use crate::steps::{Lane, Step, report, run_lane};
+use crate::task::{Context as _, End, Result};
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Leave out `cargo test --workspace`, which the caller has run
+    #[arg(long)]
+    after_tests: bool,
+    /// Fail if a check is skipped, unless its reason begins with a line of this file
+    #[arg(long, value_name = "FILE")]
+    allowed_skips: Option<PathBuf>,
+}
+
+/// The steps that fail fastest. Each has its name, and its arguments for cargo.
+const FIRST: &[(&str, &str)] = &[
+    ("format", "fmt --all --check"),
+    ("layers", "xtask layers"),
+    ("planted", "xtask layers --plant"),
+    ("licences", "xtask licences"),
+    ("spec", "xtask spec"),
+];
+
+/// The README's second command.
+const TESTS: (&str, &str) = ("tests", "test --workspace --locked");
+
+/// The steps with real servers, which must get a core when they need one.
+const FOREGROUND: &[(&str, &str)] = &[
+    ("ignored", "xtask ignored"),
+    ("examples", "xtask examples"),
+    ("manual", "xtask manual"),
+    ("schema", "xtask schema --seed 1"),
+    ("old data", "xtask released data"),
+    ("old users", "xtask released programs"),
+    ("old API", "xtask released interfaces"),
+    ("upgrade", "xtask released upgrade"),
+    ("kills", "xtask killpoints --points 30"),
+    ("eio", "xtask killpoints --eio"),
+    ("powercuts", "xtask powercut --cuts 40"),
+    ("full disks", "xtask full-disk --rounds 1"),
+    ("etcd", "xtask etcd faults --seconds 15"),
+    ("flips", "xtask flips --offsets 400"),
+];
+
+/// The steps whose results do not depend on time. The simulator comes first: it needs no build, so it does
+/// not hold cargo's lock while the other lane builds the released versions.
+const BACKGROUND: &[(&str, &str)] = &[
+    ("sim", "xtask sim --seeds 0..600"),
+    ("dashboard", "xtask dashboard"),
+    ("python", "xtask python"),
+    ("clippy", CLIPPY),
+    ("docs", DOCS),
+    ("packages", "xtask packages"),
+    ("mutants", "xtask mutants --compile"),
+];
+
+/// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
+const CLIPPY: &str = "clippy --workspace --all-targets --locked \
+    --features bench/others,bench/openraft -- -D warnings";
+/// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
+const DOCS: &str = "doc --no-deps --workspace --locked --features bench/others,bench/openraft";
+
+pub(crate) fn run(arguments: &Arguments) -> Result<End> {
+    let read = |file: &PathBuf| fs::read_to_string(file).context(file.display());
+    let allowed = arguments.allowed_skips.as_ref().map(read).transpose()?;
+    let steps = |table: &[(&'static str, &str)]| {
+        Vec::from_iter(table.iter().map(|(name, line)| Step::new(name, line)))
+    };
+    let tests: &[_] = if arguments.after_tests { &[] } else { &[TESTS] };
+
+    let begin = Instant::now();
+    let has_failed = AtomicBool::new(false);
+    let mut outcomes = run_lane(&steps(&[FIRST, tests].concat()), Lane::Foreground, &has_failed);
+    thread::scope(|scope| {
+        let background = scope.spawn(|| run_lane(&steps(BACKGROUND), Lane::Background, &has_failed));
+        outcomes.extend(run_lane(&steps(FOREGROUND), Lane::Foreground, &has_failed));
+        outcomes.extend(background.join().expect("the background lane does not panic"));
+    });
+    let may_skip = |why: &str| allowed.as_ref().is_none_or(|list| is_listed(list, why));
+    Ok(report("ci", &outcomes, begin, &may_skip).into())
+}
+
+/// Returns whether a reason begins with a line of a list. `#` begins a comment.
+fn is_listed(list: &str, why: &str) -> bool {
+    let lines = list.trim_start_matches('\u{feff}').lines();
+    let mut entries = lines.filter_map(|line| line.split('#').next()).map(str::trim);
+    entries.any(|entry| !entry.is_empty() && why.starts_with(entry))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_and_empty_lines_allow_no_skip() {
+        let list = "\u{feff}needs root  # why\r\n\n# needs curl\n";
+        assert!(is_listed(list, "needs root, for a::b"));
+        assert!(!is_listed(list, "needs curl"));
+    }
+
+    #[test]
+    fn the_readme_and_the_script_of_ci_have_the_same_test_command() {
+        let read = |file| fs::read_to_string(crate::task::root().join(file)).expect("readable");
+        assert!(read(".ci/run").contains(&format!(" cargo {}\n", TESTS.1)));
+        assert!(read("README.md").contains(&format!("\ncargo {}", TESTS.1.trim_end_matches("--locked"))));
+    }
+}

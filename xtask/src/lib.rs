@@ -1,0 +1,125 @@
+//! The project's own tasks: `cargo xtask help`.
+//!
+//! This package links no crate of the product, so it starts quickly, and also works while the product does
+//! not compile. It passes all other tasks on to the package in `xtask/product`.
+
+#[macro_use]
+extern crate harness;
+
+mod bench;
+mod campaign;
+mod check;
+mod ci;
+pub mod copy;
+mod dashboard;
+mod fuzz;
+mod ignored;
+mod layers;
+mod licences;
+pub mod metadata;
+mod packages;
+pub mod product;
+pub mod python;
+mod steps;
+pub mod task;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use harness::command;
+
+use command::{cargo, pass, words};
+use task::{End, Result};
+
+/// The project's own tasks
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Check a change quickly: format, layers, the tests of the changed crates, and clippy
+    Check(check::Arguments),
+    /// Check everything that must hold before a change goes in; write nothing
+    Ci(ci::Arguments),
+    /// Run what takes too long for CI: long tests, new seeds, all planted bugs, and etcd's clients
+    Campaign(campaign::Arguments),
+    /// Run the tests that `cargo test` ignores because they need a tool, if this machine has it
+    Ignored(ignored::Arguments),
+    /// Format the sources and apply clippy's suggestions
+    Fix,
+    /// Check the crate table, outside crates, purity and the length of files
+    Layers {
+        /// Plant violations of each rule, and check that each is found
+        #[arg(long)]
+        plant: bool,
+    },
+    /// Check the types, the lints and the format of the dashboard's files
+    Dashboard,
+    /// Check the licences of everything that is linked
+    Licences,
+    /// Package every crate, and compile clients for Windows and macOS
+    Packages,
+    /// Check the Python scripts (needs ruff and mypy)
+    Python,
+    /// Fuzz the decoders of frames, values, keys, snapshots and backups (needs a C++ compiler)
+    Fuzz(fuzz::Arguments),
+    /// Print exit codes and messages of the real binary for bad input
+    BadInput,
+    /// Measure the release build, mostly with real server processes
+    Bench {
+        benchmark: bench::Benchmark,
+        /// Options of peers, scaling, instructions, consensus, http or http-readers; `-- --help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
+    },
+}
+
+/// Returns the command line of the launcher. It lists the tasks of the product without their arguments.
+#[must_use]
+pub fn command_line() -> clap::Command {
+    let listed = product::TASKS.map(|(name, about)| clap::Command::new(name).about(about));
+    Task::command().subcommands(listed)
+}
+
+/// Runs the task that the arguments of this process name.
+#[must_use]
+pub fn main() -> ExitCode {
+    let arguments = Vec::from_iter(std::env::args_os().skip(1));
+    if arguments.is_empty() {
+        return if command_line().print_help().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
+    if product::is_meant(&arguments) {
+        return task::exit_code(product::launch(&arguments));
+    }
+    let task = Task::from_arg_matches(&command_line().get_matches()).unwrap_or_else(|error| error.exit());
+    task::exit_code(run(task))
+}
+
+fn run(task: Task) -> Result<End> {
+    match task {
+        Task::Check(arguments) => check::run(&arguments),
+        Task::Ci(arguments) => ci::run(&arguments),
+        Task::Campaign(arguments) => campaign::run(&arguments),
+        Task::Ignored(arguments) => ignored::run(&arguments),
+        Task::Fix => fix(),
+        Task::Layers { plant } => layers::run(plant),
+        Task::Dashboard => dashboard::run(),
+        Task::Licences => licences::run(),
+        Task::Packages => packages::run(),
+        Task::Python => python::run(),
+        Task::Fuzz(arguments) => fuzz::run(&arguments),
+        Task::BadInput => bad_input(),
+        Task::Bench { benchmark, arguments } => bench::run(benchmark, &arguments),
+    }
+}
+
+/// Applies what clippy and rustfmt can fix.
+fn fix() -> Result<End> {
+    pass(&mut cargo(&words("clippy --workspace --all-targets --fix --allow-dirty --allow-staged")))?;
+    pass(&mut cargo(&["fmt", "--all"]))?;
+    Ok(End::Passed)
+}
+
+/// Prints the table of a test of the command line.
+fn bad_input() -> Result<End> {
+    pass(&mut cargo(&words("test --quiet --workspace --test processes bad_input:: -- --nocapture")))?;
+    Ok(End::Passed)
+}

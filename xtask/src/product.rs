@@ -1,0 +1,87 @@
+//! Passes a task on to the package that links the product.
+
+use std::ffi::OsString;
+use std::io::IsTerminal as _;
+use std::os::unix::process::CommandExt as _;
+
+use crate::command::cargo;
+use crate::task::{End, Result};
+
+/// The package in `xtask/product`. It gives each of its dependencies the features that it has in the tests
+/// of the whole workspace. So a call of cargo that also selects this package compiles nothing twice.
+pub const PACKAGE: &str = "product-tasks";
+
+/// Name and description of each task of that package.
+pub const TASKS: [(&str, &str); 12] = [
+    ("spec", "Check that each rule has its code, test and mutant"),
+    ("sim", "Simulate clusters, one for each seed"),
+    ("mutants", "Search for deliberate bugs, each of which a checker must find"),
+    ("powercut", "Cut the power of a file system under real servers (needs root, a loop device and ext4)"),
+    ("killpoints", "Kill real servers at any system call (needs strace)"),
+    ("flips", "Flip bits in the files of servers: each must be detected and repaired, and never be served"),
+    ("full-disk", "Fill the disks of real servers, and make room again (needs root, a loop device and ext4)"),
+    (
+        "released",
+        "Check that data, servers and programs of released versions still work (needs bash and curl)",
+    ),
+    ("etcd", "Check etcd's API with real clients, beside etcd, under faults, or at its limits"),
+    ("examples", "Run the example crates"),
+    (
+        "manual",
+        "Run the commands in the README and the manual, and check their links (needs curl and openssl)",
+    ),
+    ("schema", "Compare the replies of the HTTP API with its description (needs schemathesis)"),
+];
+
+/// Returns whether the arguments run one of these tasks, or ask for its help.
+pub(crate) fn is_meant(arguments: &[OsString]) -> bool {
+    let name = arguments.iter().take(2).find(|word| *word != "help");
+    name.is_some_and(|name| TASKS.iter().any(|(task, _)| name == task))
+}
+
+/// Builds the package, and replaces this process by it. It gets the profile of the tests, or `release` if
+/// this process has that.
+pub(crate) fn launch(arguments: &[OsString]) -> Result<End> {
+    let profile = if cfg!(debug_assertions) { "test" } else { "release" };
+    let mut run = cargo(&["run", "--package", PACKAGE, "--profile", profile]);
+    // A person sees the progress of the build.
+    if !std::io::stderr().is_terminal() {
+        run.arg("--quiet");
+    }
+    // `exec` returns only if it fails.
+    Err(run.arg("--").args(arguments).exec().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::command::{output, words};
+
+    #[test]
+    fn only_its_own_tasks_go_to_the_product() {
+        for (line, expected) in
+            [("sim --seed 1", true), ("help sim", true), ("help", false), ("check sim", false)]
+        {
+            assert_eq!(
+                is_meant(&Vec::from_iter(words(line).into_iter().map(Into::into))),
+                expected,
+                "{line}"
+            );
+        }
+    }
+
+    /// A dependency with other features is compiled twice, with all crates that use it. That costs minutes.
+    #[test]
+    fn the_package_gives_its_dependencies_the_features_that_tests_give_them() {
+        let tree = |selection: &str| -> BTreeSet<String> {
+            let line = format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}");
+            let printed = output(&mut cargo(&words(&line))).expect("cargo runs");
+            printed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+        };
+        let (tool, tests) = (tree(&format!("--package {PACKAGE} --edges normal,build")), tree("--workspace"));
+        let others: Vec<_> = tool.difference(&tests).collect();
+        assert!(others.is_empty(), "{others:?} lack features; add them in xtask/product/Cargo.toml");
+    }
+}
