@@ -4,6 +4,7 @@
 mod executions;
 #[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
 mod fencing;
+mod fencing_at_limits;
 mod lock;
 mod messages;
 #[cfg(unix)]

@@ -43,6 +43,9 @@ enum Progress {
 impl Announcement {
     /// Submits the announcement, unless it was accepted or is under way. Call this before each fenced
     /// command. The command need not wait for the reply, because it follows the announcement in the log.
+    ///
+    /// So the client must not give the announcement up when a server is busy or full: the command behind it
+    /// could pass a moment later, and the servers would apply it without asking the lock.
     pub(crate) fn submit(&self, session: &dyn Session, path: &str) {
         let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Progress::Sent(reply) = &mut *progress {
@@ -53,7 +56,7 @@ impl Announcement {
             };
         }
         if let Progress::Due = *progress {
-            *progress = Progress::Sent(session.submit(wire::announcement(path), &mut |_| ()));
+            *progress = Progress::Sent(session.submit_reserved(wire::announcement(path), &mut |_| ()));
         }
     }
 }

@@ -241,7 +241,8 @@ impl Access for Registry {
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
         let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        if [REVOCATIONS, transactions::LEVEL, receipts::LEVEL].contains(&open.kind.as_str()) {
+        // Revocations, transactions and announcements travel as openings of pseudo kinds, and open nothing.
+        if !self.kinds.contains_key(open.kind.as_str()) {
             return None;
         }
         let found = self.existing(&open);
