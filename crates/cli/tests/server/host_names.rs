@@ -1,5 +1,7 @@
 //! One host name for all servers, whose first address is of no use.
 
+use std::net::Ipv4Addr;
+
 use atomix_cli::cluster::free_addresses;
 use rustix::process::Signal;
 
@@ -8,6 +10,13 @@ use crate::support::process::{Process, spawn};
 use crate::support::run::Output;
 use crate::support::servers::answers;
 use crate::support::shell::Shell;
+
+/// Returns one of eight addresses that belong to this process, because another one may choose the same port.
+/// The resolver keeps their order, because they are equally near to 127.0.0.1.
+fn host(server: u8) -> Ipv4Addr {
+    let own = (std::process::id() % (1 << 20)) << 3;
+    Ipv4Addr::from_bits(Ipv4Addr::new(127, 128, 0, server).to_bits() | own)
+}
 
 /// Runs commands for which the name `all.test` stands for five addresses of loopback.
 struct HostsFile {
@@ -20,8 +29,7 @@ impl HostsFile {
     async fn new(has_tls: bool) -> Self {
         let shell = Shell::new();
         let free = free_addresses(1).expect("a port").remove(0);
-        // The resolver keeps the order of these, because they are equally near to 127.0.0.1.
-        shell.write("hosts", String::from_iter((8..13).map(|host| format!("127.0.0.{host} all.test\n"))));
+        shell.write("hosts", String::from_iter((0..5).map(|server| format!("{} all.test\n", host(server)))));
         shell.write("host.conf", "multi on\n");
         let named = HostsFile { shell, port: free.rsplit_once(':').expect("a port").1.into(), has_tls };
         named.shell.out("cert init prod").await;
@@ -36,7 +44,7 @@ impl HostsFile {
     }
 
     fn address(&self, server: u8) -> String {
-        format!("127.0.0.{}:{}", 8 + server, self.port)
+        format!("{}:{}", host(server), self.port)
     }
 
     fn start(&self, own: &str, line: &str) -> Process {
@@ -116,7 +124,7 @@ async fn a_frozen_server_is_passed_over_with_tls() {
 #[ignore = "needs namespaces"]
 async fn a_server_without_a_cluster_and_the_joining_server_itself_are_passed_over() {
     let named = HostsFile::new(false).await;
-    let mut empty = named.serve(0, &format!("--join 127.0.0.13:{}", named.port));
+    let mut empty = named.serve(0, &format!("--join {}", named.address(5)));
     empty.says("serving").await;
     let _servers = named.form([2, 3, 4]).await;
     named.commands_work().await;
