@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix::DistributedMap;
+use atomix::{Cluster, DistributedMap, Limit};
 use atomix_http::{Gateway, Limits};
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -283,4 +283,14 @@ async fn bodies_that_wait_for_the_cluster_have_a_common_limit() {
     assert_eq!(refused.problem(), (429, "limit"));
     world.cluster.heal(0).unwrap();
     waiting.await.ok();
+}
+
+#[tokio::test]
+async fn a_caller_may_use_more_resources_than_its_session_may_have_open() {
+    let cluster = Cluster::dev(1).configure(|_, server| server.limit(Limit::Handles, 520)).await.unwrap();
+    let atomix = cluster.client().await.unwrap();
+    let http = serve(Gateway::builder(&atomix).build().router()).await;
+    for number in 0..600 {
+        http.put(&format!("/v1/values/value/{number}"), number).await.ok();
+    }
 }

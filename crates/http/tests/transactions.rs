@@ -1,6 +1,9 @@
 //! Transactions.
 
+use std::collections::BTreeSet;
+
 use atomix::{DistributedLong, Fencing};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::support::World;
@@ -49,6 +52,19 @@ async fn a_transaction_is_done_as_a_whole_or_names_its_part() {
     atomix.delete("/orders").await.unwrap();
     atomix.delete("/sold").await.unwrap();
     assert_eq!(http.post(URI, order(7)).await.ok()["then"][1], json!({"value": 3}));
+}
+
+#[tokio::test]
+async fn transactions_that_conflict_are_retried() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let count = json!({
+        "read": [{"op": "long get", "path": "/count"}],
+        "then": [{"op": "long add", "path": "/count", "value": 1}],
+    });
+    http.post(URI, &count).await.ok();
+    let replies = join_all((0..8).map(|_| http.post(URI, &count))).await;
+    let read = replies.into_iter().map(|reply| reply.ok()["read"][0]["value"].as_u64().unwrap());
+    assert_eq!(BTreeSet::from_iter(read), BTreeSet::from_iter(1..=8));
 }
 
 #[tokio::test]

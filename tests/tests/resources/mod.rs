@@ -7,6 +7,7 @@ mod fencing;
 mod fencing_at_limits;
 mod lock;
 mod messages;
+mod paths;
 #[cfg(unix)]
 mod requests;
 mod tasks;

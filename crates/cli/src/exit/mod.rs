@@ -337,6 +337,14 @@ mod tests {
     }
 
     #[test]
+    fn a_change_with_an_unreadable_reply_is_not_reported_as_refused() {
+        for (is_change, exit) in [(true, Exit::OutcomeUnknown), (false, Exit::Refused)] {
+            changes::expect(is_change);
+            check(ResourceError::Undecodable.into(), exit);
+        }
+    }
+
+    #[test]
     fn errors_have_their_codes() {
         let directory = |problem| Error::DataDirectory { path: "d".into(), problem, reason: "r".into() };
         check(Error::Settings("s".into()), Exit::Usage);
@@ -348,6 +356,9 @@ mod tests {
         check(Error::SessionEnded, Exit::OutcomeUnknown);
         check(ResourceError::Unknown("r".into()).into(), Exit::OutcomeUnknown);
         check(ResourceError::Unconfirmed("r".into()).into(), Exit::OutcomeUnknown);
+        check(ResourceError::NotDone(NotDone::TimedOut).into(), Exit::Unreachable);
+        check(ResourceError::NotDone(NotDone::AnswerLost).into(), Exit::Unreachable);
+        check(ResourceError::NotDone(NotDone::Busy).into(), Exit::Refused);
         check(ResourceError::BadPath("p".into()).into(), Exit::Refused);
         check(ResourceError::InUse("/p".into()).into(), Exit::Refused);
         check(LockError::QueueFull.into(), Exit::Refused);

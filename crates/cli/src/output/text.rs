@@ -176,6 +176,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_is_read_whole_or_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (is_json, maximum) in [(false, limits::COMMAND_BYTES), (true, JSON_BYTES)] {
+            let read = |length: usize| {
+                std::fs::write(&file, format!("{}7", " ".repeat(length - 1))).unwrap();
+                read(None, Some(file.path()), is_json)
+            };
+            assert!(shown(&read(maximum).unwrap(), is_json).ends_with('7'));
+            assert!(read(maximum + 1).is_err_and(|failure| failure.message.contains("too large")));
+        }
+    }
+
+    #[test]
     fn malformed_json_is_refused_with_advice() {
         for (text, words) in [
             ("Ada", "needs quotes"),

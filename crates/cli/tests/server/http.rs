@@ -38,6 +38,23 @@ async fn wrong_settings_name_their_remedy() {
         .check(2, &["ATOMIX_HTTP: `http`: it is a URL", "ATOMIX_URL"]);
 }
 
+#[cfg(feature = "etcd")]
+#[tokio::test]
+async fn wrong_settings_of_the_etcd_address_name_their_remedy() {
+    let shell = Shell::new();
+    for (settings, code, words) in [
+        ("--etcd-listen 127.0.0.1:2", 0, ""),
+        ("--etcd-listen 127.0.0.1:1", 2, "give `etcd-listen` another port"),
+        ("--etcd-listen 127.0.0.1:2 --admin 127.0.0.1:2", 2, "give `etcd-listen` another port"),
+        ("--etcd-listen 127.0.0.1:2 --http 127.0.0.1:2", 2, "give `etcd-listen` another port"),
+        ("--etcd-listen 127.0.0.1:2 --etcd-quota 0", 2, "it is zero"),
+        ("--etcd-listen 127.0.0.1:2 --etcd-retention 0s", 2, "it is zero"),
+        ("--etcd-quota 1GiB", 2, "`etcd-listen` is missing"),
+    ] {
+        shell.run(&format!("config check {SERVER} {settings}")).await.check(code, &[words]);
+    }
+}
+
 #[tokio::test]
 async fn development_clusters_run_side_by_side_and_print_one_line() {
     let mut shell = Shell::new();

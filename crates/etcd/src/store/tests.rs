@@ -98,6 +98,46 @@ fn each_kept_revision_reads_as_in_a_model_also_after_a_snapshot() {
 }
 
 #[test]
+fn each_combination_of_options_reads_as_in_a_model() {
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(1);
+    let mut below = |bound: u64| random.random_range(0..bound);
+    let mut store = Store::default();
+    for _ in 0..2_000 {
+        store.write(&Txn::of(random_step(&mut below)), NO_QUOTA).unwrap();
+        let now = store.revision;
+        let mut revisions = || (now - below(30) as i64, now - below(4) as i64);
+        let (created, modified) = (revisions(), revisions());
+        let fields = [Field::Key, Field::Version, Field::Created, Field::Modified, Field::Value];
+        let read = Read {
+            limit: Some(below(5)).filter(|limit| *limit > 0),
+            sort_by: fields[below(5) as usize],
+            is_descending: below(2) == 0,
+            created,
+            modified,
+            ..Read::of(all(), Detail::Values)
+        };
+
+        let mut entries = Vec::from_iter(store.keys.at(&read.span, Position::after(now)).flatten().cloned());
+        let count = entries.len() as u64;
+        entries.retain(|entry| (created.0..=created.1).contains(&entry.created));
+        entries.retain(|entry| (modified.0..=modified.1).contains(&entry.modified));
+        let rank = |entry: &Entry| match read.sort_by {
+            Field::Key => entry.key[0].into(),
+            Field::Version => entry.version,
+            Field::Created => entry.created,
+            Field::Modified => entry.modified,
+            Field::Value => entry.value[0].into(),
+        };
+        entries.sort_by_key(|entry| if read.is_descending { -rank(entry) } else { rank(entry) });
+        let limit = read.limit.map_or(usize::MAX, |limit| limit as usize);
+        let has_more = entries.len() > limit;
+        entries.truncate(limit);
+        let found = store.keys.read(&read, Position::after(now), &mut { usize::MAX });
+        assert_eq!(found, Some(Page { entries, count, has_more }), "{read:?}");
+    }
+}
+
+#[test]
 fn golden_bytes() {
     let mut store = Store::default();
     let txn = steps(vec![put("a", "1", NO_LEASE), delete(Span::Between("b".into(), "c".into()))]);

@@ -110,6 +110,7 @@ async fn an_observer_gets_each_proclaimed_value() {
 #[tokio::test]
 async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
     let (_cluster, [Door { gateway, .. }]) = start().await;
+    let padded = |length: usize| format!("{{}}{}", " ".repeat(length - 2));
     for (path, header, body, status, words) in [
         (
             "kv/put",
@@ -130,6 +131,8 @@ async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
         ("lease/keepalive", "", r#"{"ID": 5} {"ID": 6}"#, 200, "\"ID\":\"6\"}}\n"),
         ("cluster/member/list", "", "", 200, r#""name":"atomix-1""#),
         ("kv/put", "", r#"{"key": "a key!"}"#, 400, "`key` must be in base64"),
+        ("cluster/member/list", "", &padded(4 << 20), 200, r#""name":"atomix-1""#),
+        ("cluster/member/list", "", &padded((4 << 20) + 1), 400, "request is too large"),
         ("kv/put", "", "key=a", 400, "is not JSON"),
         ("kv/put", "origin: https://example.org\r\n", r#"{"key": "YQ=="}"#, 403, "web pages"),
         ("auth/authenticate", "", "{}", 400, "authentication is not enabled"),
@@ -146,8 +149,22 @@ async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
         socket.read_to_string(&mut response).await.unwrap();
         assert!(
             response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(words),
-            "{path} {body}: {response}"
+            "{path} {body:.80}: {response}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_request_may_be_as_large_as_in_etcd() {
+    let cluster = Cluster::dev(1).registry(register).configure(|_, server| server.command_bytes(1_664 << 10));
+    let cluster = cluster.await.unwrap();
+    let Door { etcd, gateway: _gateway } = Door::at(cluster.replica(0).unwrap());
+    // The key and the heads of both fields take 7 bytes.
+    let largest = (1_536 << 10) - 7;
+    etcd.put("a", vec![0; largest]).await;
+    for length in [largest + 1, 2 * largest] {
+        let refusal = etcd.put_with("a", vec![0; length], 0).await.unwrap_err();
+        assert_eq!(refusal.message(), "etcdserver: request is too large");
     }
 }
 

@@ -21,11 +21,31 @@ async fn progress_follows_all_events_of_a_watch_that_catches_up() {
     let progress = loop {
         match watching.next().await {
             progress if progress.events.is_empty() => break progress,
-            response => seen.extend(revisions(&response)),
+            response => seen.push(revisions(&response)),
         }
     };
-    assert_eq!(seen, Vec::from_iter(2..=13), "the events before the progress");
+    assert!(seen.iter().all(|revisions| revisions.len() <= 3), "a response has about 256 KiB: {seen:?}");
+    assert_eq!(seen.concat(), Vec::from_iter(2..=13), "the events before the progress");
     assert_eq!((progress.watch_id, revision(progress.header)), (-1, 13));
+}
+
+#[tokio::test]
+async fn a_watch_catches_up_across_many_changes_of_other_keys() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    // One search looks at 4,096 changes.
+    for _ in 0..42 {
+        futures_util::future::join_all((0..100).map(|_| etcd.put("a", ""))).await;
+    }
+    let written = etcd.put("b", "").await;
+    let request = WatchCreateRequest {
+        key: "b".into(),
+        range_end: "c".into(),
+        start_revision: 2,
+        ..Default::default()
+    };
+    let mut watching = etcd.watch_with(request).await.unwrap();
+    assert!(watching.next().await.created);
+    assert_eq!(revisions(&watching.next().await), [written]);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{Bytes, Registry, Resource, ResourceError, Sequence, Session, limits};
+use atomix_resource::{Bytes, Registry, Resource, ResourceError, Sequence, Session, Transaction, limits};
 use atomix_testkit::loopback::ready;
 use proptest::{collection::vec, prelude::*};
 
@@ -65,6 +65,24 @@ fn atomic_messages_are_sent_to_all_subscribers_before_the_publish_operation_comp
     assert!(poll(&mut publish).is_pending());
     loopback.expire(ada.id());
     assert_eq!(poll(&mut publish), Poll::Ready(Ok(1)));
+}
+
+#[test]
+fn a_transaction_waits_for_the_delivery_of_atomic_messages_alone() {
+    let loopback = loopback();
+    let subscriber = loopback.session();
+    let mut messages = ready(open(&subscriber).on_message()).unwrap();
+    let topic = open(&loopback.session());
+    for (topic, waits) in [(topic.clone(), false), (topic.clone().with(Delivery::Atomic), true)] {
+        loopback.mute(subscriber.id());
+        let txn = Transaction::new();
+        let _ = topic.within(&txn).publish(&1);
+        let mut commit = pin!(txn.commit());
+        assert_eq!(poll(&mut commit).is_pending(), waits);
+        loopback.unmute(subscriber.id());
+        assert_eq!(arrived(&mut messages), [1]);
+        assert!(!waits || matches!(poll(&mut commit), Poll::Ready(Ok(_))));
+    }
 }
 
 #[test]

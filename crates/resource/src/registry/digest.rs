@@ -244,6 +244,18 @@ mod tests {
     }
 
     #[test]
+    fn a_removed_resource_leaves_nothing_behind() {
+        let mut registry = Registry::new();
+        let large = Blob(vec![0; 100_000]);
+        for index in 1..3 {
+            registry.state.digester.begin(Index(index), ClusterTime::ZERO, ResourceId(1), &large);
+        }
+        assert!(registry.state.digester.size(ResourceId(1)) > 0);
+        let (_, has_more) = registry.take_traces(ClusterTime::ZERO);
+        assert_eq!((has_more, registry.state.digester.size(ResourceId(1))), (false, 0));
+    }
+
+    #[test]
     fn m6_a_huge_state_is_not_hashed() {
         assert_eq!(hashed(HUGE as usize + 1, 1..40), []);
     }

@@ -1,6 +1,7 @@
 //! Clients of a bus over an in-process network, and the bytes of its operations.
 
 mod legacy;
+mod places;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

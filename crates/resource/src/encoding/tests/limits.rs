@@ -57,6 +57,23 @@ fn a_logged_argument_of_any_depth_is_read_and_a_reply_is_not() {
 }
 
 #[test]
+fn parts_side_by_side_do_not_count_as_levels() {
+    let unit = || Box::new(Shape::Unit);
+    for part in [
+        Shape::Maybe(Some(unit())),
+        Shape::Pair(1, unit()),
+        Shape::Named { text: String::new(), list: vec![Shape::Unit], empty: () },
+        Shape::Map([(1, Shape::Unit)].into()),
+        Shape::Scalars(Scalars(1, 1, vec![1]), (true, 'a'), [1, 2]),
+    ] {
+        let wide = vec![part; crate::limits::NESTING + 1];
+        let encoder = Encoder::UNLIMITED;
+        assert!(decode_postcard::<Vec<Shape>>(&encoder.postcard(&wide).unwrap()).unwrap() == wide);
+        assert!(decode_value::<Vec<Shape>>(&encoder.value(&wide).unwrap()).unwrap() == wide);
+    }
+}
+
+#[test]
 fn a_claimed_number_of_empty_items_is_not_counted_through() {
     let claim = |number: u64| postcard::to_allocvec(&number).unwrap();
     assert!(compact::decode::<Vec<()>>(&claim(1 << 60), Bounds::STORED).is_err());
