@@ -9,7 +9,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::{Command, command_line};
 use crate::exit::{Exit, Failure, Result, complain, denial, failure};
-use crate::operations::{backup, cert, doctor, log, member, permit, session, status};
+use crate::operations::{backup, cert, doctor, log, member, permit, session, status, upgrade};
 use crate::output::stderr;
 use crate::process::{cluster, job, signals};
 use crate::resources::{
@@ -157,6 +157,7 @@ async fn execute(
         Command::Status(args) => status::run(&args).await?,
         Command::Doctor(args) => return doctor::run(&args).await,
         Command::Member(args) => member::run(args).await?,
+        Command::Upgrade(args) => upgrade::run(args).await?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,
         Command::DemoMember(args) => demo::member::run(args).await?,
         Command::Supervise { command } => return job::supervisor::run(&command).await,

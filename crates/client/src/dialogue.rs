@@ -20,6 +20,7 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use crate::ClientError;
+use crate::leader_search::Answer;
 
 /// Time without a handshake after which a host name is dialled once more.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -181,10 +182,32 @@ impl Dialogue {
         self.connection.sender.send(&mut vec![Setup::request()]).await.map_err(|error| error.to_string())?;
         loop {
             let bytes = self.next_bytes().await?;
-            if let Some(setup) = Setup::decode(&bytes) {
+            if let Some(mut setup) = Setup::decode(&bytes) {
+                // Releases up to 0.1.2 call themselves 0.1.0, and only that one answers.
+                if setup.version == "0.1.0" {
+                    setup.version = "0.1.2".into();
+                }
                 return Ok(setup);
             }
             self.decode(&bytes)?;
+        }
+    }
+
+    /// Sends a frame for which [`ClientRequest`] has no variant, and returns the answer that `decode` finds.
+    pub(crate) async fn ask_leader<T>(
+        &mut self,
+        request: Bytes,
+        decode: fn(&Bytes) -> Option<T>,
+    ) -> Result<Answer<T>, Failure> {
+        self.send_bytes(request).await?;
+        loop {
+            let bytes = self.next_bytes().await?;
+            if let Some(answer) = decode(&bytes) {
+                return Ok(Answer::Outcome(answer));
+            }
+            if let Frame::Response(ClientResponse::NotLeader { leader, .. }) = self.decode(&bytes)? {
+                return Ok(Answer::NotLeader(leader));
+            }
         }
     }
 

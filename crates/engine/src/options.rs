@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use atomix_protocol::access::Limit;
+use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
 
 use crate::origin::Origin;
@@ -68,6 +69,8 @@ pub struct Options {
     pub probe_interval: Option<Duration>,
     /// How fast the server looks for damage in its files. `None` for no scrub.
     pub scrub: Option<ScrubPace>,
+    /// How long the leader holds each upgrade. `None` if this server asks for no hold.
+    pub hold: Option<Hold>,
     /// Hash of the program. Only servers with equal programs compare their states. With zero, this server
     /// compares with none.
     pub program: u64,
@@ -112,6 +115,7 @@ impl Options {
             superusers: Vec::new(),
             certificate: Origin::default(),
             exposed: false,
+            hold: None,
             program: 0,
             fresh_incarnation: Incarnation(0),
             fresh_cluster: ClusterId(0),

@@ -246,6 +246,12 @@ pub enum Notice {
         /// The index of the configuration without it.
         configuration: Index,
     },
+    /// This leader holds the upgrade, for this time or until an operator finishes it.
+    UpgradeHeld(Option<core::time::Duration>),
+    /// This leader has ended the hold, with nothing to switch on.
+    HoldEnded,
+    /// This leader has switched these features, kinds and revisions on.
+    UpgradeFinished(Vec<String>),
     /// The list of servers given at this start differs from the configuration, which counts.
     BootstrapDiffers,
     /// This restored server does not lead before all listed servers have answered. The text has cause and
@@ -354,7 +360,7 @@ pub enum StopReason {
     /// The log is damaged, and the lost entries exist nowhere else, since this server is the only voter.
     #[error("{0}")]
     Damaged(String),
-    /// The cluster has agreed on a later revision of a kind than this server's program has.
+    /// The cluster uses a feature, a kind, an operation or a revision that this server's program lacks.
     #[error("{0}")]
     Outdated(String),
 }

@@ -69,6 +69,8 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("relayed_connections_total", node.stats.relays),
         ("requests_denied_total", node.stats.denied),
         ("commands_refused_total", node.stats.not_logged),
+        ("upgrade_held", node.levels.hold.is_some().into()),
+        ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
     ];
     let limits = Limit::ALL.iter().map(|limit| {
         let refusals = node.accounts.refusals.get(limit).copied().unwrap_or(0);

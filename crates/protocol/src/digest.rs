@@ -9,7 +9,7 @@ use crate::ids::{Index, ResourceId, Term};
 
 /// Pseudo kind by which a server announces that it can compare copies. It is sent among the names of its
 /// resource kinds.
-pub const DIGESTS: &str = "(agreement)";
+pub const DIGESTS: &str = crate::feature::Feature::Digests.name();
 
 /// Identifies what was hashed. Two servers compare only hashes with equal keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, DecodeError};
 use crate::ids::{InstanceId, ResourceId};
+use crate::tags::{DELETE, EXISTS, OPEN, OPERATION};
 
 /// The body of a session's command or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,11 +112,6 @@ pub enum OperationStatus {
     /// The body does not decode.
     Malformed,
 }
-
-const OPEN: u8 = 1;
-const OPERATION: u8 = 2;
-const DELETE: u8 = 3;
-const EXISTS: u8 = 4;
 
 impl Envelope {
     /// Encodes the body of a command or query.

@@ -11,7 +11,7 @@ use crate::ids::{GroupId, SessionId};
 use crate::kinds::EXPELLED;
 
 /// Pseudo kind by which servers announce that they can revoke grants and expel sessions.
-pub const REVOCATIONS: &str = "(revocations)";
+pub const REVOCATIONS: &str = crate::feature::Feature::Revocations.name();
 
 /// Why a session was expelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

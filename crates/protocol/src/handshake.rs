@@ -14,7 +14,10 @@ pub const MAGIC: u32 = 0x4154_4d58;
 pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// Set of frames that this code understands. Each level includes the lower ones.
-pub const FEATURE_LEVEL: u32 = OPERATORS;
+pub const FEATURE_LEVEL: u32 = UPGRADES;
+
+/// The first feature level at which a leader holds upgrades, and a joining server reports its kinds.
+pub const UPGRADES: u32 = 6;
 
 /// The first feature level at which clients have names, servers relay for clients, and servers report their
 /// versions and settings.

@@ -61,3 +61,5 @@ pub(crate) const RELAY_GRANTED: u8 = 68;
 pub(crate) const SETUP: u8 = 69;
 pub(crate) const MISSING_RIGHT: u8 = 70;
 pub(crate) const EXPELLED: u8 = 71;
+pub(crate) const UPGRADE_REQUEST: u8 = 72;
+pub(crate) const UPGRADE_STATUS: u8 = 73;

@@ -29,6 +29,7 @@
 //! | [`oversize`] | what replaces a reply that fits no frame |
 //! | [`expulsion`] | what a client learns when an operator takes its session away |
 //! | [`setup`], [`trouble`] | what operators ask: a server's version and settings, and resources that need them |
+//! | [`upgrade`] | how operators hold and finish an upgrade |
 //! | [`text`] | text from outside in errors, logs and lists |
 //! | [`digest`] | hashes by which servers compare their copies of a resource |
 //! | [`codec`] | frame layout and encoding |
@@ -54,6 +55,8 @@ pub mod election;
 pub mod entry;
 pub mod envelope;
 pub mod expulsion;
+#[doc(hidden)]
+pub mod feature;
 pub mod handshake;
 pub mod ids;
 pub mod introduction;
@@ -72,10 +75,13 @@ pub mod setup;
 pub mod sizes;
 pub mod status;
 pub mod stop;
+#[doc(hidden)]
+pub mod tags;
 pub mod text;
 pub mod time;
 pub mod trace;
 pub mod trouble;
+pub mod upgrade;
 
 pub use codec::DecodeError;
 pub use durable::{HardState, Identity, WriteBatch};

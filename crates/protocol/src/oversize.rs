@@ -16,7 +16,7 @@ pub const HEADER_BYTES: usize = 40;
 /// Name of the level from which a large or deep result of a program's own resource fails alone. Below that
 /// level, an event that fits no frame ends its session, and a self-describing reply or event of more than 128
 /// levels stops the resource.
-pub const OVERSIZE: &str = "(oversize)";
+pub const OVERSIZE: &str = crate::feature::Feature::Oversize.name();
 
 /// The command was applied, or the query was evaluated, but the result is too large to send.
 ///

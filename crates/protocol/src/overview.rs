@@ -16,11 +16,7 @@ use crate::codec;
 use crate::envelope::OperationStatus;
 use crate::ids::{Index, ResourceId, SessionId};
 use crate::introduction::{Extension, Introduction, quoted};
-
-/// Tag of a [`ListSessions`].
-const LIST_SESSIONS: u8 = 40;
-/// Tag of a [`ListParticipants`].
-const LIST_PARTICIPANTS: u8 = 41;
+use crate::tags::{LIST_PARTICIPANTS, LIST_SESSIONS};
 
 /// Most participants that [`Selection::Awaited`] lists before the caller's own request.
 pub const MOST_AWAITED: usize = 10;

@@ -9,11 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec;
 use crate::envelope::OperationStatus;
 use crate::ids::Index;
-
-/// Tag of a [`List`]. Values up to 4 belong to [`Envelope`](crate::envelope::Envelope).
-const LIST: u8 = 5;
-/// Tag of a [`Delivered`].
-const DELIVERED: u8 = 6;
+use crate::tags::{DELIVERED, LIST};
 
 /// Query that waits until the events of an index have arrived. It is answered when each live session that was
 /// sent these events has acknowledged them or has ended.

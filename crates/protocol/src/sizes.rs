@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::envelope::OperationStatus;
-
-/// Tag of a [`ListSizes`].
-const LIST_SIZES: u8 = 48;
+use crate::tags::LIST_SIZES;
 
 /// Query for the sizes of the resources at a path and below it, in the order of their paths.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

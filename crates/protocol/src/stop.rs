@@ -6,12 +6,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
+use crate::tags::RESUME;
 
 /// First byte of the reply to any operation of a stopped resource. Lower values belong to
 /// [`OperationStatus`](crate::envelope::OperationStatus).
 const STOPPED: u8 = 5;
-/// Tag of a [`Resume`]. Lower values belong to [`Envelope`](crate::envelope::Envelope) and to queries.
-const RESUME: u8 = 7;
 
 /// Encodes the reply to an operation of a stopped resource.
 #[must_use]

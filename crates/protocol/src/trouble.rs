@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::envelope::OperationStatus;
-
-/// Tag of a [`FindTroubles`].
-const FIND_TROUBLES: u8 = 56;
+use crate::tags::FIND_TROUBLES;
 
 /// Query for the resources that have stopped, or that have failed items. It needs the right `read` at `/`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

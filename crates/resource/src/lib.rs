@@ -116,6 +116,7 @@ pub mod prelude;
 #[doc(hidden)]
 pub mod receipts;
 mod registry;
+mod request;
 pub mod revocation;
 mod state;
 pub mod transaction;

@@ -116,11 +116,10 @@ fn rule_m2_queries_above_the_level_are_refused_too() {
 }
 
 #[test]
-#[should_panic(expected = "index 1: operation 32 of a test/desk of level 32, but this binary knows level 31")]
-fn a_binary_that_lacks_a_committed_query_stops() {
+fn a_binary_that_lacks_a_committed_query_refuses_it() {
     let mut replica = Replica::new(31, 32);
     replica.open();
-    replica.ask(32);
+    assert_eq!(replica.ask(32), OperationStatus::UnknownOperation);
 }
 
 #[test]

@@ -87,6 +87,25 @@ fn log(server: u64, term: u64, notice: &Notice) {
             info!(server, term, session = session.0, client = client.to_string(), "session expired")
         }
         Notice::Intervention(report) => crate::interventions::log(server, term, report),
+        Notice::UpgradeHeld(Some(time)) => {
+            info!(server, term, "upgrades are held for {time:?}: until then, nothing new is switched on")
+        }
+        Notice::UpgradeHeld(None) => {
+            info!(
+                server,
+                term, "upgrades are held: nothing new is switched on before `atomix upgrade finish`"
+            )
+        }
+        Notice::HoldEnded => {
+            info!(server, term, "the hold of the upgrade has ended; nothing was switched on")
+        }
+        Notice::UpgradeFinished(levels) => {
+            let switched_on = brief(levels.join(", "));
+            info!(
+                server,
+                term, switched_on, "the upgrade is finished: all servers need this release from now on"
+            )
+        }
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
         Notice::SnapshotTaken(index) => info!(server, term, index = index.0, "snapshot taken"),
         other => log_membership(server, term, other),

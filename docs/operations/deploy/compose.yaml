@@ -11,6 +11,8 @@ x-settings: &settings
   ATOMIX_BOOTSTRAP: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
   ATOMIX_DATA_DIR: "/var/lib/atomix"
   ATOMIX_ADMIN: "0.0.0.0:9701"
+  # An upgrade can be undone for a day, or until `atomix upgrade finish`.
+  ATOMIX_HOLD_UPGRADES: "24h"
   ATOMIX_REQUIRE_AUTH: "true"
   ATOMIX_TLS_CA: "/etc/atomix/tls/ca.pem"
   ATOMIX_TLS_CERT: "/etc/atomix/tls/server.pem"

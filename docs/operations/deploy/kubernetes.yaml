@@ -53,7 +53,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: atomix }
       containers:
         - name: atomix
-          image: atomix:0.1.0
+          image: atomix:0.1.3
           args: [serve]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
@@ -63,6 +63,8 @@ spec:
             - { name: ATOMIX_BOOTSTRAP, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
             - { name: ATOMIX_DATA_DIR, value: "/var/lib/atomix/data" }
             - { name: ATOMIX_ADMIN, value: "0.0.0.0:9701" }
+            # A rollout can be undone for a day, or until `atomix upgrade finish`.
+            - { name: ATOMIX_HOLD_UPGRADES, value: "24h" }
             - { name: ATOMIX_REQUIRE_AUTH, value: "true" }
             - { name: ATOMIX_TLS_CA, value: "/etc/atomix/tls/ca.pem" }
             - { name: ATOMIX_TLS_CERT, value: "/etc/atomix/tls/$(POD).pem" }

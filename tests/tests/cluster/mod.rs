@@ -6,4 +6,5 @@ mod map_migration;
 mod members;
 mod older_data;
 mod restart;
+mod rollbacks;
 mod two_releases;

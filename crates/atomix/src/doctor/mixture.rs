@@ -9,9 +9,12 @@ use super::{Finding, ServerReport, Setup, Severity, Subject, Thresholds};
 
 /// The end of a certificate is critical in this last part of the time in which it is a finding.
 const CRITICAL_PART: u32 = 7;
+/// Age from which on a hold counts as forgotten.
+const FORGOTTEN: Duration = Duration::from_secs(7 * 86_400);
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(versions(evidence));
+    findings.extend(hold(evidence));
     for name in keys(evidence, |setup| &setup.settings) {
         // A reserve, or a server of another version, may not tell the setting.
         if let Some(values) =
@@ -57,6 +60,18 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
 }
 
+fn hold(evidence: &Evidence) -> Option<Finding> {
+    let leader = evidence.leader().filter(|leader| leader.gauge("upgrade_held") == Some(1))?;
+    Some(hold_of_age(Duration::from_secs(leader.gauge("upgrade_held_seconds")?)))
+}
+
+fn hold_of_age(age: Duration) -> Finding {
+    let severity = if age < FORGOTTEN { Severity::Advice } else { Severity::Warning };
+    let problem = format!("an upgrade has been held for {}; what a new release adds stays off", time(age));
+    let remedy = "if the release has proved itself, run `atomix upgrade finish`; `atomix upgrade status` shows what waits";
+    Finding::new(severity, Subject::HeldUpgrade, &problem, remedy)
+}
+
 /// Returns the keys that a table of any member's setup has.
 fn keys<'a, T: 'a>(
     evidence: &'a Evidence,
@@ -89,4 +104,15 @@ fn certificate(end: u64, servers: &[&str], soon: Duration) -> Option<Finding> {
     let problem = format!("a certificate in the chain of {} {when}", servers.join(", "));
     let remedy = "renew the one that ends: the server's own (`atomix cert server`), an intermediate, or the CA; a server reads changed files without a restart";
     Some(Finding::new(severity, Subject::Certificate, &problem, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_counts_as_forgotten_after_a_week() {
+        let severity = |days: u64| hold_of_age(Duration::from_secs(days * 86_400)).severity;
+        assert_eq!([6, 7].map(severity), [Severity::Advice, Severity::Warning]);
+    }
 }

@@ -144,6 +144,8 @@ pub enum Subject {
     LongWait,
     /// A part of the examination has failed.
     NotExamined,
+    /// A hold keeps an upgrade open.
+    HeldUpgrade,
 }
 
 impl fmt::Display for Subject {
@@ -168,6 +170,7 @@ impl fmt::Display for Subject {
             Subject::BusyClient => "busy-client",
             Subject::LongWait => "long-wait",
             Subject::NotExamined => "not-examined",
+            Subject::HeldUpgrade => "held-upgrade",
         })
     }
 }

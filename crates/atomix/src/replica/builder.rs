@@ -126,6 +126,14 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Keeps each [upgrade](crate::upgrade) open, so that a deployment can be rolled back. New features,
+    /// kinds, operations and revisions stay off meanwhile. The time counts from when all voters and learners
+    /// run the new release, and the longest hold among them counts. By default an upgrade finishes at once.
+    pub fn hold_upgrades(mut self, hold: crate::upgrade::Hold) -> Self {
+        self.server.hold_upgrades = Some(hold);
+        self
+    }
+
     /// Sets the longest command or query that this server accepts and its own client sends, from 1 MiB, the
     /// default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other clients need
     /// [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).

@@ -10,7 +10,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Tasks and messages", &["tasks", "queue", "topic"]),
     ("Resources of any kind", &["list", "holders", "exists", "delete", "resume"]),
     ("Running a server", &["serve", "config"]),
-    ("Operating a cluster", &["doctor", "status", "session", "member", "backup", "restore", "log", "etcd"]),
+    (
+        "Operating a cluster",
+        &["doctor", "status", "session", "member", "upgrade", "backup", "restore", "log", "etcd"],
+    ),
     ("Security", &["permit", "cert"]),
 ];
 

@@ -16,6 +16,7 @@ mod shards;
 pub(crate) mod sources;
 mod tasks;
 mod txn;
+mod upgrade;
 pub(crate) mod values;
 
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ use clap::{Args, CommandFactory, Parser};
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,
-    serve::*, session::*, shards::*, tasks::*, txn::*,
+    serve::*, session::*, shards::*, tasks::*, txn::*, upgrade::*,
 };
 
 const EXAMPLES: &str = "\
@@ -236,6 +237,9 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
     /// Lists, adds, removes, promotes or demotes members of the cluster, or transfers the leadership
     #[command(subcommand)]
     Member(Member),
+    /// Holds an upgrade open for a rollback, finishes it, or prints its state
+    #[command(subcommand)]
+    Upgrade(Upgrade),
     /// Changes or prints what clients may do, and their tokens
     #[command(subcommand)]
     Permit(Permit),

@@ -100,6 +100,10 @@ pub(crate) struct Settings {
     /// long for it [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) reader_session_timeout: Option<Duration>,
+    /// Keep each upgrade open for a rollback: for this time after all servers run the new release, or with
+    /// `manual` until `atomix upgrade finish` [default: no hold]
+    #[arg(long, value_name = "DURATION", value_parser = super::values::hold)]
+    pub(crate) hold_upgrades: Option<atomix::upgrade::Hold>,
     /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that
     /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix::upgrade::Hold;
 use atomix::{Address, MemberKind, Right, parse_addresses};
 pub(crate) use atomix_http::transactions::duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -111,6 +112,14 @@ pub(super) fn command_size(text: &str) -> Result<usize, String> {
     bytes.ok_or_else(|| {
         format!("choose from {}MiB to {}KiB", COMMAND_BYTES_MIN >> 20, COMMAND_BYTES_MAX >> 10)
     })
+}
+
+/// Parses the hold of upgrades: a duration, or `manual`.
+pub(super) fn hold(text: &str) -> Result<Hold, String> {
+    if text.trim().eq_ignore_ascii_case("manual") {
+        return Ok(Hold::UntilFinished);
+    }
+    duration(text).map(Hold::For).map_err(|problem| format!("{problem}; or write `manual`"))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::args::{
     Barrier, Command, Group, Latch, Long, Map, Member, MultiMap, Permit, Queue, Semaphore, Session, Set,
-    Shards, Tasks, Topic, Value,
+    Shards, Tasks, Topic, Upgrade, Value,
 };
 
 /// Whether the command of this process changes something. It is global, because each line of output needs it.
@@ -47,6 +47,7 @@ fn changes(command: &Command) -> bool {
         }
         Command::Topic(topic) => !matches!(topic, Topic::Follow(_)),
         Command::Member(member) => !matches!(member, Member::List(_) | Member::Plan(_)),
+        Command::Upgrade(upgrade) => !matches!(upgrade, Upgrade::Status(_)),
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),
         Command::Session(session) => !matches!(session, Session::List { .. } | Session::Show { .. }),
         Command::Barrier(barrier) => !matches!(barrier, Barrier::Status(_)),

@@ -10,3 +10,4 @@ pub(crate) mod member;
 pub(crate) mod permit;
 pub(crate) mod session;
 pub mod status;
+pub(crate) mod upgrade;

@@ -11,3 +11,4 @@ mod members;
 mod permit;
 mod sizes;
 mod tls;
+mod upgrade;

@@ -149,7 +149,7 @@ impl Connections {
         if dialed {
             node.peers.outgoing.insert(server, id);
             node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
-            node.send(id, &node.levels.announcement(node.options.program));
+            node.send(id, &node.levels.announcement(node.options.program, node.options.hold));
             node.levels.changed();
             node.consensus(atomix_raft::Input::LinkOpened { to: server });
             return;
@@ -294,8 +294,11 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
             node.notice(Notice::Rejected { address: address.clone(), detail: detail.clone() });
         }
     }
+    // After a complete handshake, only the leader's check of a joining server refuses a version.
+    let is_unfit = node.joins() && matches!(node.links.stage(id), Some(LinkStage::Forming(_)));
     node.close(id);
     match (refusal.reason, dialed) {
+        (RefusalReason::Version, _) if is_unfit => node.stop(StopReason::Outdated(detail)),
         (RefusalReason::DuplicateIdentity, _) => node.stop(StopReason::DuplicateIdentity(detail)),
         (RefusalReason::ForeignCluster, Some(address)) => forming.met_foreign(node, &address),
         _ => {}

@@ -92,6 +92,9 @@ impl Engine {
     /// Applies committed entries in order. Every server does, but only a leader has clients to answer.
     fn apply(&mut self, entries: &[Entry]) {
         for entry in entries {
+            if self.node.stop_if_lacking(entry) {
+                return;
+            }
             let mut effects = self.node.table.apply(entry, self.node.machine.as_mut());
             // A command raises no level.
             if !matches!(effects.last(), Some(Effect::Reply { .. })) && self.node.stop_if_outdated() {

@@ -7,13 +7,16 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::setup::Setup;
+use atomix_protocol::upgrade::UpgradeAction;
 use atomix_raft::Role;
+use atomix_session::Action;
 use bytes::Bytes;
 
 use super::Engine;
 use crate::connections::{handshake, identity, probing, relay};
 use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
+use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
@@ -64,6 +67,7 @@ impl Engine {
             (LinkStage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
                 handshake::on_kinds(node, id, peer.server, kinds)
             }
+            (LinkStage::Forming(_), Frame::Kinds(kinds)) if accepted => fitness::on_kinds(node, id, kinds),
             (LinkStage::Peer(peer), Frame::Traces(report)) if accepted => {
                 if let Some(leader) = &mut self.leader {
                     leader.on_digest_report(id, peer.server, report);
@@ -102,6 +106,14 @@ impl Engine {
         let is_peer = matches!(link.stage, LinkStage::Peer(_));
         if is_client && Setup::is_request(bytes) {
             setup::on_request(node, id);
+        } else if is_client && let Some(action) = UpgradeAction::decode(bytes) {
+            match (access::authorize(node, id, Action::Manage), &mut self.leader) {
+                (Err(denial), _) => access::deny(node, id, denial),
+                (Ok(()), Some(leader)) if node.is_established() => {
+                    leader.on_upgrade_request(node, id, action)
+                }
+                (Ok(()), _) => node.respond(id, node.not_leader()),
+            }
         } else if is_client && let Some(introduction) = Introduction::decode(bytes) {
             overview::on_introduction(node, id, introduction);
         } else if is_client && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) {

@@ -56,7 +56,7 @@ impl Engine {
         let mut node = Node::new(options, &recovered, machine, now);
         if let Some((meta, bytes)) = &recovered.snapshot {
             node.table.restore(bytes, node.machine.as_mut())?;
-            node.levels.check_revisions(node.table.levels()).map_err(RestoreError)?;
+            node.levels.follow(node.table.levels()).map_err(RestoreError)?;
             node.stats.restored_index = meta.last.index;
         }
         let snapshots = Snapshots::new(&mut node, recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::UPGRADES;
 use atomix_protocol::{
     Address, Configuration, Identity, Incarnation, Index, LinkId, Member, MemberKind, ServerId, WriteBatch,
     limits,
@@ -246,6 +247,9 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
         }
         _ => (None, None),
     };
+    if join.is_some() && link.feature_level >= UPGRADES && !node.levels.own.is_empty() {
+        node.send(id, &node.levels.announcement(node.options.program, None));
+    }
     for message in message.into_iter().chain(join) {
         node.send(id, &Frame::Bootstrap(message));
     }

@@ -5,6 +5,7 @@ use atomix_protocol::envelope::Envelope;
 use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::{Index, LinkId, Sequence, SessionId};
 use atomix_raft::{Refused, Role};
+use atomix_session::KindLevel;
 use atomix_session::table::{Effect, Lookup};
 use atomix_session::{Action, Growth};
 use bytes::Bytes;
@@ -204,7 +205,7 @@ fn admit_command(
         if !node.machine.admits(header.session, body) {
             return Err(NotLogged::Malformed);
         }
-        if let Some(reason) = lacks_level(node, body) {
+        if let Some(reason) = lacks_level(node, header.session, body) {
             return Err(reason);
         }
         check_space(node, id, header.session, body)?;
@@ -260,11 +261,27 @@ fn growth_by(node: &Node, session: SessionId, command: &Bytes) -> Growth {
     sizes.map_or(Growth::Stores, |sizes| sizes.growth(session, command))
 }
 
-/// Returns why a command must not be logged, if it creates a resource of a kind without a level.
-fn lacks_level(node: &Node, command: &Bytes) -> Option<NotLogged> {
+/// Returns why a command must not be logged, if it creates a resource of a kind without a level, or if the
+/// cluster would lose its majority by it.
+fn lacks_level(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLogged> {
     if node.levels.own.is_empty() {
         return None;
     }
-    let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-    (node.table.levels().of(&open.kind) == 0).then_some(NotLogged::Level)
+    let has_no_level = matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.levels().of(&open.kind) == 0);
+    let is_fatal = node.levels.is_mixed()
+        && node.levels_used_by(session, command).any(|used| stops_majority(node, &used));
+    (has_no_level || is_fatal).then_some(NotLogged::Level)
+}
+
+/// Returns whether so many servers have returned to a program without an operation that no majority would
+/// outlast its entry (M2). Fewer of them must not keep the others from using it.
+fn stops_majority(node: &Node, used: &KindLevel) -> bool {
+    let Some(raft) = &node.raft else { return false };
+    let has_it = |server| match node.levels.others.get(&server) {
+        _ if server == raft.server() => node.levels.known(&used.kind) >= used.level,
+        Some(other) => other.of(&used.kind) >= used.level,
+        None => false,
+    };
+    let mut connected = node.levels.others.keys().copied().chain([raft.server()]);
+    !connected.all(has_it) && !raft.is_majority(has_it)
 }

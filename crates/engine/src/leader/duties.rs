@@ -104,12 +104,13 @@ impl Leader {
         self.next_timer_entry(node).into_iter().chain(self.next_entry_for_readers(node)).min()
     }
 
-    /// Returns when a timer of a resource needs an entry.
+    /// Returns when a timer of a resource, or the end of a hold, needs an entry.
     fn next_timer_entry(&self, node: &Node) -> Option<LocalTime> {
-        let Some(deadline) = node.table.next_deadline() else { return self.next_idle_entry(node) };
+        let deadlines = node.table.next_deadline().into_iter().chain(Leader::end_of_hold(node));
+        let Some(deadline) = deadlines.min() else { return self.next_idle_entry(node) };
         let raft = node.raft.as_ref()?;
         let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));
-        Some((node.now + left).min(self.duties.last_entry + TIME_ENTRY_EVERY))
+        Some((node.now + left.min(TIME_ENTRY_EVERY)).min(self.duties.last_entry + TIME_ENTRY_EVERY))
     }
 
     /// Returns the earliest time at which [`Leader::lead`] will have something to do.

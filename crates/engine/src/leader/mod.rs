@@ -14,6 +14,7 @@ pub(crate) mod logged_time;
 mod pace;
 mod readers;
 mod remedies;
+mod upgrades;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,8 +82,7 @@ struct Duties {
     readers: logged_time::Readers,
     /// When an entry was last applied.
     last_entry: LocalTime,
-    /// Value of `Levels::changes` when the levels of resource kinds were last compared.
-    levels_compared: Option<u64>,
+    upgrade: upgrades::Upgrade,
     /// After a refused proposal, the time of the next attempt.
     retry_at: Option<LocalTime>,
 }
@@ -159,7 +159,7 @@ impl Leader {
             redirect_reads(node, id);
             node.respond(id, response.clone());
         }
-        for (id, _) in self.opening.into_values() {
+        for id in self.opening.into_values().map(|(id, _)| id).chain(self.duties.upgrade.into_links()) {
             node.respond(id, response.clone());
         }
         node.stats.deposed_in_flight += u64::from(waited);

@@ -8,7 +8,7 @@ use atomix_protocol::change::{Change, ChangeRefused, NewMember};
 use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKind, ServerId};
 
 use super::requests::Purpose;
-use super::{Members, moved};
+use super::{Members, fitness, moved};
 use crate::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -61,6 +61,9 @@ fn requested_change(node: &mut Node, id: LinkId, joining: &NewMember) -> Option<
     let removed = server.is_some_and(|id| node.configuration().is_none_or(|c| c.member(id).is_none()))
         || node.roster.has_departed(joining.incarnation);
     if removed || !node.is_established() || node.unnoted_configuration().is_some() {
+        return None;
+    }
+    if server.is_none() && !fitness::admits(node, id) {
         return None;
     }
     let raft = node.raft.as_ref()?;

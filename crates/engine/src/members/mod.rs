@@ -1,6 +1,7 @@
 //! Keeping members: changes of the configuration and of the leader, and what follows from a new
 //! configuration.
 
+pub(crate) mod fitness;
 mod joins;
 mod moved;
 mod operators;

@@ -9,13 +9,14 @@
 //! is lost, the level does no harm, because it counts only for certificates that name no member.
 
 use atomix_protocol::change::{Change, ChangeRefused};
+use atomix_protocol::feature::Record;
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::{Address, EntryId, Member, ServerId};
 
 use crate::node::Node;
 
 fn kind_of(address: &str) -> String {
-    format!("(retired) {}", address.to_ascii_lowercase())
+    Record::Retired.name(&address.to_ascii_lowercase())
 }
 
 /// Returns whether a name in a server's certificate is an address or a server id that has left the cluster.

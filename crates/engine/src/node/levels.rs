@@ -5,17 +5,23 @@
 use std::collections::BTreeMap;
 
 use atomix_protocol::codec::Frame;
-use atomix_protocol::digest::DIGESTS;
-use atomix_protocol::expulsion::REVOCATIONS;
-use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::feature::{self, Feature, Offer, PROGRAM, UPGRADE};
 use atomix_protocol::stop::revision_of;
+use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{LinkId, ServerId, limits};
-use atomix_session::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, TRANSACTIONS};
+use atomix_session::KindLevel;
 
-/// Name under which a server announces 16 bits of the hash of its executable. It is never logged.
-const PROGRAM: &str = "(program)";
-/// Name under which a server announces that it has met another program since its start. It is never logged.
-const UPGRADE: &str = "(upgrade)";
+use super::holds::{self, LoggedHold};
+
+/// What another server has announced.
+#[derive(Debug)]
+pub(crate) struct Announced {
+    /// The link on which it came. A server that disconnects may come back with another program.
+    pub(crate) link: LinkId,
+    pub(crate) levels: BTreeMap<String, u16>,
+    /// Its setting for upgrades.
+    pub(crate) hold: Option<Hold>,
+}
 
 /// The levels of the members' programs.
 #[derive(Debug, Default)]
@@ -23,14 +29,22 @@ pub(crate) struct Levels {
     /// Levels of this server's program, by kind. Empty if the state machine has no kinds, and so needs no
     /// levels.
     pub(crate) own: BTreeMap<String, u16>,
-    /// Levels of the other servers, each with the link on which they came. A server that disconnects may come
-    /// back with another program.
-    pub(crate) others: BTreeMap<ServerId, (LinkId, BTreeMap<String, u16>)>,
+    pub(crate) others: BTreeMap<ServerId, Announced>,
     /// Number of times that a member, or its program, may have changed. A leader compares the levels again
     /// after each.
     pub(crate) changes: u64,
+    /// The hold that the applied levels have.
+    pub(crate) hold: Option<LoggedHold>,
+    /// The features of this program for which `own` has no room.
+    unannounced: Vec<Feature>,
     /// The kinds of `own` that have a revision, each with the name of that level.
     revisions: Vec<(String, String)>,
+    /// The applied levels, as last [checked](Levels::follow).
+    agreed: atomix_session::Levels,
+    /// Whether this program lacks a kind or an operation that they allow.
+    has_gaps: bool,
+    /// Whether a connected server lacks a level of `own`.
+    is_ahead: bool,
     /// Whether a server with another program has connected since this one started.
     has_met_other_program: bool,
     /// Whether another server has reported the same of itself. The last server of an upgrade meets no other
@@ -42,25 +56,29 @@ impl Levels {
     pub(crate) fn new(kinds: Vec<KindLevel>, further: Vec<KindLevel>) -> Self {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
-        // Other servers refuse too many kinds, so pseudo kinds give way to those of the program.
-        for optional in [TRANSACTIONS, CLIENTS, REVOCATIONS, EVENT_ROOM, OVERSIZE, DIGESTS] {
-            if own.len() >= limits::KINDS {
-                own.remove(optional);
-            }
-        }
-        if (1..limits::KINDS).contains(&own.len()) {
-            own.insert(LEADERSHIPS.into(), 1);
-        }
+        let is_offered = |feature: &&Feature| match feature.offer() {
+            Offer::Sessions => !own.is_empty(),
+            _ => own.contains_key(feature.name()),
+        };
+        let mut features: Vec<Feature> = Feature::ALL.iter().filter(is_offered).copied().collect();
+        // Other servers refuse too many levels, so features give way to those of the program.
+        own.retain(|name, _| Feature::named(name).is_none());
+        let unannounced = features.split_off(limits::KINDS.saturating_sub(own.len()).min(features.len()));
+        own.extend(features.iter().map(|feature| (feature.name().into(), 1)));
         let names = own.keys().map(|kind| (kind.clone(), revision_of(kind)));
         let revisions = names.filter(|(_, name)| own.contains_key(name)).collect();
-        Levels { own, revisions, ..Levels::default() }
+        Levels { own, unannounced, revisions, ..Levels::default() }
     }
 
-    /// Returns the levels of this server's program, for the first frame on a link that it dialled.
-    pub(crate) fn announcement(&self, program: u64) -> Frame {
+    /// Returns the levels of this server's program and its setting, for the first frame on a link that it
+    /// dialled.
+    pub(crate) fn announcement(&self, program: u64, hold: Option<Hold>) -> Frame {
         let mut levels = self.of_program(program);
         if self.has_met_other_program && levels.contains_key(PROGRAM) {
             levels.insert(UPGRADE.into(), 1);
+        }
+        if let Some(hold) = hold.filter(|_| levels.len() < limits::KINDS) {
+            levels.insert(holds::announced(hold), 1);
         }
         Frame::Kinds(levels.into_iter().collect())
     }
@@ -78,8 +96,11 @@ impl Levels {
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, levels: Vec<(String, u16)>, program: u64) {
         let mut levels: BTreeMap<_, _> = levels.into_iter().collect();
         self.has_heard_of_upgrade |= levels.remove(UPGRADE).is_some();
+        let hold = levels.keys().find_map(|name| holds::setting_in(name));
+        levels.retain(|name, _| !feature::is_record(name));
         self.has_met_other_program |= levels != self.of_program(program);
-        self.others.insert(from, (link, levels));
+        levels.remove(PROGRAM);
+        self.others.insert(from, Announced { link, levels, hold });
         self.changed();
     }
 
@@ -93,52 +114,130 @@ impl Levels {
         self.revisions.iter().any(|(_, name)| name == level)
     }
 
-    /// Checks that this program has the revisions on which the cluster has agreed. Otherwise it would apply
-    /// entries in the old way (M10).
+    /// Takes the applied levels, and checks that this program has their features and revisions. Otherwise it
+    /// would apply entries in the old way (M2, M10). It may lack kinds and operations until an entry uses them.
     ///
     /// # Errors
     /// The cause and the remedy.
-    pub(crate) fn check_revisions(&self, agreed: &atomix_session::Levels) -> Result<(), String> {
-        for (kind, name) in &self.revisions {
-            let used = agreed.of(name);
-            let known = self.own.get(name).copied().unwrap_or(0);
-            if used > known {
-                return Err(format!(
-                    "the cluster uses revision {used} of {kind}, but this binary has revision {known}; start \
-                     this server with the later release"
-                ));
-            }
+    pub(crate) fn follow(&mut self, agreed: &atomix_session::Levels) -> Result<(), String> {
+        if self.agreed == *agreed {
+            return Ok(());
         }
-        Ok(())
+        self.agreed = agreed.clone();
+        self.hold = LoggedHold::find(agreed);
+        self.changed();
+        let is_lacking = |(name, level): &(&str, u16)| !feature::is_record(name) && *level > self.known(name);
+        let lacking: Vec<_> = agreed.iter().filter(is_lacking).collect();
+        self.has_gaps = !lacking.is_empty();
+        // A program knows each feature in the table, even if it has no use for it.
+        let is_unknown = |(name, level): &(&str, u16)| {
+            feature::is_feature(name) && (Feature::named(name).is_none() || *level > 1)
+        };
+        if let Some((name, _)) = lacking.into_iter().find(is_unknown) {
+            return Err(format!(
+                "the cluster uses the feature {name} of a later version of Atomix, but this binary has version \
+                 {}; start this server with the later release",
+                env!("CARGO_PKG_VERSION")
+            ));
+        }
+        self.revisions
+            .iter()
+            .try_for_each(|(kind, name)| check_revision(kind, agreed.of(name), self.known(name)))
+    }
+
+    /// Returns the level of this server's program.
+    pub(crate) fn known(&self, name: &str) -> u16 {
+        let is_unannounced = || self.unannounced.iter().any(|feature| feature.name() == name);
+        self.own.get(name).copied().unwrap_or_else(|| is_unannounced().into())
+    }
+
+    /// Returns whether this program lacks a kind or an operation that the cluster may use.
+    pub(crate) fn has_gaps(&self) -> bool {
+        self.has_gaps
+    }
+
+    /// Returns whether this server or a connected one may lack a kind or an operation that the cluster may use.
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.has_gaps || self.is_ahead
     }
 
     /// Notes that a member, or its program, may have changed.
     pub(crate) fn changed(&mut self) {
         self.changes += 1;
+        let is_behind = |other: &Announced| self.own.iter().any(|(name, level)| other.of(name) < *level);
+        self.is_ahead = self.others.values().any(is_behind);
     }
 
     /// Forgets the levels that came on a closed link.
     pub(crate) fn forget(&mut self, server: ServerId, link: LinkId) {
-        if self.others.get(&server).is_some_and(|(from, _)| *from == link) {
+        if self.others.get(&server).is_some_and(|other| other.link == link) {
             self.others.remove(&server);
         }
     }
 
     /// Returns whether a server has reported that it has a kind.
     pub(crate) fn knows(&self, server: ServerId, kind: &str) -> bool {
-        self.others.get(&server).is_some_and(|(_, kinds)| kinds.contains_key(kind))
+        self.others.get(&server).is_some_and(|other| other.of(kind) > 0)
     }
 
     /// Returns whether a connected server lacks a kind that all had before. Such a server runs an earlier
     /// program again.
     pub(crate) fn is_missing(&self, kind: &str) -> bool {
-        self.others.values().any(|(_, kinds)| !kinds.contains_key(kind))
+        self.others.values().any(|other| other.of(kind) == 0)
     }
 
     /// Returns the level of a kind that all of these servers have. It is zero if one of them lacks the kind,
     /// or has not reported.
     pub(crate) fn common(&self, kind: &str, own: u16, servers: impl Iterator<Item = ServerId>) -> u16 {
-        let of = |server| self.others.get(&server).and_then(|(_, kinds)| kinds.get(kind)).copied();
-        servers.fold(own, |least, server| least.min(of(server).unwrap_or(0)))
+        let of = |server| self.others.get(&server).map_or(0, |other| other.of(kind));
+        servers.fold(own, |least, server| least.min(of(server)))
+    }
+}
+
+impl Announced {
+    /// Returns the level of that server's program.
+    pub(crate) fn of(&self, name: &str) -> u16 {
+        self.levels.get(name).copied().unwrap_or(0)
+    }
+}
+
+/// Checks that a program has the revision of a kind that the cluster uses.
+pub(crate) fn check_revision(kind: &str, used: u16, known: u16) -> Result<(), String> {
+    if used <= known {
+        return Ok(());
+    }
+    Err(format!(
+        "the cluster uses revision {used} of {kind}, but this binary has revision {known}; start this server \
+         with the later release"
+    ))
+}
+
+/// Checks that a program has a kind that the cluster uses, with an operation.
+pub(crate) fn check_operation(kind: &str, used: u16, known: u16) -> Result<(), String> {
+    let problem = match known {
+        _ if used <= known => return Ok(()),
+        0 => format!("the cluster uses {kind}, but this binary lacks it"),
+        _ => format!(
+            "the cluster uses operation {used} of {kind}, but this binary has only {known} operations"
+        ),
+    };
+    Err(format!("{problem}; start this server with the release that has it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn features_give_way_to_kinds_from_the_end_of_their_table() {
+        let level = |kind: String| KindLevel { kind, level: 1 };
+        for room in 0..=Feature::ALL.len() {
+            let kinds = (room..limits::KINDS).map(|number| level(number.to_string())).collect();
+            let features = Feature::ALL.iter().map(|feature| level(feature.name().into())).collect();
+            let levels = Levels::new(kinds, features);
+            let announced = Feature::ALL.iter().filter(|feature| levels.own.contains_key(feature.name()));
+            assert!(announced.eq(&Feature::ALL[..room]));
+            assert!(Feature::ALL.iter().all(|feature| levels.known(feature.name()) == 1));
+        }
     }
 }

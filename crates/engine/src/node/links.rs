@@ -30,6 +30,8 @@ pub(crate) struct Link {
     pub(crate) account: Option<Arc<str>>,
     /// Feature level of the other end. Zero before its handshake.
     pub(crate) feature_level: u32,
+    /// The levels of a server that wants to join, if it has reported them.
+    pub(crate) joiner_levels: Option<BTreeMap<String, u16>>,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
     /// Set if a member has introduced the client of this link. `origin` is then the client's.
@@ -203,6 +205,7 @@ impl Links {
             origin: Origin::default(),
             account: None,
             feature_level: 0,
+            joiner_levels: None,
             unanswered: 0,
             relayed: None,
             deadline: None,

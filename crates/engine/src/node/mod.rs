@@ -5,6 +5,7 @@
 
 pub(crate) mod accounts;
 mod addresses;
+pub(crate) mod holds;
 pub(crate) mod levels;
 pub(crate) mod links;
 pub(crate) mod membership;
@@ -15,12 +16,15 @@ pub(crate) mod traffic;
 
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::ClientResponse;
+use atomix_protocol::session::SessionEntry;
+use atomix_protocol::upgrade::HoldStatus;
 use atomix_protocol::{
-    Address, Configuration, EntryKind, Identity, Index, LocalTime, Member, ServerId, Term, WriteBatch,
+    Address, Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, ServerId, SessionId, Term,
+    WriteBatch,
 };
 use atomix_raft::{Raft, Refused, Role};
 use atomix_session::table::{Limits, Table};
-use atomix_session::{Access, StateMachine};
+use atomix_session::{Access, KindLevel, StateMachine};
 use bytes::Bytes;
 
 use self::accounts::Accounts;
@@ -140,13 +144,47 @@ impl Node {
         self.stopped = true;
     }
 
-    /// Stops this server if the cluster has agreed on a revision that its program lacks. Returns whether it
-    /// has stopped. The server does not wait until the kind is used, so that a rollback fails at its first
-    /// server.
+    /// Stops this server if the cluster has agreed on a feature or a revision that its program lacks. Returns
+    /// whether it has stopped. The server does not wait until these are used, so that a rollback fails at its
+    /// first server.
     pub(crate) fn stop_if_outdated(&mut self) -> bool {
-        let Err(reason) = self.levels.check_revisions(self.table.levels()) else { return false };
+        let Err(reason) = self.levels.follow(self.table.levels()) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
+    }
+
+    /// Stops this server if the next entry uses a kind or an operation that its program lacks (M2). Returns
+    /// whether it has stopped.
+    pub(crate) fn stop_if_lacking(&mut self, entry: &Entry) -> bool {
+        if !self.levels.has_gaps() || entry.kind != EntryKind::Session {
+            return false;
+        }
+        let Ok(SessionEntry::Command(header, command)) = SessionEntry::decode(&entry.payload) else {
+            return false;
+        };
+        let check =
+            |used: KindLevel| levels::check_operation(&used.kind, used.level, self.levels.known(&used.kind));
+        let Err(reason) = self.levels_used_by(header.session, &command).try_for_each(check) else {
+            return false;
+        };
+        self.stop(StopReason::Outdated(reason));
+        true
+    }
+
+    /// Returns the kinds and operations that a command uses, as far as the applied levels allow them. All
+    /// programs refuse the others alike.
+    pub(crate) fn levels_used_by(
+        &self,
+        session: SessionId,
+        command: &Bytes,
+    ) -> impl Iterator<Item = KindLevel> {
+        let needed = self.machine.needs(session, command).into_iter();
+        needed.filter(|needed| needed.level <= self.table.levels().of(&needed.kind))
+    }
+
+    /// Returns the hold of an upgrade that is in effect.
+    pub(crate) fn hold(&self) -> Option<HoldStatus> {
+        Some(self.levels.hold?.status(self.raft.as_ref()?.cluster_time(self.now)))
     }
 
     /// Returns the configuration in use, once there is one.

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use crate::support::world::World;
 
-const OLD: &[(&str, u16)] = &[("map", 2)];
-const NEW: &[(&str, u16)] = &[("lock", 1), ("map", 3)];
+pub(crate) const OLD: &[(&str, u16)] = &[("map", 2)];
+pub(crate) const NEW: &[(&str, u16)] = &[("lock", 1), ("map", 3)];
 
 /// Three servers with these programs, and a leader.
-fn formed(kinds: [&'static [(&'static str, u16)]; 3]) -> World {
+pub(crate) fn formed(kinds: [&'static [(&'static str, u16)]; 3]) -> World {
     let mut world = World::new(3);
     for (server, kinds) in world.servers.iter_mut().zip(kinds) {
         server.kinds = kinds;
@@ -28,13 +28,13 @@ fn levels(world: &World, server: usize) -> (u16, u16) {
     (levels.of("map"), levels.of("lock"))
 }
 
-fn all_have(world: &World, expected: (u16, u16)) -> bool {
+pub(crate) fn all_have(world: &World, expected: (u16, u16)) -> bool {
     (0..world.servers.len())
         .all(|server| world.servers[server].engine.is_none() || levels(world, server) == expected)
 }
 
 /// Restarts a server with another program.
-fn replace(world: &mut World, server: usize, kinds: &'static [(&'static str, u16)]) {
+pub(crate) fn replace(world: &mut World, server: usize, kinds: &'static [(&'static str, u16)]) {
     world.crash(server);
     world.servers[server].kinds = kinds;
     world.start(server);

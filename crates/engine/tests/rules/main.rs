@@ -43,4 +43,5 @@ mod slow_disk;
 mod snapshots;
 mod support;
 mod transfer;
+mod upgrades;
 mod wrong_cluster;

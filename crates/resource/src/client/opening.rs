@@ -17,6 +17,7 @@ use super::instance::{InstanceRef, OpenInstance, RecoveringInstance, ReopenReque
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::path::full_path;
+use crate::request::marks::marked_opening;
 
 use crate::state::operation::Operations;
 use crate::state::resource::{CodecOf, Resource};
@@ -157,7 +158,7 @@ impl Drop for UntypedOpening {
 /// Encodes the request that opens a resource.
 fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing) -> Bytes {
     let open = OpenResource { path: path.into(), kind: kind.name.into(), configuration, sharing };
-    if kind.is_removed_unwritten { unwritten::marked(open) } else { Envelope::Open(open).encode() }
+    if kind.is_removed_unwritten { marked_opening(open) } else { Envelope::Open(open).encode() }
 }
 
 /// Returns the instance that the servers have opened at `path`, and its resource.

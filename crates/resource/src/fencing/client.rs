@@ -8,6 +8,7 @@ use atomix_session::{Completion, Session};
 use bytes::Bytes;
 
 use super::{FencingToken, wire};
+use crate::request::marks::marked_operation;
 
 /// The form in which a command asks the lock.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +23,7 @@ impl Form {
     /// Converts an encoded command to this form.
     pub(crate) fn of(self, command: Bytes) -> Bytes {
         match self {
-            Form::Marked => wire::mark(command),
+            Form::Marked => marked_operation(command),
             Form::Wrapped(token) => wire::wrap(token, &command),
         }
     }

@@ -1,7 +1,8 @@
 //! Runs on servers: the registry asks the lock, and applies a fenced command in the same log
 //! entry.
 
-use atomix_protocol::envelope::{Envelope, Operation, OperationStatus};
+use atomix_protocol::envelope::{Operation, OperationStatus};
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{Index, ResourceId, SessionId};
 use atomix_session::Context as EntryContext;
 use bytes::Bytes;
@@ -68,15 +69,15 @@ impl State {
             let slot = self.resources.get(&resource).filter(|slot| is_guarded(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
         };
-        if self.tokens.is_announced || (forgets_tokens() && cx.level(wire::LEVEL) > 0) {
+        if self.tokens.is_announced || (forgets_tokens() && cx.level(Feature::Fencing.name()) > 0) {
             self.tokens.latest.insert(resource, cx.index());
         }
     }
 
-    /// Begins to record tokens, with those that are held now.
-    fn announce(&mut self) {
+    /// Begins to record tokens, with those that are held now. Returns the reply.
+    pub(crate) fn announce_fencing(&mut self) -> Bytes {
         if std::mem::replace(&mut self.tokens.is_announced, true) {
-            return;
+            return wire::accepted();
         }
         for (resource, slot) in &self.resources {
             let held = guarded(|| slot.machine.held_tokens()).ok().flatten().unwrap_or_default();
@@ -84,6 +85,7 @@ impl State {
                 self.tokens.latest.insert(*resource, latest);
             }
         }
+        wire::accepted()
     }
 
     /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has
@@ -118,36 +120,30 @@ impl State {
 }
 
 impl Registry {
-    /// Applies an announcement, or a command that asks a lock. `None` if it is another command, or if locks
-    /// are not asked yet.
-    pub(crate) fn apply_fenced(
+    /// Applies an operation. After the announcement, a wrapped or a marked one asks its lock first.
+    pub(crate) fn apply_operation(
         &mut self,
         cx: &mut EntryContext<'_>,
         session: SessionId,
-        command: &Bytes,
-        envelope: &Envelope,
-    ) -> Option<Bytes> {
-        match envelope {
-            Envelope::Open(open)
-                if open.kind == wire::LEVEL && self.can_ask_locks() && cx.level(wire::LEVEL) > 0 =>
-            {
-                self.state.announce();
-                Some(wire::accepted())
-            }
-            _ if !self.state.tokens.is_announced => None,
-            Envelope::Operation(operation, body) if operation.number == wire::WRAPPER => {
-                Some(self.apply_wrapped(cx, session, *operation, body))
-            }
-            Envelope::Operation(operation, body) if wire::is_marked(command) => {
-                let resource = self.state.instance_of(session, operation.instance)?;
-                let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;
-                let checked = TokenCheck { token, answer: self.state.ask_lock(token)? };
-                // The resource's `Fences` get the answer, because they must record the token for clients of
-                // earlier versions.
-                Some(self.command(cx, session, *operation, body, Some(checked)).into_bytes())
-            }
-            _ => None,
+        operation: Operation,
+        body: &Bytes,
+        is_marked: bool,
+    ) -> Bytes {
+        let asks_locks = self.state.tokens.is_announced;
+        if asks_locks && operation.number == wire::WRAPPER {
+            return self.apply_wrapped(cx, session, operation, body);
         }
+        // The resource's `Fences` get the answer, because they must record the token for clients of earlier
+        // versions.
+        let checked = if asks_locks && is_marked { self.check_token(session, operation, body) } else { None };
+        self.command(cx, session, operation, body, checked).into_bytes()
+    }
+
+    /// Asks the lock about the token in the body of a marked operation.
+    fn check_token(&self, session: SessionId, operation: Operation, body: &Bytes) -> Option<TokenCheck> {
+        let resource = self.state.instance_of(session, operation.instance)?;
+        let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;
+        Some(TokenCheck { token, answer: self.state.ask_lock(token)? })
     }
 
     fn apply_wrapped(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use atomix_protocol::access::Right;
-use atomix_protocol::envelope::{Envelope, OpenResource, OperationStatus};
+use atomix_protocol::envelope::{OpenResource, OperationStatus};
 use atomix_protocol::{InstanceId, SessionId, codec};
 use atomix_session::{Context as EntryContext, Growth, Sizes, StateMachine};
 use bytes::Bytes;
@@ -12,9 +12,9 @@ use bytes::Bytes;
 use super::table::Receipt;
 use super::wire::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::fencing::wire::{innermost, refusal_in};
-use crate::path::is_valid_path;
 use crate::registry::Registry;
 use crate::registry::machine::Kind;
+use crate::request::Request;
 use crate::state::operation::Reply;
 use crate::transaction::wire::{Call, Commit, decode_decision};
 
@@ -80,11 +80,6 @@ impl Subject {
 }
 
 impl Registry {
-    /// Returns whether an opening is a command with a key. An earlier server stops at exactly these openings.
-    pub(crate) fn is_keyed(&self, cx: &EntryContext<'_>, open: &OpenResource) -> bool {
-        open.kind == LEVEL && self.has_receipts() && cx.level(LEVEL) > 0 && is_valid_path(&open.path)
-    }
-
     /// Applies an encoded [`Keyed`].
     pub(crate) fn apply_keyed(
         &mut self,
@@ -130,9 +125,9 @@ impl Registry {
     /// Returns what an encoded [`Keyed`] can do to the size of the state. Receipts have a limit of their own.
     pub(crate) fn growth_by_keyed(&self, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
-        let growth = match keyed.command.as_ref().map(|command| (command, Envelope::decode(command))) {
+        let growth = match keyed.command.as_ref().map(|command| (command, Request::decode(command))) {
             // The opening of its instance may not be applied yet.
-            Some((_, Ok(Envelope::Operation(operation, body)))) => {
+            Some((_, Request::Operation { operation, body, .. })) => {
                 self.growth_by_operation(session, operation, body).unwrap_or(Growth::Stores)
             }
             Some((command, _)) => self.growth(session, command),
@@ -153,13 +148,13 @@ impl Registry {
             Some((slot.path.clone(), *self.kinds.get(slot.kind)?))
         };
         let mut subject = Subject::default();
-        let commands = match Envelope::decode(command) {
-            Ok(Envelope::Operation(operation, body)) => {
+        let commands = match Request::decode(command) {
+            Request::Operation { operation, body, .. } => {
                 let (number, _) = innermost(operation.number, body);
                 subject.operation = Some((find(operation.instance)?.1, number));
                 vec![(operation.instance, number)]
             }
-            Ok(Envelope::Open(open)) if let Some(commit) = Commit::decode(&open.configuration) => {
+            Request::Commit(open) if let Some(commit) = Commit::decode(&open.configuration) => {
                 for query in commit.queries() {
                     let (path, kind) = find(query.operation.instance)?;
                     subject.parts.insert((path, kind.name, None));

@@ -4,13 +4,16 @@
 //! it until all servers have that level, and a server without it stops at the entry (M2).
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{Index, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::request::Request;
+
 /// The pseudo kind of commands with a key.
-pub const LEVEL: &str = "(receipts)";
+pub const LEVEL: &str = Feature::Receipts.name();
 /// Most bytes of a note.
 pub const NOTE_BYTES: usize = 256 << 10;
 
@@ -55,10 +58,8 @@ impl Keyed {
     /// Decodes the configuration of the opening.
     pub(crate) fn decode(configuration: &[u8]) -> Option<Self> {
         let keyed: Self = codec::from_bytes(configuration).ok()?;
-        let is_write = |command: &Bytes| match Envelope::decode(command) {
-            Ok(Envelope::Operation(..)) => true,
-            Ok(Envelope::Open(open)) => open.kind == crate::transaction::wire::LEVEL,
-            _ => false,
+        let is_write = |command: &Bytes| {
+            matches!(Request::decode(command), Request::Operation { .. } | Request::Commit(_))
         };
         (keyed.note.len() <= NOTE_BYTES && keyed.command.as_ref().is_none_or(is_write)).then_some(keyed)
     }

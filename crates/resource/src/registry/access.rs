@@ -5,13 +5,7 @@ use std::cell::Cell;
 
 use atomix_protocol::access::{AccessToken, Right};
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Operation, Sharing};
-use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::overview::{ListParticipants, ListSessions};
-use atomix_protocol::question::{Delivered, List};
-use atomix_protocol::sizes::ListSizes;
-use atomix_protocol::stop::Resume;
-use atomix_protocol::trouble::FindTroubles;
 use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_session::{Access, Action, Scope, Usage};
 use bytes::Bytes;
@@ -21,11 +15,11 @@ use super::state::Slot;
 use super::stopped::guarded;
 use crate::path::counted_prefixes;
 use crate::permissions::{PATH, Permissions};
-use crate::receipts::wire::{self as receipts, Keyed};
+use crate::receipts::wire::Keyed;
 use crate::registry::Registry;
-use crate::revocation::Progress;
+use crate::request::{Query, Request};
 use crate::state::resource::Resource;
-use crate::transaction::wire::{self as transactions, Call, Commit, Reading};
+use crate::transaction::wire::{Call, Commit};
 
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
 /// Servers of all releases apply it alike, because they read a configuration only to create a resource.
@@ -141,48 +135,45 @@ impl Registry {
         body: &Bytes,
         is_query: bool,
     ) -> bool {
-        match Envelope::decode(body) {
-            Ok(Envelope::Open(open)) if open.kind == Permissions::KIND => may(Right::Manage, PATH),
-            Ok(Envelope::Open(open)) if open.kind == REVOCATIONS => may(Right::Manage, &open.path),
-            Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
-                Commit::decode(&open.configuration).is_some_and(|commit| {
-                    let allows = |call: &Call, is_query| {
-                        self.allows_operation(&may, session, call.operation, is_query)
-                    };
-                    commit.queries().all(|query| allows(query, true))
-                        && commit.commands().all(|command| allows(command, false))
-                })
-            }
-            Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL => Keyed::decode(&open.configuration)
-                .is_some_and(|keyed| match &keyed.command {
-                    Some(command) => self.allows_body(may, session, command, false),
-                    None => may(Right::Write, &open.path),
-                }),
-            Ok(Envelope::Open(open)) => {
+        match Request::decode(body) {
+            Request::Operation { operation, .. } => self.allows_operation(&may, session, operation, is_query),
+            Request::Open { open, .. } if open.kind == Permissions::KIND => may(Right::Manage, PATH),
+            // An announcement names a path that its client has open.
+            Request::Open { open, .. } | Request::AnnounceFencing(open) | Request::AnnounceRemovals(open) => {
                 may(self.right_to_create(&open), &open.path)
                     || (may(Right::Read, &open.path) && self.can_only_find(&open))
             }
-            Ok(Envelope::Delete(delete)) => may(Right::Manage, &delete.path),
-            Ok(Envelope::Exists(path)) => may(Right::Read, &path),
-            Ok(Envelope::Operation(operation, _)) => {
-                self.allows_operation(&may, session, operation, is_query)
+            Request::Delete(delete) => may(Right::Manage, &delete.path),
+            Request::Resume(resume) => may(Right::Manage, &resume.path),
+            Request::Order(open) => may(Right::Manage, &open.path),
+            Request::Commit(open) => Commit::decode(&open.configuration).is_some_and(|commit| {
+                let allows =
+                    |call: &Call, is_query| self.allows_operation(&may, session, call.operation, is_query);
+                commit.queries().all(|query| allows(query, true))
+                    && commit.commands().all(|command| allows(command, false))
+            }),
+            Request::Keyed(open) => {
+                Keyed::decode(&open.configuration).is_some_and(|keyed| match &keyed.command {
+                    Some(command) => self.allows_body(may, session, command, false),
+                    None => may(Right::Write, &open.path),
+                })
             }
-            Err(_) if let Some(reading) = Reading::decode(body) => {
-                reading.queries().all(|query| self.allows_operation(&may, session, query.operation, true))
-            }
-            // The leader leaves out the sessions that the client may not see.
-            Err(_) if is_query && ListSessions::decode(body).is_some() => true,
-            Err(_) if is_query && let Some(list) = ListParticipants::decode(body) => {
-                list.selection.path().is_none_or(|path| may(Right::Read, path))
-            }
-            Err(_) => {
-                Delivered::decode(body).is_some_and(|_| is_query)
-                    || List::decode(body).is_some_and(|list| may(Right::Read, &list.under))
-                    || Progress::decode(body).is_some_and(|progress| may(Right::Manage, progress.path()))
-                    || ListSizes::decode(body).is_some_and(|list| may(Right::Read, &list.under))
-                    || FindTroubles::decode(body).is_some_and(|_| is_query && may(Right::Read, "/"))
-                    || Resume::decode(body).is_some_and(|resume| may(Right::Manage, &resume.path))
-            }
+            Request::Query(query) => match query {
+                Query::Exists(path) => may(Right::Read, &path),
+                Query::List(list) => may(Right::Read, &list.under),
+                Query::Sizes(list) => may(Right::Read, &list.under),
+                Query::Reading(reading) => {
+                    reading.queries().all(|query| self.allows_operation(&may, session, query.operation, true))
+                }
+                Query::Progress(progress) => may(Right::Manage, progress.path()),
+                Query::Troubles(_) => is_query && may(Right::Read, "/"),
+                Query::Participants(list) => {
+                    is_query && list.selection.path().is_none_or(|path| may(Right::Read, path))
+                }
+                // The leader leaves out the sessions that the client may not see.
+                Query::Sessions | Query::Delivered => is_query,
+            },
+            Request::Malformed => false,
         }
     }
 }
@@ -224,7 +215,7 @@ impl Access for Registry {
         // The kind is the one in the request, so the answer does not reveal what is at the path.
         if missing.right() == Right::Read
             && let Action::Command(_, body) = action
-            && let Ok(Envelope::Open(open)) = Envelope::decode(body)
+            && let Request::Open { open, .. } = Request::decode(body)
             && let Some(kind) = self.kinds.get(open.kind.as_str())
         {
             return Some(missing.with_right_to_change(kind.right));
@@ -233,18 +224,14 @@ impl Access for Registry {
     }
 
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {
-        let Ok(Envelope::Operation(operation, _)) = Envelope::decode(command) else { return false };
+        let Request::Operation { operation, .. } = Request::decode(command) else { return false };
         let resource = self.state.instance_of(session, operation.instance);
         let kind = resource.and_then(|resource| self.kinds.get(self.state.resources.get(&resource)?.kind));
         kind.is_some_and(|kind| kind.is_for_readers(operation.number))
     }
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
-        let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        // Revocations, transactions and announcements travel as openings of pseudo kinds, and open nothing.
-        if !self.kinds.contains_key(open.kind.as_str()) {
-            return None;
-        }
+        let Request::Open { open, .. } = Request::decode(command) else { return None };
         let found = self.existing(&open);
         let is_open = open.sharing == Sharing::Shared
             && found.is_some_and(|found| self.state.shared.contains_key(&(session, found)));
@@ -257,9 +244,12 @@ impl Access for Registry {
     }
 
     fn confine(&self, client: &str, command: &Bytes) -> Option<Bytes> {
-        let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return None };
-        let opens_nothing = open.kind == transactions::LEVEL || open.kind == receipts::LEVEL;
-        if opens_nothing || self.may(client, self.right_to_create(&open), &open.path) {
+        let (Request::Open { open, .. } | Request::AnnounceFencing(open) | Request::AnnounceRemovals(open)) =
+            Request::decode(command)
+        else {
+            return None;
+        };
+        if self.may(client, self.right_to_create(&open), &open.path) {
             return None;
         }
         Some(Envelope::Open(OpenResource { configuration: NO_CONFIGURATION, ..open }).encode())
@@ -275,7 +265,7 @@ impl Access for Registry {
                 permissions.rules_of(client).iter().all(|rule| rule.right == Right::Read)
             }),
             Scope::Opening(command) => {
-                let Ok(Envelope::Open(open)) = Envelope::decode(command) else { return false };
+                let Request::Open { open, .. } = Request::decode(command) else { return false };
                 self.may(client, Right::Read, &open.path)
                     && self.is_awaited_reader(client, &open.kind, &open.path)
             }

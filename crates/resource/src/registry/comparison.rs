@@ -1,8 +1,6 @@
 //! Names operations and differences between two registries, for the check of upgrades in `atomix-testkit`.
 
 use atomix_protocol::SessionId;
-use atomix_protocol::envelope::Envelope;
-use atomix_session::TRANSACTIONS;
 use bytes::Bytes;
 
 use super::Registry;
@@ -10,7 +8,8 @@ use super::machine::Kind;
 use super::state::Slot;
 use crate::encoding::first_difference;
 use crate::fencing::wire;
-use crate::receipts::wire::{self as receipts, Keyed};
+use crate::receipts::wire::Keyed;
+use crate::request::Request;
 
 impl Kind {
     fn describe(&self, number: u16) -> String {
@@ -43,17 +42,20 @@ impl Registry {
     #[doc(hidden)]
     #[must_use]
     pub fn describe_request(&self, session: SessionId, request: &Bytes) -> Option<String> {
-        match Envelope::decode(request).ok()? {
-            Envelope::Open(open) if open.kind == TRANSACTIONS => Some("a transaction".into()),
-            Envelope::Open(open) if open.kind == receipts::LEVEL => {
+        match Request::decode(request) {
+            Request::Commit(_) => Some("a transaction".into()),
+            Request::Keyed(open) => {
                 self.describe_request(session, &Keyed::decode(&open.configuration)?.command?)
             }
-            Envelope::Open(open) => Some(format!("the opening of a {}", open.kind)),
-            Envelope::Operation(operation, body) => {
+            Request::Open { open, .. }
+            | Request::AnnounceFencing(open)
+            | Request::AnnounceRemovals(open)
+            | Request::Order(open) => Some(format!("the opening of a {}", open.kind)),
+            Request::Operation { operation, body, .. } => {
                 let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
                 Some(self.kinds.get(slot.kind)?.describe(wire::innermost(operation.number, body).0))
             }
-            Envelope::Delete(_) | Envelope::Exists(_) => None,
+            Request::Delete(_) | Request::Resume(_) | Request::Query(_) | Request::Malformed => None,
         }
     }
 

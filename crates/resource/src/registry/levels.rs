@@ -1,36 +1,28 @@
-//! The levels that a registry offers beside those of its kinds, and what a level demands of it (M2, M3).
+//! The levels that a registry offers beside those of its kinds, and the levels that a request needs (M2, M3).
 
-use atomix_protocol::digest::DIGESTS;
-use atomix_protocol::expulsion::REVOCATIONS;
-use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::envelope::Operation;
+use atomix_protocol::feature::{Feature, Offer};
 use atomix_protocol::stop::revision_of;
-use atomix_protocol::{Index, limits};
-use atomix_session::{CLIENTS, EVENT_ROOM, KindLevel};
+use atomix_protocol::{Index, SessionId};
+use atomix_session::{Context as EntryContext, KindLevel, QueryContext as EntryQueryContext};
+use bytes::Bytes;
 
+use super::Registry;
 use super::machine::Kind;
-use super::{Registry, releases};
-use crate::fencing::wire;
-use crate::transaction::wire as transactions;
-use crate::{receipts, unwritten};
-
-/// Room for the levels of features, among the kinds that a server may announce.
-const FEATURES: usize = 16;
+use crate::fencing::wire::innermost;
+use crate::receipts::wire::Keyed;
+use crate::request::{Query, Request};
+use crate::transaction::wire::{Call, Commit};
 
 impl Registry {
     /// Makes the registry behave like that of an older binary, which knows a kind's operations only up to
-    /// `level`. Level zero removes the kind.
+    /// `level`. Level zero removes the kind, or the feature of that name.
     #[doc(hidden)]
     #[must_use]
     pub fn as_of(mut self, kind: &str, level: u16) -> Self {
         if level == 0 {
             self.kinds.remove(kind);
-            self.is_before_fencing |= kind == wire::LEVEL;
-            self.keeps_unwritten |= kind == unwritten::LEVEL;
-            self.is_before_event_room |= kind == EVENT_ROOM;
-            self.is_before_clients |= kind == CLIENTS;
-            self.is_before_revocations |= kind == REVOCATIONS;
-            self.is_before_transactions |= kind == transactions::LEVEL;
-            self.is_before_receipts |= kind == receipts::LEVEL;
+            self.lacking.extend(Feature::named(kind));
         }
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
@@ -38,70 +30,84 @@ impl Registry {
         self
     }
 
-    /// Returns whether this registry offers the level at which fenced commands ask locks.
-    pub(crate) fn can_ask_locks(&self) -> bool {
-        !self.is_before_fencing && !self.kinds.is_empty()
+    pub(crate) fn offers(&self, feature: Feature) -> bool {
+        let has_use = match feature.offer() {
+            Offer::Sessions => false,
+            Offer::Registry => !self.kinds.is_empty(),
+            Offer::OwnKinds => self.kinds.values().any(|kind| kind.revision.is_some()),
+            Offer::UnwrittenKinds => self.kinds.values().any(|kind| kind.is_removed_unwritten),
+        };
+        has_use && !self.lacking.contains(&feature)
     }
 
-    /// Returns whether this registry offers the level at which unwritten resources are removed.
-    pub(crate) fn can_remove_unwritten(&self) -> bool {
-        !self.keeps_unwritten && self.kinds.values().any(|kind| kind.is_removed_unwritten)
-    }
-
-    /// Returns whether this registry offers the level at which operators revoke grants and end sessions.
-    pub(crate) fn can_revoke(&self) -> bool {
-        !self.is_before_revocations && !self.kinds.is_empty()
-    }
-
-    /// Returns whether this registry offers the level of transactions.
-    pub(crate) fn has_transactions(&self) -> bool {
-        !self.is_before_transactions && !self.kinds.is_empty()
-    }
-
-    /// Returns whether this registry offers the level of commands with a key.
-    pub(crate) fn has_receipts(&self) -> bool {
-        !self.is_before_receipts && !self.kinds.is_empty()
+    /// Returns whether an entry may use a feature.
+    pub(crate) fn is_on(&self, cx: &EntryContext<'_>, feature: Feature) -> bool {
+        cx.level(feature.name()) > 0 && self.offers(feature)
     }
 
     /// Returns the revisions of the program's own kinds, and a level for each feature.
     pub(super) fn revisions_and_features(&self) -> Vec<KindLevel> {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
-        let mut levels: Vec<_> = self.kinds.values().filter_map(revision).collect();
-        let has_revisions = !levels.is_empty();
-        let has_event_room = !self.is_before_event_room && !self.kinds.is_empty();
-        // Other servers refuse too many kinds, so this level gives way to those of the program.
-        let has_room = self.kinds.len() + levels.len() + FEATURES <= limits::KINDS;
-        let features = [
-            (EVENT_ROOM, has_event_room),
-            (CLIENTS, !self.is_before_clients && !self.kinds.is_empty()),
-            (DIGESTS, has_revisions),
-            (OVERSIZE, has_revisions),
-            (releases::RELEASES, has_revisions),
-            (wire::LEVEL, self.can_ask_locks()),
-            (unwritten::LEVEL, self.can_remove_unwritten()),
-            (REVOCATIONS, self.can_revoke()),
-            (transactions::LEVEL, self.has_transactions()),
-            (receipts::LEVEL, self.has_receipts() && has_room),
-        ];
-        for (feature, is_offered) in features {
-            if is_offered {
-                levels.push(KindLevel { kind: feature.into(), level: 1 });
-            }
-        }
-        levels
+        let features = Feature::ALL.iter().filter(|feature| self.offers(**feature));
+        let features = features.map(|feature| KindLevel { kind: feature.name().into(), level: 1 });
+        self.kinds.values().filter_map(revision).chain(features).collect()
     }
 
-    /// Returns whether a name has a level, but is no kind and has no command. Its opening would stop all
-    /// servers, as if they lacked a kind (M2).
+    /// Returns whether a name may have a level, but is no kind. Its opening would stop all servers, as if they
+    /// lacked a kind (M2).
     pub(super) fn is_only_a_level(&self, name: &str) -> bool {
-        let has_command = [wire::LEVEL, unwritten::LEVEL, REVOCATIONS, transactions::LEVEL, receipts::LEVEL]
-            .contains(&name);
-        let is_level = (name.starts_with('(') && !has_command) || name.ends_with(&revision_of(""));
+        let is_level = name.starts_with('(') || name.ends_with(&revision_of(""));
         is_level && !self.kinds.contains_key(name)
     }
 
-    /// Panics if this binary lacks an operation that the kind's level allows, which stops the replica (M2).
-    /// Commands and queries share one range of numbers and one level. Returns the kind.
+    /// Returns the kinds and features of a request, each with the operation that it uses.
+    pub(super) fn levels_of(&self, session: SessionId, request: &Request) -> Vec<KindLevel> {
+        let of_call = |call: &Call| self.level_of(session, call.operation, &call.body);
+        let existence = |kind: &str| KindLevel { kind: kind.into(), level: 1 };
+        match request {
+            Request::Operation { operation, body, .. } => {
+                Vec::from_iter(self.level_of(session, *operation, body))
+            }
+            Request::Open { open, .. }
+            | Request::AnnounceFencing(open)
+            | Request::AnnounceRemovals(open)
+            | Request::Order(open) => vec![existence(&open.kind)],
+            Request::Commit(open) => {
+                let commit = Commit::decode(&open.configuration);
+                let calls = commit.iter().flat_map(|commit| commit.queries().chain(commit.commands()));
+                calls.filter_map(of_call).chain([existence(&open.kind)]).collect()
+            }
+            Request::Keyed(open) => {
+                let inner = Keyed::decode(&open.configuration).and_then(|keyed| keyed.command);
+                let levels = inner.map(|inner| self.levels_of(session, &Request::decode(&inner)));
+                levels.into_iter().flatten().chain([existence(&open.kind)]).collect()
+            }
+            Request::Query(Query::Reading(reading)) => reading.queries().filter_map(of_call).collect(),
+            Request::Delete(_) | Request::Resume(_) | Request::Query(_) | Request::Malformed => Vec::new(),
+        }
+    }
+
+    fn level_of(&self, session: SessionId, operation: Operation, body: &Bytes) -> Option<KindLevel> {
+        let resource = self.state.instance_of(session, operation.instance)?;
+        let kind = match self.state.resources.get(&resource) {
+            Some(slot) => slot.kind.into(),
+            None => self.state.deleted_kinds.get(&resource)?.to_string(),
+        };
+        Some(KindLevel { kind, level: innermost(operation.number, body.clone()).0 })
+    }
+
+    /// Returns whether a query has an operation that its kind's level allows, and that this binary lacks.
+    pub(super) fn lacks_query(&self, cx: &EntryQueryContext<'_>, operation: Operation) -> bool {
+        let resource = self.state.instance_of(cx.session, operation.instance);
+        let Some(slot) = resource.and_then(|resource| self.state.resources.get(&resource)) else {
+            return false;
+        };
+        let known = self.kinds.get(slot.kind).map_or(0, |kind| kind.level);
+        known < operation.number && operation.number <= cx.level(slot.kind)
+    }
+
+    /// Panics if this binary lacks an operation that the kind's level allows, because the states would
+    /// differ. The engine stops before such an entry (M2). Returns the kind.
     pub(super) fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) -> Option<&Kind> {
         let found = self.kinds.get(kind);
         let known = found.map_or(0, |kind| kind.level);

@@ -16,49 +16,35 @@ pub(crate) mod releases;
 mod sizes;
 mod snapshot;
 pub(crate) mod state;
+mod state_machine;
 pub(crate) mod stopped;
 mod troubles;
 mod undo;
 
-use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use atomix_protocol::envelope::{
-    self, DeleteReply, DeleteResource, Envelope, OpenReply, OpenResource, OperationStatus, Sharing,
+    self, DeleteReply, DeleteResource, OpenReply, OpenResource, OperationStatus, Sharing,
 };
-use atomix_protocol::expulsion::Expulsion;
-use atomix_protocol::overview::ListParticipants;
-use atomix_protocol::question::List;
-use atomix_protocol::sizes::ListSizes;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::stop::{Resume, ResumeReply, revision_of};
-use atomix_protocol::trouble::FindTroubles;
-use atomix_protocol::{Index, InstanceId, ResourceId, SessionId, codec};
-use atomix_session::{
-    Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
-    RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
-};
+use atomix_protocol::{InstanceId, ResourceId, SessionId};
+use atomix_session::{Context as EntryContext, QueryContext as EntryQueryContext, StateMachine};
 use bytes::Bytes;
 
 use self::digest::has_digests;
 use self::journal::Command;
 use self::machine::{Kind, unshared};
 use self::state::{Instance, Slot, State};
-use self::stopped::{CallOutcome, Notification, guarded, is_guarded};
-use crate::fencing::{TokenCheck, wire};
+use self::stopped::{CallOutcome, guarded, is_guarded};
+use crate::fencing::TokenCheck;
 use crate::path::is_valid_path;
-use crate::receipts;
-use crate::revocation::Progress;
 use crate::state::context::{Caller, QueryContext, with_query_revision};
 use crate::state::operation::Reply;
-use crate::state::resource::{Deletion, Resource, kind_name};
+use crate::state::resource::{Deletion, Resource};
 use crate::state::size::StateSize;
-use crate::transaction::wire::{self as transactions, Reading};
-
-/// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
-/// instance.
-const STEPS_PER_SLICE: usize = 128;
 
 /// Beginning of the error of a query that has panicked.
 pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";
@@ -68,8 +54,8 @@ pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goe
 /// Servers may run different binaries. So the cluster commits a level for each kind: the highest operation
 /// that all servers know. The registry refuses operations above the level, and kinds without a level.
 ///
-/// If this binary lacks an operation at or below the level, the registry panics. This stops the replica
-/// before its state can differ from the others (M2).
+/// If this binary lacks an operation at or below the level, the registry refuses it as a query. A server stops
+/// before it would apply it as a command, because its state would differ from the others (M2).
 ///
 /// Add each kind once, with [`Registry::with`]. A crate of resources has a function that adds all its kinds.
 /// Adding a kind creates no resource: clients create resources when they open them. A clone is cheap, and has
@@ -78,20 +64,8 @@ pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goe
 pub struct Registry {
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
     pub(crate) state: State,
-    /// Set by [`Registry::as_of`]: the registry is that of a binary whose fenced commands do not ask locks.
-    is_before_fencing: bool,
-    /// Set by [`Registry::as_of`]: the registry is that of a binary that keeps unwritten resources.
-    keeps_unwritten: bool,
-    /// Whether this registry stands for a version without the level `(event room)`.
-    is_before_event_room: bool,
-    /// Whether this registry stands for a version without the level `(clients)`.
-    is_before_clients: bool,
-    /// Whether this registry stands for a version without the level `(revocations)`.
-    is_before_revocations: bool,
-    /// Whether this registry stands for a version without transactions.
-    is_before_transactions: bool,
-    /// Whether this registry stands for a version without idempotency keys.
-    is_before_receipts: bool,
+    /// The features that [`Registry::as_of`] has removed.
+    lacking: BTreeSet<Feature>,
 }
 
 impl Registry {
@@ -303,181 +277,6 @@ impl Registry {
             return Some(ResumeReply::SameCode);
         }
         Some(self.state.resume(cx, resource))
-    }
-}
-
-impl StateMachine for Registry {
-    fn apply(&mut self, cx: &mut EntryContext<'_>, command: &Bytes) -> Bytes {
-        let Some(session) = cx.session() else {
-            return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
-        };
-        self.state.receipts.expire(cx.time());
-        match Envelope::decode(command) {
-            Ok(envelope) if let Some(reply) = self.apply_fenced(cx, session, command, &envelope) => reply,
-            Ok(Envelope::Open(open)) if self.is_order(cx, &open) => {
-                self.state.apply_order(cx, session, &open)
-            }
-            Ok(Envelope::Open(open)) if self.is_transaction(cx, &open) => {
-                self.apply_transaction(cx, session, &open.configuration)
-            }
-            Ok(Envelope::Open(open)) if self.is_keyed(cx, &open) => self.apply_keyed(cx, session, &open),
-            Ok(Envelope::Open(open)) => self.apply_open(cx, session, command, open),
-            Ok(Envelope::Operation(operation, body)) => {
-                self.command(cx, session, operation, &body, None).into_bytes()
-            }
-            Ok(Envelope::Delete(delete)) => codec::to_bytes(&self.delete(cx, &delete)),
-            // `Exists` is a query, not a command.
-            Ok(Envelope::Exists(_)) => Reply::refused(OperationStatus::Malformed).into_bytes(),
-            Err(_) => match Resume::decode(command).and_then(|resume| self.resume(cx, &resume)) {
-                Some(reply) => codec::to_bytes(&reply),
-                None => Reply::refused(OperationStatus::Malformed).into_bytes(),
-            },
-        }
-    }
-
-    fn query(&self, cx: &EntryQueryContext<'_>, query: &Bytes) -> Bytes {
-        match Envelope::decode(query) {
-            Ok(Envelope::Operation(operation, body)) => self.answer(cx, operation, &body).into_bytes(),
-            Ok(Envelope::Exists(path)) => {
-                let found = self.state.paths.get(path.as_str());
-                let slot = found.and_then(|resource| self.state.resources.get(resource));
-                codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
-            }
-            Err(_) if let Some(reading) = Reading::decode(query) => self.answer_reading(cx, &reading),
-            Err(_) if let Some(list) = List::decode(query) => List::answer(&self.state.list(&list)),
-            Err(_) if let Some(progress) = Progress::decode(query) => self.state.progress(&progress),
-            Err(_) if let Some(list) = ListSizes::decode(query) => self.state.list_sizes(&list).encode(),
-            Err(_) if let Some(find) = FindTroubles::decode(query) => self.state.troubles(&find).encode(),
-            // `Open` and `Delete` are commands, not queries.
-            _ => Reply::refused(OperationStatus::Malformed).into_bytes(),
-        }
-    }
-
-    fn admits(&self, session: SessionId, command: &Bytes) -> bool {
-        let (kind, number, body) = match Envelope::decode(command) {
-            Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
-                return self.admits_transaction(session, &open.configuration);
-            }
-            Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL => {
-                return self.admits_keyed(session, &open.configuration);
-            }
-            Ok(Envelope::Open(open)) if self.is_only_a_level(&open.kind) => return false,
-            Ok(Envelope::Open(open)) => (self.kinds.get(open.kind.as_str()), None, open.configuration),
-            Ok(Envelope::Operation(operation, body)) => {
-                let resource = self.state.instance_of(session, operation.instance);
-                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
-                // Atomix's own kinds admit all commands.
-                let slot = slot.filter(|slot| is_guarded(slot.kind));
-                let (number, body) = wire::innermost(operation.number, body);
-                (slot.and_then(|slot| self.kinds.get(slot.kind)), Some(number), body)
-            }
-            _ => return true,
-        };
-        kind.is_none_or(|kind| (kind.admits)(number, &body))
-    }
-
-    fn serves_readers(&self, command: &Bytes) -> bool {
-        match Envelope::decode(command) {
-            Ok(Envelope::Open(open)) => open.kind != transactions::LEVEL && open.kind != receipts::LEVEL,
-            Ok(Envelope::Operation(envelope::Operation { instance, number }, _)) => {
-                let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
-                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
-                slot.is_some_and(|slot| self.closes(slot.kind, number))
-            }
-            _ => false,
-        }
-    }
-
-    fn session_ended(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
-        if cx.is_closing() {
-            self.note_closing(session);
-        }
-        self.state.revocations.session_ended(cx.index(), session);
-        // From now on, `Context::has_ended` returns `true` for this session in every resource.
-        let mut cleaned = self.state.ending.get(&session).copied().flatten();
-        self.state.ending.insert(session, cleaned);
-        for _ in 0..STEPS_PER_SLICE {
-            let Some((resource, instance)) = self.state.first_opened(session) else {
-                self.state.ending.remove(&session);
-                return Slice::Done;
-            };
-            // The resource learns of the end first. Its instances go afterwards.
-            if cleaned == Some(resource) {
-                self.state.remove_instance(instance);
-                continue;
-            }
-            if self.state.notify(cx, resource, Notification::End(session)) == Slice::More {
-                return Slice::More;
-            }
-            cleaned = Some(resource);
-            self.state.ending.insert(session, cleaned);
-        }
-        Slice::More
-    }
-
-    fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
-        self.state.end_grace(cx, timer);
-        // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
-        // is ignored.
-        if let Some(resource) = self.state.timers.remove(&timer) {
-            self.state.notify(cx, resource, Notification::Timer(timer));
-        }
-    }
-
-    fn kinds(&self) -> Vec<KindLevel> {
-        self.kinds.values().map(|kind| KindLevel { kind: kind.name.into(), level: kind.level }).collect()
-    }
-
-    fn further_levels(&self) -> Vec<KindLevel> {
-        self.revisions_and_features()
-    }
-
-    fn participants(
-        &self,
-        query: &ListParticipants,
-    ) -> Box<dyn Iterator<Item = ResourceParticipants<'_>> + '_> {
-        self.state.participants(query)
-    }
-
-    fn expulsion(&self, session: SessionId) -> Option<Expulsion> {
-        self.state.revocations.expulsion(session)
-    }
-
-    fn access(&self) -> Option<&dyn Access> {
-        Some(self)
-    }
-
-    fn sizes(&self) -> Option<&dyn Sizes> {
-        Some(self)
-    }
-
-    fn sizes_mut(&mut self) -> Option<&mut dyn Sizes> {
-        Some(self)
-    }
-
-    fn traced(&mut self) -> Option<&mut dyn Traced> {
-        Some(self)
-    }
-
-    fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        Box::new(self.state.clone())
-    }
-
-    fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
-        self.state = State::read(&self.kinds, snapshot)?;
-        Ok(())
-    }
-
-    fn cluster_restored(&mut self, last: Index, first: Index) -> Result<(), RestoreError> {
-        self.state.cluster_restored(first.since(last))
-    }
-
-    fn for_local_reads(&self) -> Option<&dyn Any> {
-        Some(self)
-    }
-
-    fn fresh(&self) -> Option<Box<dyn StateMachine>> {
-        Some(Box::new(Registry { kinds: self.kinds.clone(), state: State::default(), ..*self }))
     }
 }
 

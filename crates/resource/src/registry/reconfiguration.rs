@@ -3,7 +3,7 @@
 //!
 //! Released servers removed such a resource when it was unused, so that the next opening chose its
 //! configuration. Programs rely on that. A client that recovers must not undo a later change of the
-//! configuration, so it [marks](crate::unwritten) its opening.
+//! configuration, so it [marks](crate::request::marks) its opening.
 
 use atomix_protocol::envelope::OpenResource;
 
@@ -11,17 +11,15 @@ use super::machine::unshared;
 use crate::registry::Registry;
 #[cfg(doc)]
 use crate::state::resource::Resource;
-use crate::unwritten::is_marked;
 
 impl Registry {
-    /// Passes the configuration of an opening to its resource, if no session has the resource open. `command`
-    /// is the encoded opening.
-    pub(crate) fn reconfigure_unused(&mut self, command: &[u8], open: &OpenResource) {
+    /// Passes the configuration of an unmarked opening to its resource, if no session has the resource open.
+    pub(crate) fn reconfigure_unused(&mut self, open: &OpenResource) {
         if !self.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.keeps_configuration) {
             return;
         }
         let Some(resource) = self.state.paths.get(open.path.as_str()) else { return };
-        if self.state.users.contains_key(resource) || is_marked(command, open) {
+        if self.state.users.contains_key(resource) {
             return;
         }
         if let Some(slot) = self.state.resources.get_mut(resource).filter(|slot| slot.kind == open.kind) {

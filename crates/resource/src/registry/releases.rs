@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use atomix_protocol::Index;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::stop::revision_of;
 use atomix_session::{Context as EntryContext, RestoreError};
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use super::machine::{AnyMachine, Kind};
 use super::state::{Slot, State};
 
 /// Pseudo kind by which servers announce that they can read the releases in a snapshot.
-pub const RELEASES: &str = "(releases)";
+pub const RELEASES: &str = Feature::Releases.name();
 
 /// What the code of a kind can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 use std::io::{self, Write};
 use std::mem;
 
-use atomix_protocol::envelope::{Envelope, OpenResource, Operation};
+use atomix_protocol::envelope::{OpenResource, Operation};
 use atomix_protocol::sizes::{ListSizes, ResourceSize, SizesPage};
 use atomix_protocol::{ResourceId, SessionId};
 use atomix_session::{Growth, Measured, Measurement, Sizes};
@@ -18,10 +18,9 @@ use super::machine::Machine;
 use super::state::{Slot, State};
 use super::stopped::guarded;
 use crate::fencing::wire;
+use crate::request::Request;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
-use crate::transaction::wire as transactions;
-use crate::{receipts, unwritten};
 
 /// Bytes of a resource in a snapshot, beside its path, its kind and its state.
 const HEADER_BYTES: usize = 32;
@@ -168,11 +167,10 @@ impl Write for ByteCounter {
 }
 
 impl Registry {
-    /// Returns `None` if the opening names no kind, as a revocation does. It then creates nothing.
-    fn growth_by_opening(&self, command: &Bytes, open: &OpenResource) -> Option<Growth> {
+    /// Returns `None` if this binary lacks the kind.
+    fn growth_by_opening(&self, open: &OpenResource, is_marked: bool) -> Option<Growth> {
         let kind = self.kinds.get(open.kind.as_str())?;
-        let goes_unused =
-            kind.is_removed_unused || (kind.is_removed_unwritten && unwritten::is_marked(command, open));
+        let goes_unused = kind.is_removed_unused || (kind.is_removed_unwritten && is_marked);
         let exists = self.state.paths.contains_key(open.path.as_str());
         Some(if goes_unused || exists { Growth::Reads } else { Growth::Stores })
     }
@@ -203,16 +201,18 @@ impl Sizes for Registry {
     }
 
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth {
-        let known = match Envelope::decode(command) {
-            Ok(Envelope::Open(open)) if open.kind == transactions::LEVEL => {
-                Some(self.growth_by_transaction(session, &open.configuration))
-            }
-            Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL => {
-                Some(self.growth_by_keyed(session, &open.configuration))
-            }
-            Ok(Envelope::Open(open)) => self.growth_by_opening(command, &open),
-            Ok(Envelope::Operation(operation, body)) => self.growth_by_operation(session, operation, body),
-            Ok(Envelope::Delete(_) | Envelope::Exists(_)) | Err(_) => None,
+        let known = match Request::decode(command) {
+            Request::Operation { operation, body, .. } => self.growth_by_operation(session, operation, body),
+            Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
+            Request::Commit(open) => Some(self.growth_by_transaction(session, &open.configuration)),
+            Request::Keyed(open) => Some(self.growth_by_keyed(session, &open.configuration)),
+            Request::Delete(_)
+            | Request::Resume(_)
+            | Request::AnnounceFencing(_)
+            | Request::AnnounceRemovals(_)
+            | Request::Order(_)
+            | Request::Query(_)
+            | Request::Malformed => None,
         };
         // What is left are deletions, other commands of operators, and releases at deleted resources.
         known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })

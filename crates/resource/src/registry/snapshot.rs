@@ -173,7 +173,9 @@ impl State {
             .map_err(|error| RestoreError(format!("header of a resource: {error}")))?;
         let ResourceHeader { id, path, kind } = header;
         let Some(kind) = kinds.get(kind.as_str()) else {
-            return Err(RestoreError(format!("{path} is a {kind}, which this binary does not know")));
+            return Err(RestoreError(format!(
+                "{path} is a {kind}, which this binary does not know; start this server with a program that has the kind"
+            )));
         };
         let ascends = self.resources.get_max().is_none_or(|(last, _)| *last < id);
         if !ascends || !is_valid_path(&path) || self.paths.contains_key(path.as_str()) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix_protocol::envelope::OpenResource;
-use atomix_protocol::expulsion::{Expulsion, REVOCATIONS};
+use atomix_protocol::expulsion::Expulsion;
 use atomix_protocol::{Index, ResourceId, SessionId, codec, limits};
 use atomix_session::{Context as EntryContext, Intervention, TimerId};
 use bytes::Bytes;
@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::wire::{Holding, Order, OrderReply, Progress, Selection, notice_address};
 use crate::permissions;
-use crate::registry::Registry;
 use crate::registry::state::State;
 use crate::registry::stopped::{CallOutcome, guarded};
 use crate::state::context::Caller;
@@ -83,14 +82,6 @@ impl Revocations {
         {
             self.ended.remove(&oldest);
         }
-    }
-}
-
-impl Registry {
-    /// Returns whether an opening is an operator's order that this registry applies. Any other opening of the
-    /// pseudo kind is refused or stops the server, as on an earlier version.
-    pub(crate) fn is_order(&self, cx: &EntryContext<'_>, open: &OpenResource) -> bool {
-        open.kind == REVOCATIONS && self.can_revoke() && cx.level(REVOCATIONS) > 0
     }
 }
 

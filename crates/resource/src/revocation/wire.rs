@@ -6,14 +6,13 @@
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
 use atomix_protocol::overview::ClientInfo;
+use atomix_protocol::tags::PROGRESS;
 use atomix_protocol::{Index, InstanceId, SessionId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Tag of an [`OrderReply`]. No reply to an opening begins with it.
 const ORDER_REPLY: u8 = 44;
-/// Tag of a [`Progress`], and of its answer.
-const PROGRESS: u8 = 45;
 
 /// The command of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

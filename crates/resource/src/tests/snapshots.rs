@@ -112,7 +112,10 @@ fn a_snapshot_of_an_unknown_kind_or_version_is_refused() {
     let snapshot = furnished().snapshot();
     let mut fewer = Registry::new().with::<Desk>();
     let error = fewer.restore(snapshot).unwrap_err();
-    assert_eq!(error.0, "/nothing is a nothing, which this binary does not know");
+    assert_eq!(
+        error.0,
+        "/nothing is a nothing, which this binary does not know; start this server with a program that has the kind"
+    );
     assert!(Nothing::restore(7, &Bytes::new()).is_ok());
     assert_eq!(
         Nothing::restore(8, &Bytes::new()).unwrap_err().0,

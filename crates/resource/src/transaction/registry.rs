@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::envelope::{OpenResource, OperationStatus};
+use atomix_protocol::envelope::OperationStatus;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::stop::stop_reason;
 use atomix_protocol::{Sequence, SessionId};
 use atomix_session::{Context as EntryContext, Growth, QueryContext as EntryQueryContext};
@@ -14,7 +15,6 @@ use super::wire::{
 };
 use crate::fencing::wire::token_in;
 use crate::fencing::{FencingToken, TokenCheck};
-use crate::path::is_valid_path;
 use crate::registry::digest::has_digests;
 use crate::registry::state::Slot;
 use crate::registry::stopped::{guarded, reason};
@@ -48,11 +48,6 @@ fn unexpected(reply: Bytes) -> Cause {
 }
 
 impl Registry {
-    /// Returns whether an opening is a transaction. An earlier server stops at exactly these openings.
-    pub(crate) fn is_transaction(&self, cx: &EntryContext<'_>, open: &OpenResource) -> bool {
-        open.kind == LEVEL && self.has_transactions() && cx.level(LEVEL) > 0 && is_valid_path(&open.path)
-    }
-
     /// Applies an encoded [`Commit`].
     pub(crate) fn apply_transaction(
         &mut self,
@@ -73,7 +68,7 @@ impl Registry {
 
     /// Answers the reads of a transaction, all from the present state.
     pub(crate) fn answer_reading(&self, cx: &EntryQueryContext<'_>, reading: &Reading) -> Bytes {
-        if !self.has_transactions() || cx.level(LEVEL) == 0 {
+        if !self.offers(Feature::Transactions) || cx.level(LEVEL) == 0 {
             return Reply::refused(OperationStatus::Malformed).into_bytes();
         }
         let mut reads = Budget::of_reads();

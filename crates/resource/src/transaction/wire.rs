@@ -7,6 +7,7 @@
 //! All replicas must decide alike, so no limit in this file changes.
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Operation, OperationStatus, Sharing};
+use atomix_protocol::tags::READING;
 use atomix_protocol::{Index, Sequence, SessionId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,8 +27,6 @@ pub const RESULT_BYTES: usize = 3 << 20;
 /// Most bytes of changed replies in one answer, beside its results.
 pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
-/// First byte of a [`Reading`].
-const READING: u8 = 60;
 /// First byte of a [`Decision`].
 const DECISION: u8 = 61;
 /// Longest reply that an [`Expectation`] repeats. Of a longer one, it has the hash.

@@ -1,18 +1,20 @@
 //! Runs on clients: the openings of a recovery, and the replies to marked openings.
 
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ResourceId, codec};
 use atomix_session::Session;
 use bytes::Bytes;
 
-use super::{LEVEL, Note, marked};
+use super::Note;
+use crate::request::marks::marked_opening;
 
 /// Returns the opening that continues `open` in a later session, where `resource` was unwritten.
 pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
         unreachable!("a handle keeps the opening that it has encoded")
     };
-    marked(OpenResource { configuration: codec::to_bytes(&resource), ..open })
+    marked_opening(OpenResource { configuration: codec::to_bytes(&resource), ..open })
 }
 
 /// Decodes the reply to an opening of `path`, and whether the resource is unwritten. Submits the announcement
@@ -24,7 +26,7 @@ pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Op
     }
     if codec::from_bytes::<Note>(&rest).ok()? == Note::Unannounced {
         let path = path.into();
-        let kind = LEVEL.into();
+        let kind = Feature::Unwritten.name().into();
         let open = OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared };
         session.submit_detached(Envelope::Open(open).encode());
     }
@@ -37,5 +39,5 @@ pub(crate) fn reopening_as_is(open: &Bytes) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
         unreachable!("a handle keeps the opening that it has encoded")
     };
-    marked(open)
+    marked_opening(open)
 }

@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 
 use atomix_protocol::envelope::{OpenReply, OpenResource, OperationStatus};
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ResourceId, SessionId, codec};
 use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{LEVEL, Note, is_marked};
+use super::Note;
 use crate::registry::Registry;
 use crate::state::operation::Reply;
 
@@ -70,19 +71,16 @@ impl Unwritten {
 }
 
 impl Registry {
-    /// Applies an opening, or an announcement. `command` is its encoded form.
+    /// Applies an opening.
     pub(crate) fn apply_open(
         &mut self,
         cx: &EntryContext<'_>,
         session: SessionId,
-        command: &[u8],
         mut open: OpenResource,
+        has_mark: bool,
     ) -> Bytes {
-        let has_level = self.can_remove_unwritten() && cx.level(LEVEL) > 0;
-        if has_level && open.kind == LEVEL {
-            return self.announce_removals();
-        }
-        let is_marked = has_level && self.is_removed_unwritten(&open.kind) && is_marked(command, &open);
+        let is_marked =
+            has_mark && self.is_removed_unwritten(&open.kind) && self.is_on(cx, Feature::Unwritten);
         // A client that recovers names its former resource in place of a configuration.
         if is_marked && let Ok(earlier) = codec::from_bytes::<ResourceId>(&open.configuration) {
             let was_deleted =
@@ -92,7 +90,9 @@ impl Registry {
             }
             open.configuration = Bytes::new();
         }
-        self.reconfigure_unused(command, &open);
+        if !has_mark {
+            self.reconfigure_unused(&open);
+        }
         let reply = self.open(cx, session, &open);
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
         // The id of a resource is the index of the entry that created it.
@@ -117,7 +117,7 @@ impl Registry {
     }
 
     /// Begins the removals, with the resources that are unused by now.
-    fn announce_removals(&mut self) -> Bytes {
+    pub(crate) fn announce_removals(&mut self) -> Bytes {
         if !std::mem::replace(&mut self.state.unwritten.is_announced, true) {
             for (resource, ()) in self.state.unwritten.resources.clone() {
                 if !self.state.users.contains_key(&resource) {

@@ -1,22 +1,23 @@
 //! Committed levels: the operations of each resource kind that all members with state are known to support.
 
+use atomix_protocol::feature::Feature;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 /// Pseudo kind by which servers announce that they can keep the list of recent leaderships. Replicas keep it
 /// once all members can.
-pub const LEADERSHIPS: &str = "(leaderships)";
+pub const LEADERSHIPS: &str = Feature::Leaderships.name();
 
 /// Pseudo kind by which servers announce more room for events: see
 /// [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
-pub const EVENT_ROOM: &str = "(event room)";
+pub const EVENT_ROOM: &str = Feature::EventRoom.name();
 
 /// Pseudo kind by which servers announce that they can keep descriptions of clients, and the times of entries.
 /// Replicas keep them once all members can.
-pub const CLIENTS: &str = "(clients)";
+pub const CLIENTS: &str = Feature::Clients.name();
 
 /// Pseudo kind by which servers announce that they can apply transactions.
-pub const TRANSACTIONS: &str = "(transactions)";
+pub const TRANSACTIONS: &str = Feature::Transactions.name();
 
 /// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind
 /// must not be created yet.

@@ -73,6 +73,17 @@ pub trait StateMachine: Send {
         Vec::new()
     }
 
+    /// Returns the levels that a replica needs in order to apply a command. A server that lacks a committed
+    /// one stops before the command. The engine asks only while servers have different levels.
+    fn needs(&self, _session: SessionId, _command: &Bytes) -> Vec<KindLevel> {
+        Vec::new()
+    }
+
+    /// Returns whether the state has a resource of a kind. A server without that kind can't join.
+    fn uses(&self, _kind: &str) -> bool {
+        false
+    }
+
     /// Returns the current state as a value that another thread can write out later. The call must be cheap,
     /// because it delays writes. Equal states must give equal bytes.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;

@@ -9,7 +9,6 @@ use crate::sim::faults::Class;
 use crate::sim::faults::server_state::PlannedCrash;
 use crate::sim::nodes::server::{Server, place_of};
 use crate::sim::nodes::storage_threads::{LOG, Threads};
-use crate::sim::operator::upgrades::catch_old_version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::{Component, Random, mix};
 use crate::sim::run::scheduler::Event;
@@ -187,13 +186,11 @@ impl World {
         let damage = found.recovered.damage.clone();
         let version = self.servers[server].version;
         self.checkers.version_safety.runs(&self.history, server, version);
+        self.model.versions.insert(version);
         self.move_server(server);
         let at = &mut self.servers[server];
-        match catch_old_version(version, || at.start(self.now, self.profile, &self.settings, threads, found))
-        {
-            Ok(Ok(())) => {}
-            Ok(Err(why)) => return self.unreadable(server, Invariant::DiskRecovery, failed(&why)),
-            Err(panic) => return self.panicked(server, panic),
+        if let Err(why) = at.start(self.now, self.profile, &self.settings, threads, found) {
+            return self.unreadable(server, Invariant::DiskRecovery, failed(&why));
         }
         self.record_stamps(server);
         self.after_start(server, &damage);

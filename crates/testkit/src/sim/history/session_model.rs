@@ -15,6 +15,7 @@ use atomix_protocol::{
 };
 use atomix_resource::Operation;
 use atomix_resource::receipts;
+use atomix_session::StateMachine as _;
 use atomix_session::table::Limits;
 use atomix_session::{Intervention, Outcome, TRANSACTIONS};
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use crate::sim::checks::{Check, Failure, Invariant, Subject};
 use crate::sim::history::inspection;
 use crate::sim::history::reference_copy::{EntryEffects, Reference};
+use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::Settings;
 use crate::sim::workload::operation::{is_refusal, read_reply};
@@ -111,6 +113,8 @@ pub(crate) struct Model {
     /// Term in which each request for such a lock began to wait.
     waiting: BTreeMap<Request, Term>,
     pub(crate) reference: Reference,
+    /// The versions with which servers have started.
+    pub(crate) versions: BTreeSet<Version>,
     /// Situations that are not counted yet.
     pub(crate) situations: Vec<Situation>,
 }
@@ -127,6 +131,7 @@ impl Model {
             submitted: BTreeMap::new(),
             not_done: BTreeSet::new(),
             grants: BTreeMap::new(),
+            versions: BTreeSet::new(),
             waiting: BTreeMap::new(),
             reference,
             situations: Vec::new(),
@@ -361,8 +366,22 @@ impl Model {
         if !self.open_at(outcome.index).any(|open| open == session) {
             return Ok(());
         }
+        // A server that has returned to an earlier version refuses a query that it lacks (M2).
+        if is_refusal(&outcome.body, OperationStatus::UnknownOperation) && self.is_lacked(session, query) {
+            return Ok(());
+        }
         let expected = self.reference.answer(session, query, outcome.index);
         let query = Envelope::decode(query);
         check!(invariant, outcome.body == expected, "{query:?} got {outcome:?}, must be {expected:?}")
+    }
+
+    /// Returns whether a version of this run lacks an operation of a query. Once its instance is closed, its
+    /// kind is unknown, and each earlier version counts.
+    fn is_lacked(&self, session: SessionId, query: &Bytes) -> bool {
+        let needed = self.reference.registry.needs(session, query);
+        let lacks = |version: &Version| {
+            needed.is_empty() || needed.iter().any(|it| version.level(&it.kind) < it.level)
+        };
+        self.versions.iter().filter(|version| **version != Version::NEWEST).any(lacks)
     }
 }

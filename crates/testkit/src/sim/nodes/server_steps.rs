@@ -16,7 +16,6 @@ use crate::sim::faults::divergence::with_error;
 use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::{Input, Machine, Process, server_at};
 use crate::sim::nodes::storage_threads::{Task, WriteKind, lane_of};
-use crate::sim::operator::upgrades::catch_old_version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
@@ -85,10 +84,7 @@ impl World {
         let at = &mut self.servers[server];
         let Some(process) = at.process.as_mut() else { return Ok(()) };
         let turn = || process.machine.turn(at.clock.read(self.now), at.asleep.take(), &mut at.inbox);
-        let emitted = match with_error(error, || catch_old_version(at.version, turn)) {
-            Ok(emitted) => emitted,
-            Err(panic) => return self.panicked(server, panic),
-        };
+        let emitted = with_error(error, turn);
         self.add_to_hash(server as u64 + emitted.len() as u64 * 8);
         self.checkers.follower_freshness.after_step(
             &self.history,

@@ -1,15 +1,12 @@
 //! Upgrades and downgrades of servers, and checks of the operations on which the servers agree.
 
-use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use atomix_protocol::session::RaiseLevel;
 use atomix_protocol::{Configuration, Index, Member};
 use atomix_raft::Raft;
 use atomix_session::StateMachine;
 
 use crate::sim::checks::version_safety::raise_in;
-use crate::sim::checks::{Check, Invariant, Subject, panic_message};
+use crate::sim::checks::{Check, Invariant, Subject};
 use crate::sim::devices::network::Node;
 use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
@@ -25,14 +22,6 @@ use crate::sim::run::world::World;
 
 /// Part of the error message of a server whose version lacks an operation.
 const LACKS: &str = "this binary";
-
-/// Runs code of a server. An earlier version may panic because it lacks an operation.
-pub(crate) fn catch_old_version<T>(
-    version: Version,
-    act: impl FnOnce() -> T,
-) -> Result<T, Box<dyn Any + Send>> {
-    if version == Version::NEWEST { Ok(act()) } else { catch_unwind(AssertUnwindSafe(act)) }
-}
 
 impl World {
     /// Restarts a server with another version, after the downtime of `crash`.
@@ -62,11 +51,6 @@ impl World {
                 self.crash(server, CrashKind::Process, false, &mut random);
             }
         }
-    }
-
-    /// A server of an earlier version has panicked. That is only allowed if it lacks an operation.
-    pub(crate) fn panicked(&mut self, server: Node, panic: Box<dyn Any + Send>) -> Check {
-        self.unreadable(server, Invariant::NoPanic, panic_message(panic.as_ref()))
     }
 
     /// A server can't read a state. That is only allowed if it lacks an operation. Then the server stops

@@ -1,0 +1,103 @@
+//! `atomix upgrade`.
+
+use std::time::Duration;
+
+use atomix::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus, request_over};
+use atomix::{Error, ResourceError};
+use serde_json::{Value, json};
+
+use crate::args::{ClusterQuery, Upgrade};
+use crate::exit::{Failure, Result, bail, denial, failure, say};
+use crate::output::clients::json_line;
+use crate::output::table::{Table, or_dash};
+use crate::resources::tasks::forms::{milliseconds, rough};
+
+/// Runs `atomix upgrade`.
+pub(crate) async fn run(args: Upgrade) -> Result {
+    let (action, ClusterQuery { cluster, json }) = match args {
+        Upgrade::Hold { look, time } => {
+            (UpgradeAction::Hold(time.map_or(Hold::UntilFinished, Hold::For)), look)
+        }
+        Upgrade::Status(look) => (UpgradeAction::Status, look),
+        Upgrade::Finish(look) => (UpgradeAction::Finish, look),
+    };
+    let transport = cluster.identity.transport()?;
+    let status = request_over(transport, &cluster.cluster, action, cluster.timeout).await.map_err(explain)?;
+    if action == UpgradeAction::Finish && status.switched_on.is_empty() && !status.waiting_for.is_empty() {
+        bail!(
+            "not done: the upgrade waits for {}; start each of them with the new release, or remove it",
+            list(&status.waiting_for)
+        );
+    }
+    if json {
+        say!("{}", json_line(&as_json(&status)));
+    } else {
+        say!("{}", as_text(&status));
+    }
+    Ok(())
+}
+
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::Resource(ResourceError::NotUnderstood { .. }) => failure!(
+            "not done: the leader has a version before 0.1.3, which knows no holds; to hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
+        ),
+        error => denial::of_manager(error),
+    }
+}
+
+fn list(items: &[impl ToString]) -> String {
+    or_dash((!items.is_empty()).then(|| Vec::from_iter(items.iter().map(ToString::to_string)).join(", ")))
+}
+
+/// Returns `None` if only an operator ends a hold.
+fn time_of(hold: Hold) -> Option<Duration> {
+    if let Hold::For(time) = hold { Some(time) } else { None }
+}
+
+fn state(status: &UpgradeStatus) -> &'static str {
+    match status {
+        UpgradeStatus { hold: Some(_), pending, .. } if pending.is_empty() => "next-is-held",
+        UpgradeStatus { hold: Some(_), .. } => "held",
+        UpgradeStatus { pending, .. } if pending.is_empty() => "finished",
+        _ => "under-way",
+    }
+}
+
+fn as_text(status: &UpgradeStatus) -> String {
+    let mut facts = Table::new(["upgrade", state(status)]);
+    if let Some(HoldStatus { age, left, is_from_setting, .. }) = &status.hold {
+        let cause = if *is_from_setting { "by the setting `hold-upgrades`" } else { "by an operator" };
+        facts.row(["held", &format!("for {}, {cause}", rough(*age))]);
+        facts.row([
+            "ends",
+            &left.map_or("at `atomix upgrade finish`".into(), |left| format!("in {}", rough(left))),
+        ]);
+    }
+    let setting = status.setting.map(|hold| time_of(hold).map_or("manual".into(), rough));
+    facts.row(["hold-upgrades", &setting.unwrap_or_else(|| "not set".into())]);
+    if !status.switched_on.is_empty() {
+        facts.row(["switched on", &list(&status.switched_on)]);
+    }
+    facts.row(["not switched on", &list(&status.pending)]);
+    facts.row(["waiting for", &list(&status.waiting_for)]);
+    facts.to_string().trim_end().into()
+}
+
+fn as_json(status: &UpgradeStatus) -> Value {
+    let hold = status.hold.as_ref().map(|hold| {
+        json!({
+            "age_ms": milliseconds(hold.age),
+            "left_ms": hold.left.map(milliseconds),
+            "from_setting": hold.is_from_setting,
+        })
+    });
+    json!({
+        "state": state(status),
+        "hold": hold,
+        "setting": status.setting.map(|hold| json!({"ms": time_of(hold).map(milliseconds)})),
+        "pending": status.pending,
+        "waiting_for": status.waiting_for,
+        "switched_on": status.switched_on,
+    })
+}

@@ -1,0 +1,57 @@
+//! Refuses a joining server whose program can't read the state, before it becomes a member (M2).
+//!
+//! Otherwise it would stop as a learner, and that member would hold up each later upgrade.
+
+use std::collections::BTreeMap;
+
+use atomix_protocol::LinkId;
+use atomix_protocol::feature::Feature;
+use atomix_protocol::handshake::RefusalReason;
+use atomix_protocol::stop::revision_of;
+
+use crate::node::Node;
+use crate::node::levels::{check_operation, check_revision};
+
+/// Takes the levels that a server sends ahead of its join request. Any process can send them, so only those
+/// that this program has too are kept.
+pub(crate) fn on_kinds(node: &mut Node, id: LinkId, mut levels: Vec<(String, u16)>) {
+    levels.retain(|(name, _)| node.levels.own.contains_key(name));
+    if let Some(link) = node.links.link_mut(id) {
+        link.joiner_levels = Some(levels.into_iter().collect());
+    }
+}
+
+/// Returns whether a joining server has what the cluster uses. Refuses its link otherwise.
+pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
+    let Some(link) = node.links.link(id) else { return false };
+    // Servers before 0.1.3 report no levels.
+    let check_levels = || link.joiner_levels.iter().try_for_each(|known| check_kinds(node, known));
+    let Err(reason) = check_version(node, link.feature_level).and_then(|()| check_levels()) else {
+        return true;
+    };
+    node.refuse(id, RefusalReason::Version, &reason);
+    false
+}
+
+fn check_version(node: &Node, handshake_level: u32) -> Result<(), String> {
+    let used = Feature::ALL.iter().filter(|feature| node.table.levels().of(feature.name()) > 0);
+    match used.map(|feature| feature.since()).max_by_key(|release| release.handshake_level) {
+        Some(needed) if handshake_level < needed.handshake_level => Err(format!(
+            "the cluster uses features of Atomix {}; start this server with that version or a later one",
+            needed.version
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn check_kinds(node: &Node, known: &BTreeMap<String, u16>) -> Result<(), String> {
+    let is_kind = |name: &&String| Feature::named(name).is_none() && !node.levels.is_revision(name);
+    node.levels.own.keys().filter(is_kind).try_for_each(|kind| {
+        let revision = revision_of(kind);
+        match known.get(&revision) {
+            Some(known) => check_revision(kind, node.table.levels().of(&revision), *known),
+            None if !known.contains_key(kind) && node.machine.uses(kind) => check_operation(kind, 1, 0),
+            None => Ok(()),
+        }
+    })
+}

@@ -1,0 +1,16 @@
+//! The first byte of each command and query. These numbers are part of the wire format, and are never reused.
+//! The answer to some queries begins with the same byte.
+
+pub const OPEN: u8 = 1;
+pub const OPERATION: u8 = 2;
+pub const DELETE: u8 = 3;
+pub const EXISTS: u8 = 4;
+pub const LIST: u8 = 5;
+pub const DELIVERED: u8 = 6;
+pub const RESUME: u8 = 7;
+pub const LIST_SESSIONS: u8 = 40;
+pub const LIST_PARTICIPANTS: u8 = 41;
+pub const PROGRESS: u8 = 45;
+pub const LIST_SIZES: u8 = 48;
+pub const FIND_TROUBLES: u8 = 56;
+pub const READING: u8 = 60;

@@ -1,0 +1,250 @@
+//! The registry as the session table sees it: passes each request, timer and ended session to its part.
+
+use std::any::Any;
+
+use atomix_protocol::envelope::{self, OperationStatus};
+use atomix_protocol::expulsion::Expulsion;
+use atomix_protocol::feature::Feature;
+use atomix_protocol::overview::ListParticipants;
+use atomix_protocol::question::List;
+use atomix_protocol::{Index, SessionId, codec};
+use atomix_session::{
+    Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
+    RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
+};
+use bytes::Bytes;
+
+use super::Registry;
+use super::state::State;
+use super::stopped::{Notification, is_guarded};
+use crate::fencing::wire;
+use crate::path::is_valid_path;
+use crate::request::{Query, Request};
+use crate::state::operation::Reply;
+use crate::state::resource::kind_name;
+
+/// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
+/// instance.
+const STEPS_PER_SLICE: usize = 128;
+
+fn malformed() -> Bytes {
+    Reply::refused(OperationStatus::Malformed).into_bytes()
+}
+
+impl StateMachine for Registry {
+    fn apply(&mut self, cx: &mut EntryContext<'_>, command: &Bytes) -> Bytes {
+        let Some(session) = cx.session() else {
+            return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
+        };
+        self.state.receipts.expire(cx.time());
+        match Request::decode(command) {
+            Request::Operation { operation, body, is_marked } => {
+                self.apply_operation(cx, session, operation, &body, is_marked)
+            }
+            Request::Open { open, is_marked } => self.apply_open(cx, session, open, is_marked),
+            Request::Delete(delete) => codec::to_bytes(&self.delete(cx, &delete)),
+            Request::Resume(resume) => {
+                self.resume(cx, &resume).map_or_else(malformed, |reply| codec::to_bytes(&reply))
+            }
+            Request::AnnounceFencing(_) if self.is_on(cx, Feature::Fencing) => self.state.announce_fencing(),
+            Request::AnnounceRemovals(_) if self.is_on(cx, Feature::Unwritten) => self.announce_removals(),
+            Request::Order(open) if self.is_on(cx, Feature::Revocations) => {
+                self.state.apply_order(cx, session, &open)
+            }
+            Request::Commit(open) if self.is_on(cx, Feature::Transactions) && is_valid_path(&open.path) => {
+                self.apply_transaction(cx, session, &open.configuration)
+            }
+            Request::Keyed(open) if self.is_on(cx, Feature::Receipts) && is_valid_path(&open.path) => {
+                self.apply_keyed(cx, session, &open)
+            }
+            // A server without the feature takes these for openings, and all servers must refuse them alike.
+            Request::AnnounceFencing(open)
+            | Request::AnnounceRemovals(open)
+            | Request::Order(open)
+            | Request::Commit(open)
+            | Request::Keyed(open) => codec::to_bytes(&self.open(cx, session, &open)),
+            Request::Query(_) | Request::Malformed => malformed(),
+        }
+    }
+
+    fn query(&self, cx: &EntryQueryContext<'_>, query: &Bytes) -> Bytes {
+        let unknown = || Reply::refused(OperationStatus::UnknownOperation).into_bytes();
+        let query = match Request::decode(query) {
+            Request::Operation { operation, .. } if self.lacks_query(cx, operation) => return unknown(),
+            Request::Operation { operation, body, .. } => {
+                return self.answer(cx, operation, &body).into_bytes();
+            }
+            Request::Query(query) => query,
+            _ => return malformed(),
+        };
+        match query {
+            Query::Exists(path) => {
+                let found = self.state.paths.get(path.as_str());
+                let slot = found.and_then(|resource| self.state.resources.get(resource));
+                codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
+            }
+            Query::Reading(reading)
+                if reading.queries().any(|query| self.lacks_query(cx, query.operation)) =>
+            {
+                unknown()
+            }
+            Query::Reading(reading) => self.answer_reading(cx, &reading),
+            Query::List(list) => List::answer(&self.state.list(&list)),
+            Query::Progress(progress) => self.state.progress(&progress),
+            Query::Sizes(list) => self.state.list_sizes(&list).encode(),
+            Query::Troubles(find) => self.state.troubles(&find).encode(),
+            Query::Delivered | Query::Sessions | Query::Participants(_) => malformed(),
+        }
+    }
+
+    fn admits(&self, session: SessionId, command: &Bytes) -> bool {
+        match Request::decode(command) {
+            Request::Operation { operation, body, .. } => {
+                let resource = self.state.instance_of(session, operation.instance);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                // Atomix's own kinds admit all commands.
+                let kind =
+                    slot.filter(|slot| is_guarded(slot.kind)).and_then(|slot| self.kinds.get(slot.kind));
+                let (number, body) = wire::innermost(operation.number, body);
+                kind.is_none_or(|kind| (kind.admits)(Some(number), &body))
+            }
+            Request::Open { open, .. } => match self.kinds.get(open.kind.as_str()) {
+                Some(kind) => (kind.admits)(None, &open.configuration),
+                None => !self.is_only_a_level(&open.kind),
+            },
+            Request::Commit(open) => self.admits_transaction(session, &open.configuration),
+            Request::Keyed(open) => self.admits_keyed(session, &open.configuration),
+            Request::Delete(_)
+            | Request::Resume(_)
+            | Request::AnnounceFencing(_)
+            | Request::AnnounceRemovals(_)
+            | Request::Order(_)
+            | Request::Query(_)
+            | Request::Malformed => true,
+        }
+    }
+
+    fn serves_readers(&self, command: &Bytes) -> bool {
+        match Request::decode(command) {
+            Request::Operation { operation: envelope::Operation { instance, number }, .. } => {
+                let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
+                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
+                slot.is_some_and(|slot| self.closes(slot.kind, number))
+            }
+            Request::Open { .. }
+            | Request::AnnounceFencing(_)
+            | Request::AnnounceRemovals(_)
+            | Request::Order(_) => true,
+            Request::Delete(_)
+            | Request::Resume(_)
+            | Request::Commit(_)
+            | Request::Keyed(_)
+            | Request::Query(_)
+            | Request::Malformed => false,
+        }
+    }
+
+    fn session_ended(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
+        if cx.is_closing() {
+            self.note_closing(session);
+        }
+        self.state.revocations.session_ended(cx.index(), session);
+        // From now on, `Context::has_ended` returns `true` for this session in every resource.
+        let mut cleaned = self.state.ending.get(&session).copied().flatten();
+        self.state.ending.insert(session, cleaned);
+        for _ in 0..STEPS_PER_SLICE {
+            let Some((resource, instance)) = self.state.first_opened(session) else {
+                self.state.ending.remove(&session);
+                return Slice::Done;
+            };
+            // The resource learns of the end first. Its instances go afterwards.
+            if cleaned == Some(resource) {
+                self.state.remove_instance(instance);
+                continue;
+            }
+            if self.state.notify(cx, resource, Notification::End(session)) == Slice::More {
+                return Slice::More;
+            }
+            cleaned = Some(resource);
+            self.state.ending.insert(session, cleaned);
+        }
+        Slice::More
+    }
+
+    fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        self.state.end_grace(cx, timer);
+        // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
+        // is ignored.
+        if let Some(resource) = self.state.timers.remove(&timer) {
+            self.state.notify(cx, resource, Notification::Timer(timer));
+        }
+    }
+
+    fn kinds(&self) -> Vec<KindLevel> {
+        self.kinds.values().map(|kind| KindLevel { kind: kind.name.into(), level: kind.level }).collect()
+    }
+
+    fn further_levels(&self) -> Vec<KindLevel> {
+        self.revisions_and_features()
+    }
+
+    fn needs(&self, session: SessionId, command: &Bytes) -> Vec<KindLevel> {
+        self.levels_of(session, &Request::decode(command))
+    }
+
+    fn uses(&self, kind: &str) -> bool {
+        self.state.resources.values().any(|slot| slot.kind == kind)
+    }
+
+    fn participants(
+        &self,
+        query: &ListParticipants,
+    ) -> Box<dyn Iterator<Item = ResourceParticipants<'_>> + '_> {
+        self.state.participants(query)
+    }
+
+    fn expulsion(&self, session: SessionId) -> Option<Expulsion> {
+        self.state.revocations.expulsion(session)
+    }
+
+    fn access(&self) -> Option<&dyn Access> {
+        Some(self)
+    }
+
+    fn sizes(&self) -> Option<&dyn Sizes> {
+        Some(self)
+    }
+
+    fn sizes_mut(&mut self) -> Option<&mut dyn Sizes> {
+        Some(self)
+    }
+
+    fn traced(&mut self) -> Option<&mut dyn Traced> {
+        Some(self)
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(self.state.clone())
+    }
+
+    fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
+        self.state = State::read(&self.kinds, snapshot)?;
+        Ok(())
+    }
+
+    fn cluster_restored(&mut self, last: Index, first: Index) -> Result<(), RestoreError> {
+        self.state.cluster_restored(first.since(last))
+    }
+
+    fn for_local_reads(&self) -> Option<&dyn Any> {
+        Some(self)
+    }
+
+    fn fresh(&self) -> Option<Box<dyn StateMachine>> {
+        Some(Box::new(Registry {
+            kinds: self.kinds.clone(),
+            state: State::default(),
+            lacking: self.lacking.clone(),
+        }))
+    }
+}
