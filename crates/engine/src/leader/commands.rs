@@ -269,7 +269,10 @@ fn lacks_level(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLo
     }
     let has_no_level = matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.levels().of(&open.kind) == 0);
     let is_fatal = node.levels.is_mixed()
-        && node.levels_used_by(session, command).any(|used| stops_majority(node, &used));
+        && node
+            .levels
+            .used_by(node.machine.as_ref(), session, command)
+            .any(|used| stops_majority(node, &used));
     (has_no_level || is_fatal).then_some(NotLogged::Level)
 }
 

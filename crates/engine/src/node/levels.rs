@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::feature::{self, Feature, Offer, PROGRAM, UPGRADE};
+use atomix_protocol::session::SessionEntry;
 use atomix_protocol::stop::revision_of;
 use atomix_protocol::upgrade::Hold;
-use atomix_protocol::{LinkId, ServerId, limits};
-use atomix_session::KindLevel;
+use atomix_protocol::{Entry, EntryKind, LinkId, ServerId, SessionId, limits};
+use atomix_session::{KindLevel, StateMachine};
+use bytes::Bytes;
 
 use super::holds::{self, LoggedHold};
 
@@ -151,9 +153,33 @@ impl Levels {
         self.own.get(name).copied().unwrap_or_else(|| is_unannounced().into())
     }
 
-    /// Returns whether this program lacks a kind or an operation that the cluster may use.
-    pub(crate) fn has_gaps(&self) -> bool {
-        self.has_gaps
+    /// Checks that this program has the kinds and operations of the entry that it applies next (M2).
+    ///
+    /// # Errors
+    /// The cause and the remedy.
+    pub(crate) fn check_entry(&self, machine: &dyn StateMachine, entry: &Entry) -> Result<(), String> {
+        if !self.has_gaps || entry.kind != EntryKind::Session {
+            return Ok(());
+        }
+        let Ok(SessionEntry::Command(header, command)) = SessionEntry::decode(&entry.payload) else {
+            return Ok(());
+        };
+        let mut used = self.used_by(machine, header.session, &command);
+        used.try_for_each(|used| check_operation(&used.kind, used.level, self.known(&used.kind)))
+    }
+
+    /// Returns the kinds and operations that a command uses, as far as the applied levels allow them. All
+    /// programs refuse the others alike.
+    pub(crate) fn used_by(
+        &self,
+        machine: &dyn StateMachine,
+        session: SessionId,
+        command: &Bytes,
+    ) -> impl Iterator<Item = KindLevel> {
+        machine
+            .needs(session, command)
+            .into_iter()
+            .filter(|needed| needed.level <= self.agreed.of(&needed.kind))
     }
 
     /// Returns whether this server or a connected one may lack a kind or an operation that the cluster may use.

@@ -16,15 +16,13 @@ pub(crate) mod traffic;
 
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::ClientResponse;
-use atomix_protocol::session::SessionEntry;
 use atomix_protocol::upgrade::HoldStatus;
 use atomix_protocol::{
-    Address, Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, ServerId, SessionId, Term,
-    WriteBatch,
+    Address, Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, ServerId, Term, WriteBatch,
 };
 use atomix_raft::{Raft, Refused, Role};
 use atomix_session::table::{Limits, Table};
-use atomix_session::{Access, KindLevel, StateMachine};
+use atomix_session::{Access, StateMachine};
 use bytes::Bytes;
 
 use self::accounts::Accounts;
@@ -156,30 +154,9 @@ impl Node {
     /// Stops this server if the next entry uses a kind or an operation that its program lacks (M2). Returns
     /// whether it has stopped.
     pub(crate) fn stop_if_lacking(&mut self, entry: &Entry) -> bool {
-        if !self.levels.has_gaps() || entry.kind != EntryKind::Session {
-            return false;
-        }
-        let Ok(SessionEntry::Command(header, command)) = SessionEntry::decode(&entry.payload) else {
-            return false;
-        };
-        let check =
-            |used: KindLevel| levels::check_operation(&used.kind, used.level, self.levels.known(&used.kind));
-        let Err(reason) = self.levels_used_by(header.session, &command).try_for_each(check) else {
-            return false;
-        };
+        let Err(reason) = self.levels.check_entry(self.machine.as_ref(), entry) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
-    }
-
-    /// Returns the kinds and operations that a command uses, as far as the applied levels allow them. All
-    /// programs refuse the others alike.
-    pub(crate) fn levels_used_by(
-        &self,
-        session: SessionId,
-        command: &Bytes,
-    ) -> impl Iterator<Item = KindLevel> {
-        let needed = self.machine.needs(session, command).into_iter();
-        needed.filter(|needed| needed.level <= self.table.levels().of(&needed.kind))
     }
 
     /// Returns the hold of an upgrade that is in effect.

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use atomix_engine::{Input, Notice, StopReason};
+use atomix_engine::{Input, Notice, StopReason, replay};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS, RefusalReason, Role};
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::upgrade::{Hold, UpgradeAction, UpgradeStatus};
-use atomix_protocol::{Incarnation, MemberKind};
+use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Incarnation, Index, MemberKind, Term};
+use atomix_session::table::{Limits, Table};
 
 use crate::levels::{NEW, OLD, all_have, formed, replace};
+use crate::support::journal::Journal;
 use crate::support::single_server::client;
 use crate::support::world::World;
 
@@ -187,6 +190,19 @@ fn m2_a_server_stops_at_a_feature_of_a_later_version() {
     deploy(&mut world, [0], OLD);
     let Some(StopReason::Outdated(reason)) = &world.servers[0].stopped else { panic!("it runs") };
     assert!(reason.contains("(0.2.0 example)") && reason.contains(env!("CARGO_PKG_VERSION")), "{reason}");
+}
+
+#[test]
+fn m2_a_restore_refuses_a_feature_of_a_later_version() {
+    for (kind, is_refused) in
+        [("(0.2.0 example)", true), ("(transactions)", false), ("(hold) 1", false), ("lock", false)]
+    {
+        let raise = SessionEntry::RaiseLevel(RaiseLevel { kind: kind.into(), level: 1, decided_in: Term(1) });
+        let id = EntryId::new(Term(1), Index(1));
+        let entry = Entry { id, time: ClusterTime::ZERO, kind: EntryKind::Session, payload: raise.encode() };
+        let mut table = Table::new(Limits { sessions: 1, window: 1 });
+        assert_eq!(replay(&mut table, &mut Journal::of_kinds(OLD), &[entry]).is_err(), is_refused, "{kind}");
+    }
 }
 
 #[test]
