@@ -166,6 +166,11 @@ impl World {
                 self.stops_for_damage(server)
             }
             Output::Stop(reason) => {
+                // A leader may stop in the very step in which it commits, and no other server knows of that.
+                if let Some(raft) = self.servers[server].raft() {
+                    self.checkers.on_step(&mut self.history, server, raft)?;
+                    self.extend_model()?;
+                }
                 self.unreadable(server, Invariant::NoUnexpectedStop, format!("stops: {reason}"))?
             }
             other => self.start_task(server, other)?,
