@@ -1,6 +1,6 @@
 //! A session as a program has it: with spans, background tasks, and a last flush before the program exits.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,6 +28,7 @@ pub(crate) struct RunningSession {
     pub(crate) locals: Locals,
     /// See [`ClientOptions::flush_on_drop`](crate::ClientOptions::flush_on_drop).
     pub(crate) flush_on_drop: bool,
+    pub(crate) embedded_kinds: Arc<[String]>,
 }
 
 impl RunningSession {
@@ -73,6 +74,14 @@ impl Session for RunningSession {
 
     fn command_bytes(&self) -> usize {
         self.inner.command_bytes()
+    }
+
+    fn operation_timeout(&self) -> Option<Duration> {
+        self.inner.operation_timeout()
+    }
+
+    fn embeds_kind(&self, kind: &str) -> bool {
+        self.embedded_kinds.iter().any(|embedded| embedded == kind)
     }
 
     fn submit_detached(&self, command: Bytes) {

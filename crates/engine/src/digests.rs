@@ -8,6 +8,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, DigestReport};
 use atomix_protocol::{Index, LinkId, LocalTime, ServerId, Term};
 
+use crate::leader::comparison;
 use crate::node::Node;
 use crate::output::Notice;
 
@@ -29,8 +30,9 @@ pub(crate) struct OwnDigests {
     /// Term and link with which hashes were last sent.
     sent_to: Option<(Term, LinkId)>,
     /// Index of the snapshot with which this state began.
-    since: Index,
-    /// Whether this state went on where the others have stopped a resource.
+    pub(crate) since: Index,
+    /// Whether this state went on where the others have stopped a resource, or has differed from theirs while this
+    /// server led.
     pub(crate) wrong: bool,
     /// Until when this server waits for the leader's state.
     waits_until: Option<LocalTime>,
@@ -40,8 +42,14 @@ pub(crate) struct OwnDigests {
 
 impl OwnDigests {
     /// Starts without hashes, for the state of a snapshot.
-    pub(crate) fn new(since: Index, next: Option<LocalTime>) -> Self {
-        OwnDigests { since, next, ..OwnDigests::default() }
+    pub(crate) fn new(since: Index) -> Self {
+        OwnDigests { since, ..OwnDigests::default() }
+    }
+
+    /// Starts again for the state of a received snapshot. The leader may wait for a report of that.
+    pub(crate) fn on_state_replaced(&mut self, node: &Node, since: Index) {
+        let is_awaited = self.waits_until.is_some() || self.wrong || node.table.levels().of(DIGESTS) > 0;
+        *self = OwnDigests { next: is_awaited.then_some(node.now), ..OwnDigests::new(since) };
     }
 
     /// Collects the hashes that the state machine has made.
@@ -71,8 +79,7 @@ impl OwnDigests {
 
     /// Returns whether hashes are to be sent or compared now. If so, the latest ones are collected.
     pub(crate) fn take_due(&mut self, node: &mut Node) -> bool {
-        let is_due = self.next.take_if(|at| *at <= node.now).is_some();
-        if !is_due || node.table.levels().of(DIGESTS) == 0 {
+        if self.next.take_if(|at| *at <= node.now).is_none() {
             return false;
         }
         self.collect(node);
@@ -94,16 +101,15 @@ impl OwnDigests {
             raft.await_state(false);
         }
         let waits = raft.awaits_state();
-        // A leader with an earlier version would close the link.
-        let leader = raft.leader().filter(|leader| node.levels.knows(*leader, DIGESTS));
-        let link = leader.and_then(|leader| node.peers.outgoing.get(&leader)).copied();
+        let term = raft.term();
+        let through = raft.applied_index();
+        let link = raft.leader().and_then(|leader| link_to(node, leader));
         // The report is repeated until it has left, and for as long as this server needs another state.
-        if link.is_none() || waits || self.wrong {
+        let is_needed = node.table.levels().of(DIGESTS) > 0;
+        if (link.is_none() && is_needed) || waits || self.wrong {
             self.next = Some(node.now + DIGEST_INTERVAL);
         }
         if let Some(link) = link {
-            let term = raft.term();
-            let through = raft.applied_index();
             let report = self.report(node.options.program, through, waits, (term, link));
             node.send(link, &Frame::Traces(report));
         }
@@ -130,6 +136,13 @@ impl OwnDigests {
         }
         self.waits_until = Some(node.now + WAIT);
     }
+}
+
+/// Returns the link to a server, if it knows the frames that report and replace a state. A server of 0.1.0 would
+/// close the link.
+pub(crate) fn link_to(node: &Node, server: ServerId) -> Option<LinkId> {
+    let link = node.peers.outgoing.get(&server).filter(|_| node.levels.knows(server, DIGESTS));
+    link.copied().or_else(|| comparison::link_to(node, server))
 }
 
 /// Drops the oldest hashes above the limit.

@@ -1,5 +1,6 @@
 //! Everything that can happen to a server.
 
+use atomix_protocol::comparison::Page;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::sizes::Space;
 use atomix_protocol::{Entry, EntryId, Index, LinkId, ServerId, WriteBatch};
@@ -53,6 +54,8 @@ pub enum Input {
     BackupEncoded(Option<(SnapshotMeta, Bytes)>),
     /// Answer to [`Output::Measure`](crate::Output::Measure).
     Measured(Vec<Measured>),
+    /// Answer to [`Output::Checksums`](crate::Output::Checksums).
+    Checksums(Page),
     /// The snapshot of [`Output::Publish`](crate::Output::Publish) is durably published.
     Published(EntryId),
     /// Answer to [`Output::ReadChunk`](crate::Output::ReadChunk).

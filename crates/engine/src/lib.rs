@@ -21,6 +21,7 @@
 //! | `scrub`, `repair` | looking for damage in the background, and replacing damaged files by a snapshot |
 //! | `sizes` | the size of the state, and its quota |
 //! | `digests` | hashes of a program's own resources, in which the leader looks for a divergence |
+//! | `checksums` | checksums of all resources, for the comparison that the leader runs in the background |
 //!
 //! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the
 //! outputs. `node` calls no part, and no part calls the engine. A part that needs another one gets it as an
@@ -40,6 +41,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
+mod checksums;
 mod connections;
 mod digests;
 mod disk;

@@ -69,6 +69,8 @@ pub struct Options {
     pub probe_interval: Option<Duration>,
     /// How fast the server looks for damage in its files. `None` for no scrub.
     pub scrub: Option<ScrubPace>,
+    /// Pause between two comparisons of all copies while this server leads. `None` for no comparisons.
+    pub compare_interval: Option<Duration>,
     /// How long the leader holds each upgrade. `None` if this server asks for no hold.
     pub hold: Option<Hold>,
     /// Hash of the program. Only servers with equal programs compare their states. With zero, this server
@@ -111,6 +113,7 @@ impl Options {
             releases_compactable: false,
             probe_interval: None,
             scrub: None,
+            compare_interval: None,
             limits: BTreeMap::new(),
             superusers: Vec::new(),
             certificate: Origin::default(),

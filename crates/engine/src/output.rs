@@ -3,6 +3,7 @@
 use std::fmt;
 
 use atomix_protocol::access::Denial;
+use atomix_protocol::comparison::{Difference, Page};
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::SnapshotMeta;
@@ -76,6 +77,8 @@ pub enum Output {
     FinishRepair,
     /// Run the measurement beside the loop; report `Measured`.
     Measure(Measurement),
+    /// Run this work beside the loop; report `Checksums`.
+    Checksums(Box<dyn FnOnce() -> Page + Send>),
     /// Write this state into memory, beside the loop, because the disk has no room for it. The description
     /// lacks size and checksum. Report `BackupEncoded`.
     EncodeBackup(SnapshotMeta, Box<dyn SnapshotSource>),
@@ -152,6 +155,7 @@ impl Output {
             | Output::BeginRepair
             | Output::FinishRepair
             | Output::Measure(_)
+            | Output::Checksums(_)
             | Output::EncodeBackup(..)
             | Output::ReadChunk { .. }
             | Output::ReadBackup { .. }
@@ -285,6 +289,8 @@ pub enum Notice {
         /// Whether an upgrade is the probable cause.
         is_upgrade: bool,
     },
+    /// The comparison of all resources has found a new difference.
+    CopyDiffers(Difference),
     /// A follower with another executable has applied an entry with other replies, events or timers.
     ReleasesDiffer {
         /// The path of the resource.
@@ -394,6 +400,7 @@ impl fmt::Debug for Output {
             Output::BeginRepair => write!(f, "BeginRepair"),
             Output::FinishRepair => write!(f, "FinishRepair"),
             Output::Measure(_) => write!(f, "Measure"),
+            Output::Checksums(_) => write!(f, "Checksums"),
             Output::EncodeBackup(meta, _) => write!(f, "EncodeBackup({:?})", meta.last),
             Output::Retire(_) => write!(f, "Retire"),
             Output::Notice(notice) => write!(f, "{notice:?}"),

@@ -20,6 +20,7 @@ pub(crate) fn on_request(node: &mut Node, id: LinkId) {
     let mut setup = Setup::default();
     setup.version = env!("CARGO_PKG_VERSION").into();
     setup.levels = node.levels.own.clone();
+    setup.differences = node.differences.list(node.now);
     // A reserve and a server that is no member have no rules, so they can't tell a manager from other clients.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
     if own.is_some_and(|own| own.kind != MemberKind::Reserve) {

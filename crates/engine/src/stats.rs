@@ -54,6 +54,8 @@ pub struct Stats {
     pub overflows: u64,
     /// Replies that waited for acknowledgements of events.
     pub replies_held: u64,
+    /// Complete comparisons of all resources, while this server led.
+    pub comparisons: u64,
     /// States of followers that this leader has begun to replace.
     pub states_replaced: u64,
     /// Leadership transfers because this leader's own state differed from the majority's.

@@ -71,6 +71,9 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("commands_refused_total", node.stats.not_logged),
         ("upgrade_held", node.levels.hold.is_some().into()),
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
+        ("comparisons_total", node.stats.comparisons),
+        ("differing_copies", node.differences.current()),
+        ("version_number", version_number()),
     ];
     let limits = Limit::ALL.iter().map(|limit| {
         let refusals = node.accounts.refusals.get(limit).copied().unwrap_or(0);
@@ -78,6 +81,13 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
     });
     let own = own.into_iter().chain(repair::counters(node)).map(|(name, value)| (name.into(), value));
     own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()
+}
+
+/// Returns the version of Atomix with three digits for each part, as in 1003 for 0.1.3.
+fn version_number() -> u64 {
+    let parts =
+        [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"), env!("CARGO_PKG_VERSION_PATCH")];
+    parts.iter().fold(0, |number, part| number * 1_000 + part.parse().unwrap_or(0))
 }
 
 /// Returns the counters of consensus together with those of this crate.

@@ -4,7 +4,7 @@ use proc_macro2::{Literal, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
-use syn::{Attribute, Ident, Result, Type};
+use syn::{Attribute, ExprArray, Ident, Result, Type};
 
 use crate::definition::Definition;
 use crate::method::{Create, Operation};
@@ -76,7 +76,8 @@ impl Writer<'_> {
             let number = Literal::u16_unsuffixed(operation.number);
             let name = self.hidden(&operation.name);
             let reply = &operation.reply;
-            quote!(#number: #name -> #reply)
+            let flags = &operation.flags;
+            quote!(#number: #name -> #reply [#(#flags),*])
         };
         let commands = all.iter().filter(|operation| operation.is_command).map(|command| row(&command));
         let queries = all.iter().filter(|operation| !operation.is_command).map(|query| row(&query));
@@ -214,13 +215,20 @@ impl Writer<'_> {
             .right
             .as_ref()
             .map(|right| quote!(const RIGHT: #atomix::Right = #atomix::Right::#right;));
-        let readers =
-            arguments.readers.as_ref().map(|all| quote!(const COMMANDS_OF_READERS: &'static [u16] = &#all;));
-        let frees =
-            arguments.frees.as_ref().map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = &#all;));
+        let readers = self.numbers(arguments.readers.as_ref(), "for_readers");
+        let readers = readers.map(|all| quote!(const COMMANDS_OF_READERS: &'static [u16] = #all;));
+        let frees = self.numbers(arguments.frees.as_ref(), "frees");
+        let frees = frees.map(|all| quote!(const COMMANDS_THAT_FREE: &'static [u16] = #all;));
         let revision = arguments.revision.as_ref().map(|revision| quote!(const REVISION: u16 = #revision;));
-        let repeatable = self.repeatable_commands();
-        quote!(#revision #right #readers #frees #repeatable)
+        quote!(#revision #right #readers #frees)
+    }
+
+    /// The numbers that an argument of the attribute lists, with those of the commands that have the flag.
+    fn numbers(&self, listed: Option<&ExprArray>, flag: &str) -> Option<TokenStream> {
+        let listed = listed?.elems.iter();
+        let has_flag = |operation: &&Operation| operation.flags.iter().any(|written| written == flag);
+        let flagged = self.definition.operations.iter().filter(has_flag).map(|operation| operation.number);
+        Some(quote!(&[#(#listed,)* #(#flagged),*]))
     }
 
     fn participants(&self) -> Option<TokenStream> {

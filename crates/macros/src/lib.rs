@@ -30,13 +30,14 @@ use crate::definition::Definition;
 /// | `event = Expired` | type of the events; without it, there are none |
 /// | `revision = 2` | revision of the code, 1 by default: raise it for a change behind `cx.revision()`, or when you have mended the cause of a panic |
 /// | `right = Own` | the right that creates the resource and sends its commands, `Write` by default |
-/// | `readers = [3, 4]` | numbers of the commands that need only the right to read, such as those that begin a watch |
-/// | `frees = [5]` | numbers of the commands that only remove data or release something; they pass above the quota and on a full disk |
+/// | `readers = [3, 4]`, `frees = [5]` | the same as the flags `for_readers` and `frees` at these commands |
 ///
 /// | method | called |
 /// |---|---|
 /// | `#[command(1)]` | on every server, for a call that may change the state |
 /// | `#[command(1, repeatable)]` | the same; one transaction may have this command several times |
+/// | `#[command(1, for_readers)]` | the same; the command needs only the right to read, as one that begins a watch |
+/// | `#[command(1, frees)]` | the same; the command only removes data or releases something, so it passes above the quota and on a full disk |
 /// | `#[query(2)]` | on one server, for a call that only reads |
 /// | `#[timer_fired]` | when a timer of this resource fires |
 /// | `#[session_ended]` | when a session has ended that had the resource open |

@@ -2,7 +2,8 @@
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
-use syn::parse::ParseStream;
+use syn::parse::{ParseStream, Parser};
+use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Ident, ImplItemFn, LitInt, Meta, Pat, PathArguments, Result,
@@ -42,8 +43,8 @@ pub(crate) struct Operation {
     /// Where the number is written.
     pub(crate) number_span: Span,
     pub(crate) is_command: bool,
-    /// Whether one transaction may have this command several times.
-    pub(crate) is_repeatable: bool,
+    /// The flags behind its number.
+    pub(crate) flags: Vec<Ident>,
     pub(crate) name: Ident,
     /// Attributes for the method of the handle.
     pub(crate) attributes: Vec<Attribute>,
@@ -176,7 +177,7 @@ impl Operation {
     fn parse(marker: &Attribute, is_command: bool, method: &ImplItemFn, next: u16) -> Result<Self> {
         let signature = &method.sig;
         let (number, number_span) = parse_number(marker, next)?;
-        let is_repeatable = parse_repeatable(marker, is_command)?;
+        let flags = parse_flags(marker, is_command)?;
         check_receiver(signature, is_command)?;
         let name = signature.ident.clone();
         if OF_THE_HANDLE.iter().any(|taken| name == taken) {
@@ -207,7 +208,7 @@ impl Operation {
             number,
             number_span,
             is_command,
-            is_repeatable,
+            flags,
             name,
             attributes,
             takes_context,
@@ -234,15 +235,26 @@ pub(crate) fn written_number(marker: &Attribute) -> Option<u16> {
     split_marker(marker).ok()?.0.base10_parse().ok()
 }
 
-fn parse_repeatable(marker: &Attribute, is_command: bool) -> Result<bool> {
+fn parse_flags(marker: &Attribute, is_command: bool) -> Result<Vec<Ident>> {
     let (_, rest) = split_marker(marker)?;
-    let problem = match rest.to_string().as_str() {
-        "" => return Ok(false),
-        "repeatable" if is_command => return Ok(true),
-        "repeatable" => "a transaction may have any number of queries; remove `repeatable`",
-        _ => "only `repeatable` may follow the number, as in `#[command(1, repeatable)]`",
+    let unknown = |written: &dyn ToTokens| {
+        let problem = "only `for_readers`, `frees` and `repeatable` may follow the number, as in `#[command(1, frees)]`";
+        Error::new_spanned(written, problem)
     };
-    Err(Error::new_spanned(rest, problem))
+    let flags =
+        Punctuated::<Ident, Token![,]>::parse_terminated.parse2(rest.clone()).map_err(|_| unknown(&rest))?;
+    for flag in &flags {
+        let reason = match flag.to_string().as_str() {
+            "for_readers" => "a query needs only the right to read",
+            "frees" => "a query passes at the quota",
+            "repeatable" => "a transaction may have any number of queries",
+            _ => return Err(unknown(flag)),
+        };
+        if !is_command {
+            return Err(Error::new_spanned(flag, format!("{reason}; remove `{flag}`")));
+        }
+    }
+    Ok(flags.into_iter().collect())
 }
 
 fn parse_number(marker: &Attribute, next: u16) -> Result<(u16, Span)> {

@@ -92,7 +92,11 @@ fn mistakes_in_the_numbers() {
         "repeatable",
         "any number of queries",
     );
-    refuses("#[command(1, often)] fn a(&mut self) {}", "often", "only `repeatable`");
+    refuses(
+        "#[command(1, often)] fn a(&mut self) {}",
+        "often",
+        "only `for_readers`, `frees` and `repeatable`",
+    );
     refuses(
         "#[command(1, repeatable)] fn a(&mut self) {} #[query] fn b(&self) {}",
         "#[query]",

@@ -1,6 +1,6 @@
 //! The code by which a handle takes part in transactions.
 
-use proc_macro2::{Literal, Span, TokenStream};
+use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote};
 use syn::Ident;
 use syn::ext::IdentExt;
@@ -50,13 +50,6 @@ impl Writer<'_> {
                 }
             }
         }
-    }
-
-    /// The constant of `Resource` that lists the repeatable commands.
-    pub(crate) fn repeatable_commands(&self) -> TokenStream {
-        let repeatable = self.definition.operations.iter().filter(|operation| operation.is_repeatable);
-        let numbers = repeatable.map(|command| Literal::u16_unsuffixed(command.number));
-        quote!(const REPEATABLE_COMMANDS: &'static [u16] = &[#(#numbers),*];)
     }
 
     /// An expression for the operation with its arguments. It is a `Result`, because the encoding of an

@@ -250,6 +250,14 @@ impl Raw<'_> {
     }
 }
 
+/// Decodes a frame of this kind, for which [`Frame`] has no variant. Later versions may add fields at its end.
+pub(crate) fn later_frame<T: DeserializeOwned>(kind: u8, frame: &Bytes) -> Option<(T, Bytes)> {
+    if frame.first() != Some(&kind) || frame.len() < FIXED {
+        return None;
+    }
+    take_from_bytes(&frame.slice(FIXED..)).ok()
+}
+
 pub(crate) fn frame<T: Serialize + ?Sized>(kind: u8, group: GroupId, header: &T, tail: &[&[u8]]) -> Bytes {
     let tail_length: usize = tail.iter().map(|part| part.len()).sum();
     let mut out = Vec::with_capacity(FIXED + 96 + tail_length);

@@ -19,6 +19,7 @@ pub struct Release {
 
 const V0_1_1: Release = Release { version: "0.1.1", handshake_level: handshake::ACCESS };
 const V0_1_2: Release = Release { version: "0.1.2", handshake_level: handshake::OPERATORS };
+const V0_1_3: Release = Release { version: "0.1.3", handshake_level: handshake::UPGRADES };
 
 /// Which programs offer a feature. The others can apply it, but have no use for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +85,8 @@ macro_rules! features {
 // The name of a new feature begins with its version, as in `(0.1.4 example)`. An earlier binary prints the
 // name when it stops, and the operator learns which version to start.
 features! {
+    /// Storages, snapshots and servers refuse versions before 0.1.3: see [`mark`](crate::mark).
+    Mark: "(0.1.3 mark)", V0_1_3, Registry;
     /// Fenced commands ask the lock.
     Fencing: "(fencing)", V0_1_2, Registry;
     /// A resource that was never written goes with its last instance.
@@ -106,6 +109,12 @@ features! {
     Leaderships: "(leaderships)", V0_1_1, Sessions;
     /// Commands with an idempotency key.
     Receipts: "(receipts)", V0_1_2, Registry;
+}
+
+/// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.
+pub fn needed_release(is_on: impl Fn(&str) -> bool) -> Option<Release> {
+    let used = Feature::ALL.iter().filter(|feature| is_on(feature.name()));
+    used.map(|feature| feature.since()).max_by_key(|release| release.handshake_level)
 }
 
 /// Returns whether a level is that of a feature, known or not.

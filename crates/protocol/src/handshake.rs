@@ -16,7 +16,8 @@ pub const VERSIONS: (u16, u16) = (1, 1);
 /// Set of frames that this code understands. Each level includes the lower ones.
 pub const FEATURE_LEVEL: u32 = UPGRADES;
 
-/// The first feature level at which a leader holds upgrades, and a joining server reports its kinds.
+/// The first feature level at which a leader holds upgrades and compares all copies, a joining server reports
+/// its kinds, and a server stops at a feature that it lacks.
 pub const UPGRADES: u32 = 6;
 
 /// The first feature level at which clients have names, servers relay for clients, and servers report their

@@ -63,3 +63,5 @@ pub(crate) const MISSING_RIGHT: u8 = 70;
 pub(crate) const EXPELLED: u8 = 71;
 pub(crate) const UPGRADE_REQUEST: u8 = 72;
 pub(crate) const UPGRADE_STATUS: u8 = 73;
+pub(crate) const CHECKSUM_REQUEST: u8 = 74;
+pub(crate) const CHECKSUM_REPORT: u8 = 75;

@@ -48,6 +48,8 @@ pub mod bootstrap;
 pub mod change;
 pub mod client;
 pub mod codec;
+#[doc(hidden)]
+pub mod comparison;
 pub mod digest;
 pub mod durable;
 mod effect;
@@ -62,6 +64,8 @@ pub mod ids;
 pub mod introduction;
 mod kinds;
 pub mod limits;
+#[doc(hidden)]
+pub mod mark;
 pub mod member;
 pub mod missing_right;
 pub mod oversize;

@@ -69,6 +69,8 @@ pub const COMMANDS_RESERVED: u64 = 64;
 /// A client sends no further command while this many bytes of commands are in flight. The same holds for
 /// queries.
 pub const REQUEST_BYTES_IN_FLIGHT: usize = 4 << 20;
+/// Pause between two comparisons of all members' copies of the resources.
+pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// Most bytes of calls that wait at a client for their turn. Beyond it, calls end as *not done*.
 pub const WAITING_BYTES: usize = 1 << 30;
 /// Bytes that a waiting call counts beside its body.

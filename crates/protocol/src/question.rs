@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec;
 use crate::envelope::OperationStatus;
 use crate::ids::Index;
-use crate::tags::{DELIVERED, LIST};
+use crate::tags::{DELIVERED, FIND_KIND, LIST};
 
 /// Query that waits until the events of an index have arrived. It is answered when each live session that was
 /// sent these events has acknowledged them or has ended.
@@ -87,6 +87,53 @@ impl List {
     }
 }
 
+/// Query whether a kind of resource is switched on, or about to be.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FindKind {
+    /// Name of the kind.
+    pub kind: String,
+}
+
+/// Answer to [`FindKind`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KindState {
+    /// No connected server has the kind.
+    Missing,
+    /// Some server has it, but the upgrade is not finished.
+    Pending,
+    /// Clients can open resources of the kind.
+    On,
+}
+
+impl FindKind {
+    /// Encodes the body of the query.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        codec::tagged(FIND_KIND, self, &[])
+    }
+
+    /// Decodes the body of a query. `None` if it is another query.
+    #[must_use]
+    pub fn decode(bytes: &Bytes) -> Option<Self> {
+        let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == FIND_KIND)?;
+        codec::from_bytes(&rest).ok()
+    }
+
+    /// Encodes the answer. Servers before 0.1.3 answer [`OperationStatus::Malformed`].
+    #[must_use]
+    pub fn answer(state: KindState) -> Bytes {
+        codec::to_bytes(&(OperationStatus::Ok, state))
+    }
+
+    /// Decodes the answer. `None` if it is malformed.
+    #[must_use]
+    pub fn read_answer(answer: &Bytes) -> Option<KindState> {
+        codec::from_bytes(answer).ok().map(|(_, state): (OperationStatus, _)| state)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,5 +159,14 @@ mod tests {
         assert_eq!(List::answer(&found)[..], *b"\x00\x01\x02/a\x03map");
         assert_eq!(List::read_answer(&List::answer(&found)), Some(found.into()));
         assert_eq!(List::read_answer(&codec::to_bytes(&OperationStatus::Malformed)), None);
+
+        let find = FindKind { kind: "k".into() };
+        assert_eq!(find.encode()[..], *b"\x3d\x01k");
+        assert_eq!(FindKind::decode(&find.encode()), Some(find));
+        for (state, byte) in [(KindState::Missing, 0), (KindState::Pending, 1), (KindState::On, 2)] {
+            assert_eq!(FindKind::answer(state)[..], [0, byte]);
+            assert_eq!(FindKind::read_answer(&FindKind::answer(state)), Some(state));
+        }
+        assert_eq!(FindKind::read_answer(&codec::to_bytes(&OperationStatus::Malformed)), None);
     }
 }

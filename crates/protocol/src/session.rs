@@ -122,7 +122,7 @@ const CLOSE: u8 = 4;
 const EXPIRE: u8 = 5;
 const TIME: u8 = 6;
 const ACKNOWLEDGE: u8 = 7;
-const RAISE_LEVEL: u8 = 8;
+pub(crate) const RAISE_LEVEL: u8 = 8;
 const OVERFLOW: u8 = 9;
 const STOP: u8 = 10;
 

@@ -2,11 +2,13 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, FIXED};
+use crate::codec;
+use crate::comparison::Difference;
 use crate::ids::GroupId;
 use crate::kinds::{SETUP, SETUP_REQUEST};
 
@@ -20,6 +22,10 @@ pub struct Setup {
     pub levels: BTreeMap<String, u16>,
     /// The settings that should be equal on all servers, by their names on the command line.
     pub settings: BTreeMap<String, String>,
+    /// The differences between copies that the server has found as a leader. Servers before 0.1.3 send none.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub differences: Vec<Difference>,
 }
 
 impl Setup {
@@ -39,16 +45,19 @@ impl Setup {
     /// Encodes the frame of the answer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        codec::frame(SETUP, GroupId::DEFAULT, self, &[])
+        if self.differences.is_empty() {
+            codec::frame(SETUP, GroupId::DEFAULT, self, &[])
+        } else {
+            codec::frame(SETUP, GroupId::DEFAULT, &(self, &self.differences), &[])
+        }
     }
 
     /// Decodes a frame. `None` if it is another one. Later versions may add fields at the end.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
-        if frame.first() != Some(&SETUP) || frame.len() < FIXED {
-            return None;
-        }
-        codec::take_from_bytes(&frame.slice(FIXED..)).ok().map(|(setup, _)| setup)
+        let (setup, rest) = codec::later_frame(SETUP, frame)?;
+        let differences = codec::take_from_bytes(&rest).map(|(found, _)| found).unwrap_or_default();
+        Some(Setup { differences, ..setup })
     }
 }
 
@@ -64,6 +73,7 @@ mod tests {
             version: "1".into(),
             levels: [("map".into(), 7)].into(),
             settings: [("a".into(), "b".into())].into(),
+            differences: Vec::new(),
         };
         assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
         assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
@@ -71,6 +81,9 @@ mod tests {
         assert_eq!(Setup::decode(&Setup::request()), None);
         assert_eq!(Setup::decode(&setup.encode().slice(..5)), None);
         let grown = Bytes::from([&setup.encode()[..], b"later"].concat());
-        assert_eq!(Setup::decode(&grown), Some(setup));
+        assert_eq!(Setup::decode(&grown), Some(setup.clone()));
+        let differing = Setup { differences: alloc::vec![Difference::default()], ..setup.clone() };
+        assert_eq!(differing.encode()[9..], [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(Setup::decode(&differing.encode()), Some(differing));
     }
 }

@@ -8,10 +8,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, FIXED};
+use crate::codec;
 use crate::ids::{Address, GroupId};
 use crate::kinds::{UPGRADE_REQUEST, UPGRADE_STATUS};
 
@@ -79,7 +78,7 @@ impl UpgradeAction {
     #[doc(hidden)]
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
-        decode(UPGRADE_REQUEST, frame)
+        codec::later_frame(UPGRADE_REQUEST, frame).map(|(action, _)| action)
     }
 }
 
@@ -95,16 +94,8 @@ impl UpgradeStatus {
     #[doc(hidden)]
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
-        decode(UPGRADE_STATUS, frame)
+        codec::later_frame(UPGRADE_STATUS, frame).map(|(status, _)| status)
     }
-}
-
-/// Later versions may add fields at the end.
-fn decode<T: DeserializeOwned>(kind: u8, frame: &Bytes) -> Option<T> {
-    if frame.first() != Some(&kind) || frame.len() < FIXED {
-        return None;
-    }
-    codec::take_from_bytes(&frame.slice(FIXED..)).ok().map(|(value, _)| value)
 }
 
 #[cfg(test)]
@@ -112,7 +103,7 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::codec::Frame;
+    use crate::codec::{FIXED, Frame};
 
     #[test]
     fn golden_bytes() {

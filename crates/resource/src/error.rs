@@ -71,8 +71,12 @@ pub enum ResourceError {
         found: String,
     },
     /// The cluster has no level for this kind yet: not all servers are known to support it. In a new cluster,
-    /// that lasts until each server has reported its kinds to the leader.
-    #[error("not all servers of the cluster know a kind of resource named {}", kind_name(.0))]
+    /// that lasts until each server has reported its kinds to the leader. If a release adds the kind, it lasts
+    /// until that upgrade is finished. A call gets this error after it has waited for that in vain.
+    #[error(
+        "not all servers of the cluster know a kind of resource named {}, or their upgrade is not finished: see `atomix upgrade status`",
+        kind_name(.0)
+    )]
     UnknownKind(&'static str),
     /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very
     /// long one, the error has the beginning.

@@ -171,6 +171,8 @@ pub use crate::registry::local::SharedState;
 #[doc(hidden)]
 pub use crate::registry::releases::RELEASES;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
+#[doc(hidden)]
+pub use crate::state::hooks::Hooks;
 pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 #[doc(hidden)]

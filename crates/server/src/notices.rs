@@ -69,7 +69,9 @@ fn log(server: u64, term: u64, notice: &Notice) {
                 debug!(server, term = term.0, role = role.as_str(), leader, "role changed");
             }
         }
-        Notice::Differs { .. } | Notice::ReleasesDiffer { .. } => log_difference(server, term, notice),
+        Notice::Differs { .. } | Notice::CopyDiffers(_) | Notice::ReleasesDiffer { .. } => {
+            log_difference(server, term, notice)
+        }
         Notice::Stopped { path, reason } => warn!(server, term, path, "{}", brief(reason)),
         Notice::Odd => {
             warn!(
@@ -158,7 +160,7 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
     }
 }
 
-/// Logs that servers differ in a program's own resource.
+/// Logs that servers differ in a resource.
 fn log_difference(server: u64, term: u64, notice: &Notice) {
     match notice {
         Notice::Differs { path, index, servers, stopped, is_upgrade } => {
@@ -175,6 +177,20 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
             } else {
                 let remedy = "the servers named here replace theirs with the majority's copy";
                 warn!(server, term, path, index, servers, "{copies}; {remedy}");
+            }
+        }
+        Notice::CopyDiffers(difference) => {
+            let path = &difference.path;
+            let member = difference.member.0;
+            if difference.has_majority {
+                warn!(
+                    server,
+                    term, path, member, "a member's copy of this resource differs from the majority's"
+                );
+            } else {
+                let problem =
+                    "a member's copy of this resource differs from the leader's, and no majority agrees";
+                error!(server, term, path, member, "{problem}; run `atomix doctor`");
             }
         }
         Notice::ReleasesDiffer { path, index, follower } => warn!(

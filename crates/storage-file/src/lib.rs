@@ -67,6 +67,7 @@ mod scrub;
 mod snapshot;
 mod spares;
 mod storage;
+mod version_mark;
 mod volume;
 mod window;
 

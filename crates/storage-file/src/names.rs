@@ -23,6 +23,9 @@ pub(crate) const REPLACEMENT: &str = "replacement.tmp";
 /// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
 /// directory too.
 pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
+/// Empty. It exists before the log or a snapshot has the [`mark`](atomix_protocol::mark). Its extension makes
+/// versions before 0.1.3 refuse the directory, and their error shows its name.
+pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-later.snap";
 
 /// Returns the name of a log segment.
 pub(crate) fn segment(id: u64) -> String {
@@ -55,6 +58,8 @@ pub(crate) struct Listing {
     pub(crate) mark: Option<u64>,
     /// Whether there is an unpublished snapshot.
     pub(crate) unpublished: bool,
+    /// Whether there is a [`VERSION_MARK`].
+    pub(crate) has_version_mark: bool,
 }
 
 impl Listing {
@@ -76,6 +81,8 @@ impl Listing {
                 listing.reserve = Some(length);
             } else if name == UNPUBLISHED {
                 listing.unpublished = true;
+            } else if name == VERSION_MARK {
+                listing.has_version_mark = true;
             } else if let Some(id) = parse_segment(&name) {
                 listing.segments.push((id, length));
             } else if let Some(last) = parse_snapshot(&name) {
@@ -98,7 +105,8 @@ impl Listing {
 
 /// Whether a file with this name belongs to a server.
 pub(crate) fn is_ours(name: &str) -> bool {
-    [MARK, SPARE, RESERVE, UNPUBLISHED, REPLACEMENT, UNFINISHED_RESTORE].contains(&name) || has_data(name)
+    [MARK, SPARE, RESERVE, UNPUBLISHED, REPLACEMENT, UNFINISHED_RESTORE, VERSION_MARK].contains(&name)
+        || has_data(name)
 }
 
 /// Returns whether a path is in a data directory, and has a name that only the server may use there. Another

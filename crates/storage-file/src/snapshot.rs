@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{EntryId, codec};
+use atomix_protocol::{EntryId, codec, mark};
 use atomix_storage::{SnapshotWriter, StorageError};
 use parking_lot::Mutex;
 
@@ -32,11 +32,14 @@ const SYNC_BYTES: u64 = 1 << 20;
 pub(crate) struct Pieces {
     pub(crate) size: u64,
     crcs: Vec<u32>,
+    /// The first bytes, which show whether the snapshot has the [`mark`].
+    head: Vec<u8>,
 }
 
 impl Pieces {
     /// Adds the next bytes.
     fn take(&mut self, mut data: &[u8]) {
+        self.head.extend(data.iter().take(mark::SNAPSHOT_HEAD.len() - self.head.len()));
         while !data.is_empty() {
             let filled = (self.size % PIECE as u64) as usize;
             let (now, later) = data.split_at(data.len().min(PIECE - filled));
@@ -166,6 +169,13 @@ impl Snapshots {
     /// useful only together with that log.
     pub(crate) fn oldest(&self) -> Option<EntryId> {
         self.list.lock().published.first().map(|(last, _)| *last)
+    }
+
+    /// Returns the first bytes of the finished snapshot. Empty unless it has this description.
+    pub(crate) fn head_of(&self, meta: &SnapshotMeta) -> Vec<u8> {
+        let list = self.list.lock();
+        let finished = list.finished.as_ref().filter(|(finished, _)| finished == meta);
+        finished.map(|(_, pieces)| pieces.head.clone()).unwrap_or_default()
     }
 
     /// See [`Storage::publish`](atomix_storage::Storage::publish).

@@ -16,6 +16,7 @@ use crate::reader::FileReader;
 use crate::recovery::{Fit, Survey, Verdict};
 use crate::scrub::Scrub;
 use crate::snapshot::{FileSnapshotWriter, Snapshots, data_at};
+use crate::version_mark::VersionMark;
 use crate::{Disk, FileOptions};
 
 /// Stores all data of one server in the files of one directory.
@@ -32,6 +33,7 @@ struct OpenFiles {
     manifests: Manifests,
     log: Log,
     snapshots: Snapshots,
+    version_mark: VersionMark,
     /// Index up to which the server allows compaction.
     compactable: Index,
 }
@@ -101,8 +103,9 @@ impl FileStorage {
         let damage = survey.damage();
         let start = survey.usable_snapshot();
         let conflicting = survey.is_conflicting();
+        let version_mark = VersionMark { exists: survey.listing.has_version_mark };
         let Survey { snapshots, facts, scanned, .. } = survey;
-        let mut open = OpenFiles { manifests, log, snapshots, compactable: Index::ZERO };
+        let mut open = OpenFiles { manifests, log, snapshots, version_mark, compactable: Index::ZERO };
         if conflicting {
             let truncation = WriteBatch { truncate_after: Some(start), ..WriteBatch::default() };
             match open.write(disk, &truncation) {
@@ -159,6 +162,7 @@ fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifest
 impl OpenFiles {
     /// Makes a batch durable. Returns whether the log was written; then the caller must update the mark.
     fn write(&mut self, disk: &mut dyn Disk, batch: &WriteBatch) -> Result<bool, StorageError> {
+        self.version_mark.before_batch(disk, batch)?;
         let batch = &*self.log.with_deferred(batch);
         if batch.abstention == Some(None) && self.log.ends_damaged() {
             // The leader has confirmed the log without any write behind the damage. Write a truncation there,
@@ -193,6 +197,7 @@ impl OpenFiles {
             // are lost.
             self.manifests.store(disk, Manifest::default())?;
         }
+        self.version_mark.before_snapshot(disk, &self.snapshots.head_of(snapshot))?;
         self.snapshots.publish(disk, snapshot)?;
         self.note_newest(disk)?;
         self.snapshots.clear(disk)

@@ -16,3 +16,4 @@ mod repair;
 mod space;
 mod superseded;
 mod support;
+mod version_mark;

@@ -13,7 +13,9 @@ use redb::{
 
 use crate::directory::Home;
 use crate::medium::{Fault, Medium};
-use crate::tables::{FORMAT, FORMAT_VERSION, LOG, META, PIECES, SNAPSHOTS, seal, unseal};
+use crate::tables::{
+    FORMAT, FORMAT_VERSION, LOG, MARKED_VERSION, META, PIECES, SNAPSHOTS, put_version, unseal,
+};
 
 /// Estimated space of a transaction beyond its own bytes, for pages that are rewritten from leaf to root.
 const OVERHEAD_BYTES: u64 = 1 << 20;
@@ -190,8 +192,7 @@ fn format(file: Box<dyn StorageBackend>, cache_bytes: usize) -> Result<(), Stora
         let database = builder(cache_bytes).create_with_backend(medium)?;
         let mut transaction = database.begin_write()?;
         transaction.set_two_phase_commit(true);
-        let version = seal(FORMAT.as_bytes(), &FORMAT_VERSION.to_le_bytes());
-        transaction.open_table(META)?.insert(FORMAT, version.as_slice())?;
+        put_version(&transaction, FORMAT_VERSION)?;
         transaction.open_table(LOG)?;
         transaction.open_table(SNAPSHOTS)?;
         transaction.open_table(PIECES)?;
@@ -224,10 +225,10 @@ fn check_format(database: &Database) -> Result<(), Problem> {
     let version = found.value().first_chunk::<4>().map(|bytes| u32::from_le_bytes(*bytes));
     match version {
         // Only the version number has a fixed place. The rest of the value may differ in later versions.
-        Some(version) if version > FORMAT_VERSION => Err(Problem::Ours(StorageError::OtherVersion(format!(
-            "the database has version {version}, but this program reads only version {FORMAT_VERSION}"
+        Some(version) if version > MARKED_VERSION => Err(Problem::Ours(StorageError::OtherVersion(format!(
+            "the database has version {version}, but this program reads only versions up to {MARKED_VERSION}; start a later release"
         )))),
-        Some(FORMAT_VERSION) if unseal(FORMAT.as_bytes(), found.value()).is_some() => Ok(()),
+        Some(FORMAT_VERSION | MARKED_VERSION) if unseal(FORMAT.as_bytes(), found.value()).is_some() => Ok(()),
         _ => Err(Problem::Ours(StorageError::Corrupt("the version of the database is damaged".into()))),
     }
 }

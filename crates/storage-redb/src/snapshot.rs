@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::EntryId;
 use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::{EntryId, mark};
 use atomix_storage::{SnapshotWriter, StorageError};
 use parking_lot::Mutex;
-use redb::WriteTransaction;
+use redb::{ReadableTable, WriteTransaction};
 
 use crate::database::{Problem, Shared};
 use crate::reader::{read_pieces, stored};
-use crate::tables::{PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, seal};
+use crate::tables::{
+    MARKED_VERSION, PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, put_version, seal,
+};
 
 /// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
 /// damaged.
@@ -62,6 +64,13 @@ pub(crate) fn publish(
             remove(transaction, meta.last, None)?;
         }
         remove(transaction, last, Some(generation))?;
+        if transaction
+            .open_table(PIECES)?
+            .get((generation, 0))?
+            .is_some_and(|first| mark::is_in_snapshot(first.value()))
+        {
+            put_version(transaction, MARKED_VERSION)?;
+        }
         let index = last.index.0;
         let term = last.term.0;
         let value = encode(&key_of(index, term), &(meta, generation));

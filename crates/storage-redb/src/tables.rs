@@ -22,6 +22,9 @@ pub(crate) const PIECES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinitio
 
 /// Version of the tables and their values. Invariant: it has the same place in the table in every version.
 pub(crate) const FORMAT_VERSION: u32 = 1;
+/// The same tables, once the log or a snapshot has the [`mark`](atomix_protocol::mark). Versions before 0.1.3
+/// refuse this number.
+pub(crate) const MARKED_VERSION: u32 = 2;
 /// Names of the fields in [`META`].
 pub(crate) const FORMAT: &str = "format";
 pub(crate) const IDENTITY: &str = "identity";
@@ -73,6 +76,14 @@ pub(crate) fn put<T: Serialize>(
     value: &T,
 ) -> Result<(), Problem> {
     transaction.open_table(META)?.insert(name, encode(name.as_bytes(), value).as_slice())?;
+    Ok(())
+}
+
+/// Writes the version of the format.
+pub(crate) fn put_version(transaction: &WriteTransaction, version: u32) -> Result<(), Problem> {
+    transaction
+        .open_table(META)?
+        .insert(FORMAT, seal(FORMAT.as_bytes(), &version.to_le_bytes()).as_slice())?;
     Ok(())
 }
 

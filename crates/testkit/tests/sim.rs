@@ -184,6 +184,18 @@ fn m6_servers_with_wrong_copies_are_found_and_get_right_ones() {
     assert!(repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped > 0, "never met: {repairs:?}");
 }
 
+/// `ATOMIX_SEEDS=A..B` runs others.
+#[test]
+fn m14_wrong_copies_of_a_built_in_kind_are_replaced_and_nothing_stops() {
+    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..20".into());
+    let (first, end) = seeds.split_once("..").expect("A..B");
+    let repairs =
+        sim::check_built_in_divergence(first.parse().expect("a number")..end.parse().expect("a number"));
+    let repairs = repairs.unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{repairs:?}");
+    assert!(repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped == 0, "{repairs:?}");
+}
+
 #[test]
 fn m6_a_follower_whose_memory_is_full_gets_a_right_state() {
     sim::check_divergence(359..360).unwrap_or_else(|violation| panic!("{violation}"));

@@ -30,6 +30,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damage in its files. Check the device, and read `atomix status` before a restart."
+      - alert: AtomixCopiesDiffer
+        expr: atomix_differing_copies > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a member whose data differs from the others'. Run `atomix doctor`."
       - alert: AtomixDiskHangs
         expr: atomix_disk_hangs == 1
         labels: {severity: critical}

@@ -4,6 +4,7 @@ mod leader_loss;
 mod lease_reads;
 mod map_migration;
 mod members;
+mod new_kinds;
 mod older_data;
 mod restart;
 mod rollbacks;

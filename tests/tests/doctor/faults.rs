@@ -23,7 +23,12 @@ pub(super) enum Condition {
     Failed,
     /// The next start finds that the end of the log is lost.
     Damaged,
+    /// Stores this byte for the first one of [`FRAGILE`], as faulty memory may do before a checksum is computed.
+    Alters(u8),
 }
+
+/// A text that a disk may alter.
+pub(super) const FRAGILE: &str = "a fragile value";
 
 /// A storage in memory. Clones are one disk.
 #[derive(Clone, Default)]
@@ -67,7 +72,16 @@ impl Storage for Disk {
 
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError> {
         self.sync()?;
-        self.data.write(batch)
+        let mut batch = batch.clone();
+        if let Condition::Alters(byte) = *self.condition.0.lock().expect("no panic") {
+            for entry in &mut batch.entries {
+                let mut payload = entry.payload.to_vec();
+                let found = payload.windows(FRAGILE.len()).position(|part| part == FRAGILE.as_bytes());
+                found.into_iter().for_each(|at| payload[at] = byte);
+                entry.payload = payload.into();
+            }
+        }
+        self.data.write(&batch)
     }
 
     fn probe(&mut self) -> Result<bool, StorageError> {

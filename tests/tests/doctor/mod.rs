@@ -1,6 +1,7 @@
 //! Each finding of the doctor, on servers that are in that situation.
 
 mod clients;
+mod copies;
 mod disks;
 mod faults;
 mod members;

@@ -4,7 +4,7 @@
 //! gets correct lengths.
 
 use atomix::resource::Registry;
-use atomix_protocol::{codec, limits};
+use atomix_protocol::{codec, limits, mark};
 use atomix_session::RestoreError;
 use atomix_session::table::{Limits, Table};
 use bytes::{Buf, Bytes, BytesMut};
@@ -81,7 +81,7 @@ pub(crate) fn assemble(input: &[u8]) -> Bytes {
 pub(crate) fn take_apart(mut snapshot: Bytes) -> Vec<u8> {
     let mut parts = Vec::new();
     for beginning in [SESSIONS, LEADERSHIPS] {
-        if snapshot.starts_with(beginning) {
+        if snapshot.starts_with(beginning) || mark::is_in_snapshot(&snapshot) {
             snapshot.advance(beginning.len());
             parts.push(codec::take_part(&mut snapshot).expect("a valid snapshot"));
         } else {

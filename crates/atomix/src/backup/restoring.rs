@@ -6,6 +6,7 @@ use std::path::Path;
 
 use atomix_host::files::{self, Need};
 use atomix_protocol::EntryId;
+use atomix_protocol::peer::SnapshotMeta;
 use atomix_resource::Registry;
 use atomix_server::{Remains, ServerError};
 use atomix_storage_file::{ReadOnlyStorage, UnfinishedDirectory};
@@ -20,6 +21,7 @@ pub struct Summary {
     cluster: ClusterId,
     index: Index,
     state_bytes: u64,
+    version: &'static str,
 }
 
 impl Summary {
@@ -40,6 +42,13 @@ impl Summary {
     pub fn state_bytes(&self) -> u64 {
         self.state_bytes
     }
+
+    /// Returns the version of Atomix whose features the cluster had switched on. That version and later ones
+    /// can restore the backup. During a [held upgrade](crate::upgrade), it is still the previous version.
+    #[must_use]
+    pub fn version(&self) -> &str {
+        self.version
+    }
 }
 
 /// Checks that this program can restore a backup, and writes nothing. It compares the checksums, and reads
@@ -53,12 +62,17 @@ pub fn verify(
     mut backup: impl Read,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<Summary, BackupError> {
-    let (remains, summary) = read(&mut backup)?;
-    remains.verify(&mut register(families())).map_err(|error| match error {
+    let (remains, meta) = read(&mut backup)?;
+    let version = remains.needed_version(&mut register(families())).map_err(|error| match error {
         ServerError::Restore(reason) => BackupError::Unreadable(reason),
         error => BackupError::Unreadable(error.to_string()),
     })?;
-    Ok(summary)
+    Ok(Summary {
+        cluster: meta.configuration.cluster,
+        index: meta.last.index,
+        state_bytes: meta.size,
+        version,
+    })
 }
 
 /// Makes a new cluster of one server from a backup, or from the data directory of a stopped server. Returns
@@ -121,12 +135,10 @@ pub fn restore_from(
     })
 }
 
-fn read(backup: &mut dyn Read) -> Result<(Remains, Summary), BackupError> {
+fn read(backup: &mut dyn Read) -> Result<(Remains, SnapshotMeta), BackupError> {
     let mut state = Vec::new();
     let meta = format::read(backup, &mut state)?;
-    let summary =
-        Summary { cluster: meta.configuration.cluster, index: meta.last.index, state_bytes: meta.size };
-    Ok((Remains { snapshot: Some((meta, state.into())), entries: Vec::new() }, summary))
+    Ok((Remains { snapshot: Some((meta.clone(), state.into())), entries: Vec::new() }, meta))
 }
 
 fn refuse_occupied(data_dir: &Path) -> Result<(), Error> {

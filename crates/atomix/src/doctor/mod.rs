@@ -14,6 +14,7 @@
 //! it needs the right `manage` at `/`. What it could not examine is a finding too.
 
 mod clients;
+mod copies;
 mod disks;
 mod elections;
 mod evidence;
@@ -158,6 +159,7 @@ impl Doctor {
         disks::examine(&evidence, &mut findings);
         findings.extend(elections::examine(&evidence));
         mixture::examine(&evidence, &self.thresholds, &mut findings);
+        copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);
         clients::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(evidence.gaps.findings());

@@ -146,6 +146,8 @@ pub enum Subject {
     NotExamined,
     /// A hold keeps an upgrade open.
     HeldUpgrade,
+    /// A member's copy of a resource differs from the others, or has done so lately.
+    DifferingCopy,
 }
 
 impl fmt::Display for Subject {
@@ -171,6 +173,7 @@ impl fmt::Display for Subject {
             Subject::LongWait => "long-wait",
             Subject::NotExamined => "not-examined",
             Subject::HeldUpgrade => "held-upgrade",
+            Subject::DifferingCopy => "differing-copy",
         })
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix_client::{ClientOptions, read_addresses};
 use atomix_protocol::{Address, MemberKind};
-use atomix_resource::Registry;
+use atomix_resource::{Registry, StateMachine};
 use atomix_server::{Server, ServerOptions};
 use atomix_storage::Storage;
 use atomix_transport::Transport;
@@ -131,6 +131,15 @@ impl ReplicaBuilder {
     /// run the new release, and the longest hold among them counts. By default an upgrade finishes at once.
     pub fn hold_upgrades(mut self, hold: crate::upgrade::Hold) -> Self {
         self.server.hold_upgrades = Some(hold);
+        self
+    }
+
+    /// Sets the shortest pause between two comparisons of all members' copies of the resources. The leader's
+    /// setting counts. The default is one minute, and zero switches the comparison off.
+    ///
+    /// A copy that differs from the majority's is replaced. [`Atomix::doctor`] reports each difference.
+    pub fn compare_interval(mut self, interval: Duration) -> Self {
+        self.server.compare_interval = interval;
         self
     }
 
@@ -379,6 +388,7 @@ impl ReplicaBuilder {
         let mut servers = [self.server.bootstrap.as_slice(), &self.server.join].concat();
         let mut ways = Ways::of(&renewal);
         let (listening, door) = ways.with_door(transport.clone());
+        self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
         let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
         let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
         // The replica's own server comes first, with the address at which it really listens.

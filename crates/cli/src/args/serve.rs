@@ -104,6 +104,9 @@ pub(crate) struct Settings {
     /// `manual` until `atomix upgrade finish` [default: no hold]
     #[arg(long, value_name = "DURATION", value_parser = super::values::hold)]
     pub(crate) hold_upgrades: Option<atomix::upgrade::Hold>,
+    /// Shortest pause between two comparisons of all members' copies of the data, or 0s for none [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) compare_interval: Option<Duration>,
     /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that
     /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]

@@ -38,7 +38,16 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
     let merged = once_each(answers).await;
     let answers = Vec::from_iter(merged.iter().map(|server| server.answer.clone()));
-    let mut text = as_text(&answers);
+    let mut counters = BTreeMap::new();
+    for Answer { address, .. } in answers.iter().filter(|answer| answer.status.is_ok()) {
+        let named =
+            tokio::time::timeout(cluster.timeout, cluster_counters_over(transport.clone(), address.as_str()));
+        // The server may have gone meanwhile.
+        if let Ok(Ok(named)) = named.await {
+            counters.insert(address.as_str(), named);
+        }
+    }
+    let mut text = as_text(&answers, &counters);
     if let Some(notice) = &notice {
         text = format!("{notice}\n\n{text}");
     }
@@ -58,18 +67,21 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
         }
     }
     for (answer, server) in answers.iter().zip(&mut servers).filter(|(answer, _)| answer.status.is_ok()) {
-        let counters = cluster_counters_over(transport.clone(), answer.address.as_str());
-        // Null if the server has gone meanwhile.
-        let counters = tokio::time::timeout(cluster.timeout, counters).await.ok().and_then(Result::ok);
-        if let Some(counters) = &counters
-            && let Some(line) = refusals(&answer.address, counters)
-        {
+        let named = counters.get(answer.address.as_str());
+        if let Some(line) = named.and_then(|named| refusals(&answer.address, named)) {
             text += &line;
         }
-        server["named_counters"] = json!(counters.map(BTreeMap::from_iter));
+        server["version"] = json!(named.and_then(|named| version(named)));
+        server["named_counters"] = json!(named.cloned().map(BTreeMap::from_iter));
     }
     print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
     Ok(())
+}
+
+/// Returns the version among a server's named counters. Servers before 0.1.3 tell none.
+fn version(counters: &[(String, u64)]) -> Option<String> {
+    let (_, number) = counters.iter().find(|(name, _)| name == "version_number")?;
+    Some(format!("{}.{}.{}", number / 1_000_000, number / 1_000 % 1_000, number % 1_000))
 }
 
 /// Returns a line with the counters of refusals that are not zero.
@@ -224,10 +236,10 @@ fn counters_as_json(counters: &Counters) -> Value {
     value
 }
 
-fn as_text(answers: &[Answer]) -> String {
+fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> String {
     let mut servers = Table::new([
         "server", "address", "role", "vote", "leader", "term", "last", "durable", "commit", "applied",
-        "snapshot", "sessions",
+        "snapshot", "sessions", "version",
     ]);
     let heads =
         ["server", "entries/sync", "entries/append", "reads/round", "largest in flight", "from table"];
@@ -249,7 +261,11 @@ fn as_text(answers: &[Answer]) -> String {
         let vote = if status.votes { "yes" } else { "no" };
         let state: &[&dyn Display] = &[&id, address, role, &vote, &or_dash(status.leader), term];
         let log: &[&dyn Display] = &[last_index, durable_index, commit_index, applied_index];
-        servers.mixed_row(&[state, log, &[&status.snapshot_index, &status.sessions]].concat());
+        let version =
+            named.get(address.as_str()).map(|named| version(named).unwrap_or_else(|| "<0.1.3".into()));
+        servers.mixed_row(
+            &[state, log, &[&status.snapshot_index, &status.sessions, &or_dash(version)]].concat(),
+        );
         let counted = &status.counters;
         let tenths = |of, per| or_dash(ratio(of, per).map(|ratio| format!("{ratio:.1}")));
         counters.mixed_row(&[
@@ -311,6 +327,20 @@ mod tests {
     use atomix::{Incarnation, ServerId};
 
     use super::*;
+
+    fn as_text(answers: &[Answer]) -> String {
+        super::as_text(answers, &BTreeMap::new())
+    }
+
+    #[test]
+    fn the_table_has_each_servers_version() {
+        for (counters, version) in
+            [(vec![("version_number".into(), 1_002_003)], " 1.2.3\n"), (vec![], " <0.1.3\n")]
+        {
+            let text = super::as_text(&answers(), &[("127.0.0.1:1", counters)].into());
+            assert!(text.contains(version), "{text}");
+        }
+    }
 
     fn answers() -> Vec<Answer> {
         let status = Status {

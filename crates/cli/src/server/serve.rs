@@ -156,6 +156,7 @@ fn configure(builder: ReplicaBuilder, args: &Settings) -> ReplicaBuilder {
     let builder = set(builder, args.longest_session_timeout, ReplicaBuilder::longest_session_timeout);
     let builder = set(builder, args.reader_session_timeout, ReplicaBuilder::reader_session_timeout);
     let builder = set(builder, args.hold_upgrades, ReplicaBuilder::hold_upgrades);
+    let builder = set(builder, args.compare_interval, ReplicaBuilder::compare_interval);
     let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
     let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
     let for_etcd = args.etcd_listen.is_some().then_some(COMMAND_BYTES_MAX);

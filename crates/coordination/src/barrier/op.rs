@@ -11,9 +11,9 @@ operations! {
     commands {
         /// A party arrives. It waits for the others, unless it is the last one: then the reply is a grant of
         /// `true`.
-        1: Arrive(wait: Wait) -> Verdict<bool>,
+        1: Arrive(wait: Wait) -> Verdict<bool> [without_data],
         /// A party leaves, which breaks the round. Replies whether it waited.
-        2: Leave(request: Sequence) -> bool,
+        2: Leave(request: Sequence) -> bool [for_readers, frees],
     }
     queries {
         /// Returns how many parties there are, and how many have arrived.

@@ -4,7 +4,7 @@
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Refusal, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Hooks, Participants,
     QueryContext, Resource, SessionId, Slice, StateSize, TimerId,
 };
 use serde::{Deserialize, Serialize};
@@ -57,17 +57,11 @@ impl Barrier {
 
 impl Resource for Barrier {
     const KIND: &'static str = "std/barrier";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Arrive::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = BarrierOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(self.arrived.size())
-    }
 
     fn create(parties: Option<u32>) -> Result<Self, BadConfiguration> {
         let parties =
@@ -93,6 +87,13 @@ impl Resource for Barrier {
 
     fn participants(&self, list: &mut Participants) {
         self.arrived.list_in(list, |()| "the other parties");
+    }
+}
+
+/// The hooks.
+impl Barrier {
+    fn state_size(&self) -> StateSize {
+        self.arrived.size()
     }
 }
 

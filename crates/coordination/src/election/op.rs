@@ -12,20 +12,20 @@ operations! {
     pub struct ElectionOperations;
     commands {
         /// Registers a candidate. It waits until it is elected.
-        1: Stand() -> Verdict<()>,
+        1: Stand() -> Verdict<()> [without_data],
         /// Ends a candidacy or a leadership: the [`Stand`] made by the same instance. Replies whether there
         /// was one.
-        2: Leave(candidate: Sequence) -> bool,
+        2: Leave(candidate: Sequence) -> bool [for_readers, frees],
         /// Takes the leadership from the present leader. Replies whether it led with this epoch.
-        3: Evict(epoch: Token) -> bool,
+        3: Evict(epoch: Token) -> bool [frees],
         /// Moves the first candidate of a session to the head of the queue. Replies whether there is one.
-        4: Promote(session: SessionId) -> bool,
+        4: Promote(session: SessionId) -> bool [without_data],
         /// Registers the caller for changes of the leader. Replies the present one.
-        5: Watch() -> Option<Leader>,
+        5: Watch() -> Option<Leader> [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        6: Unwatch(watch: Sequence) -> (),
+        6: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// As [`Stand`], with the encoded data of the candidate. Too much data is refused as `TooMany`.
-        10: StandWith(data: Bytes) -> Verdict<()>,
+        10: StandWith(data: Bytes) -> Verdict<()> [without_data],
     }
     queries {
         /// Returns whether the calling session leads with this epoch.

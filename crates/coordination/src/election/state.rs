@@ -5,7 +5,7 @@
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Refusal, Verdict, Wait};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Index, Operation,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Index,
     Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId,
 };
 use serde::{Deserialize, Serialize};
@@ -50,19 +50,12 @@ impl Election {
 
 impl Resource for Election {
     const KIND: &'static str = "std/election";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER, Evict::NUMBER, Unwatch::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Stand::NUMBER, StandWith::NUMBER, Promote::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = ElectionOperations;
     type Configuration = ();
     type Event = ElectionEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        let candidates = self.candidates.tokens().count() + self.candidates.queue().len();
-        Some(StateSize::new(candidates, self.data.bytes()).with_requests(candidates + self.watchers.len()))
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         let candidates = Grants::new(Exclusive::default());
@@ -111,6 +104,14 @@ impl Resource for Election {
     fn participants(&self, list: &mut Participants) {
         self.candidates.list_in(list, |()| "the leadership");
         self.watchers.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Election {
+    fn state_size(&self) -> StateSize {
+        let candidates = self.candidates.tokens().count() + self.candidates.queue().len();
+        StateSize::new(candidates, self.data.bytes()).with_requests(candidates + self.watchers.len())
     }
 }
 

@@ -13,32 +13,32 @@ operations! {
     pub struct GroupOperations;
     commands {
         /// Makes the caller a member. Replies the id. An instance is one member at most.
-        1: Join(how: How, data: Bytes) -> Result<String, JoinRefusal>,
+        1: Join(how: How, data: Bytes) -> Result<String, JoinRefusal> [without_data],
         /// Replaces the data of the caller. Replies whether it is a member, and there is room.
         2: SetData(data: Bytes) -> bool,
         /// Ends the caller's membership. Replies whether it was a member.
-        3: Leave(how: Leaving) -> bool,
+        3: Leave(how: Leaving) -> bool [for_readers, frees],
         /// Removes a member. Replies whether it was there.
-        4: Remove(id: String) -> bool,
+        4: Remove(id: String) -> bool [frees],
         /// Registers the caller for changes of the members.
-        5: Watch() -> (),
+        5: Watch() -> () [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        6: Unwatch(watch: Sequence) -> (),
+        6: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// The caller runs tasks with these names from now on. Replies whether it did not do so before.
-        7: Serve(names: Vec<String>) -> bool,
+        7: Serve(names: Vec<String>) -> bool [frees],
         /// Ends a [`Serve`] made by the same instance. Its unfinished tasks are lost.
-        8: StopServing(serve: Sequence) -> (),
+        8: StopServing(serve: Sequence) -> () [for_readers, frees],
         /// Has a member run a task, after a delay.
         9: Execute(to: String, name: String, body: Bytes, after_ms: u64) -> Verdict<TaskEnd>,
         /// Reports the end of a task that the caller had. Replies whether the caller had it.
-        10: Finish(task: Index, end: TaskEnd) -> bool,
+        10: Finish(task: Index, end: TaskEnd) -> bool [for_readers, frees],
         /// Cancels an [`Execute`] made by the same instance. Replies whether no member had the task yet.
-        11: Cancel(task: Sequence) -> bool,
+        11: Cancel(task: Sequence) -> bool [for_readers, frees],
         /// Replaces the stalls of a [`Serve`] made by the same instance.
         ///
         /// From the first report on, the member learns of abandoned tasks, and its large outputs wait for a
         /// slow caller.
-        14: Report(serve: Sequence, stalls: Stalls) -> (),
+        14: Report(serve: Sequence, stalls: Stalls) -> () [frees],
     }
     queries {
         /// Returns the members in the order of their ids, a page at a time.

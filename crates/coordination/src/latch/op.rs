@@ -10,11 +10,11 @@ operations! {
     pub struct LatchOperations;
     commands {
         /// Counts down. Replies with what is left.
-        1: CountDown(by: u64) -> u64,
+        1: CountDown(by: u64) -> u64 [frees],
         /// Waits until the latch is open.
-        2: Await(wait: Wait) -> Verdict<()>,
+        2: Await(wait: Wait) -> Verdict<()> [for_readers],
         /// Ends an [`Await`] made by the same instance. Replies whether it waited.
-        3: Leave(request: Sequence) -> bool,
+        3: Leave(request: Sequence) -> bool [for_readers, frees],
     }
     queries {
         /// Returns the count, and how many requests wait.

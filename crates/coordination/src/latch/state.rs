@@ -4,7 +4,7 @@
 
 use atomix_resource::grant::{Capacity, GrantEvent, Granting, Grants, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, StateSize,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, StateSize,
     serve_grants,
 };
 use serde::{Deserialize, Serialize};
@@ -35,15 +35,10 @@ pub struct Latch {
 
 impl Resource for Latch {
     const KIND: &'static str = "std/latch";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[CountDown::NUMBER, Leave::NUMBER];
-    const COMMANDS_OF_READERS: &'static [u16] = &[Await::NUMBER, Leave::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = LatchOperations;
     type Configuration = Option<u64>;
     type Event = GrantEvent<()>;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(self.waiting.size())
-    }
 
     fn create(count: Option<u64>) -> Result<Self, BadConfiguration> {
         let count = count.ok_or(BadConfiguration)?;
@@ -51,6 +46,13 @@ impl Resource for Latch {
     }
 
     serve_grants!(waiting, |()| "the opening");
+}
+
+/// The hooks.
+impl Latch {
+    fn state_size(&self) -> StateSize {
+        self.waiting.size()
+    }
 }
 
 impl Apply<CountDown> for Latch {

@@ -12,11 +12,11 @@ operations! {
     pub struct LockOperations;
     commands {
         /// Requests the lock.
-        1: Acquire(wait: Wait) -> Verdict<()>,
+        1: Acquire(wait: Wait) -> Verdict<()> [without_data],
         /// Ends a request: takes it out of the queue, or takes its grant back. Replies whether there was one.
-        2: Leave(request: Sequence) -> bool,
+        2: Leave(request: Sequence) -> bool [for_readers, frees],
         /// Requests a share of the lock. Other requests can have shares at the same time.
-        5: Share(wait: Wait) -> Verdict<()>,
+        5: Share(wait: Wait) -> Verdict<()> [without_data],
     }
     queries {
         /// Returns the holder and the length of the queue.

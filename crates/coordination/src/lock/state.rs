@@ -4,8 +4,8 @@
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
-    StateSize, serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
+    serve_grants,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,18 +20,12 @@ pub struct Lock(Grants<Permits>);
 
 impl Resource for Lock {
     const KIND: &'static str = "std/lock";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER, Share::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = LockOperations;
     type Configuration = ();
     type Event = GrantEvent<()>;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(self.0.size())
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Lock(Grants::new(Permits::new(ALL))))
@@ -41,6 +35,13 @@ impl Resource for Lock {
 
     fn is_idle(&self) -> bool {
         self.0.is_idle()
+    }
+}
+
+/// The hooks.
+impl Lock {
+    fn state_size(&self) -> StateSize {
+        self.0.size()
     }
 }
 

@@ -10,10 +10,10 @@ operations! {
     pub struct SemaphoreOperations;
     commands {
         /// Requests permits.
-        1: Acquire(permits: u32, wait: Wait) -> Verdict<()>,
+        1: Acquire(permits: u32, wait: Wait) -> Verdict<()> [without_data],
         /// Ends a request: takes it out of the queue, or takes its permits back. Replies whether there was
         /// one.
-        2: Leave(request: Sequence) -> bool,
+        2: Leave(request: Sequence) -> bool [for_readers, frees],
         /// Sets the number of permits, and keeps the semaphore from then on. Replies with the former number.
         5: SetPermits(permits: u32) -> u32,
     }

@@ -20,21 +20,21 @@ operations! {
     pub struct ShardsOperations;
     commands {
         /// Adds a process with the name of a member. Replies whether it is active, and no standby.
-        1: Join(name: String, data: Bytes, grace_ms: u64) -> Result<bool, ShardsRefusal>,
+        1: Join(name: String, data: Bytes, grace_ms: u64) -> Result<bool, ShardsRefusal> [without_data],
         /// Ends a [`Join`] of the same instance. Its grants stay until they are released.
-        2: Leave(process: Sequence, departure: Departure) -> (),
+        2: Leave(process: Sequence, departure: Departure) -> () [for_readers, frees],
         /// Requests an offered shard. The grant has the number of shards, if they are numbered.
-        3: Claim(process: Sequence, shard: ShardId) -> Verdict<Option<u32>>,
+        3: Claim(process: Sequence, shard: ShardId) -> Verdict<Option<u32>> [without_data],
         /// Gives back the shard of a [`Claim`] of the same instance.
-        4: Release(claim: Sequence) -> (),
+        4: Release(claim: Sequence) -> () [for_readers, frees],
         /// Removes a member with its processes. Replies whether there was one.
-        5: Remove(name: String) -> bool,
+        5: Remove(name: String) -> bool [frees],
         /// Replaces the layout.
         6: SetLayout(layout: Layout) -> Result<(), ShardsRefusal>,
         /// Registers the caller for changes of the table of owners.
-        7: Watch() -> (),
+        7: Watch() -> () [for_readers],
         /// Ends a [`Watch`] of the same instance.
-        8: Unwatch(watch: Sequence) -> (),
+        8: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
         /// Returns the owner of a key's shard.

@@ -5,6 +5,7 @@ use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind,
 
 use super::{relay, relayed};
 use crate::access;
+use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
@@ -61,7 +62,13 @@ pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> 
         Role::Client => Ok(Remote::Client),
         Role::Peer | Role::Server => {
             check_identity(node, hello)?;
-            if common { membership_of(node, hello, dialed) } else { Ok(Remote::Forming) }
+            if !common {
+                return Ok(Remote::Forming);
+            }
+            let member = membership_of(node, hello, dialed)?;
+            fitness::check_member(node, hello.feature_level)
+                .map_err(|detail| (RefusalReason::Version, detail))?;
+            Ok(member)
         }
     }
 }

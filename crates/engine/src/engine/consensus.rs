@@ -113,6 +113,7 @@ impl Engine {
             for effect in effects {
                 self.on_effect(effect);
             }
+            self.checksums.on_applied(&mut self.node, self.digests.since);
         }
         let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
         if let Some(raft) = &mut self.node.raft {

@@ -4,6 +4,8 @@ use atomix_protocol::LinkId;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
+use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::setup::Setup;
@@ -45,8 +47,8 @@ impl Engine {
                 return;
             }
         };
-        if matches!(link.stage, LinkStage::Peer(_)) && identity::shows_anothers_id(node, id) {
-            return identity::refuse_id(node, id);
+        if matches!(link.stage, LinkStage::Peer(_)) && refuses_peer(node, id) {
+            return;
         }
         let Some(link) = node.links.link(id) else { return };
         let accepted = link.dialed.is_none();
@@ -103,7 +105,7 @@ impl Engine {
         let node = &mut self.node;
         let Some(link) = node.links.link(id) else { return false };
         let is_client = matches!(link.stage, LinkStage::Client(_));
-        let is_peer = matches!(link.stage, LinkStage::Peer(_));
+        let peer = node.links.peer(id).map(|peer| peer.server);
         if is_client && Setup::is_request(bytes) {
             setup::on_request(node, id);
         } else if is_client && let Some(action) = UpgradeAction::decode(bytes) {
@@ -118,8 +120,20 @@ impl Engine {
             overview::on_introduction(node, id, introduction);
         } else if is_client && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) {
             self.connections.relays.on_request(node, id, &to, self.members.waiting_on(id) > 0);
-        } else if is_peer && let Some(count) = QueryCount::decode(bytes) {
+        } else if peer.is_some()
+            && let Some(count) = QueryCount::decode(bytes)
+        {
             overview::on_query_count(node, self.leader.as_mut(), count);
+        } else if let Some(from) = peer
+            && let Some(request) = ChecksumRequest::decode(bytes)
+        {
+            self.checksums.on_request(node, from, request, self.digests.since);
+        } else if let Some(from) = peer
+            && let Some(report) = ChecksumReport::decode(bytes)
+        {
+            if let Some(leader) = &mut self.leader {
+                leader.on_checksums(from, report);
+            }
         } else {
             return crate::elections::on_frame(node, id, bytes);
         }
@@ -297,4 +311,17 @@ fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     } else {
         node.respond(id, node.not_leader());
     }
+}
+
+/// Refuses the peer at link `id` for a reason that this server has learned of since the handshake, if there is
+/// one. Returns whether it did.
+fn refuses_peer(node: &mut Node, id: LinkId) -> bool {
+    if identity::shows_anothers_id(node, id) {
+        identity::refuse_id(node, id);
+        return true;
+    }
+    let Some(link) = node.links.link(id) else { return false };
+    let Err(detail) = fitness::check_member(node, link.feature_level) else { return false };
+    node.refuse(id, RefusalReason::Version, &detail);
+    true
 }

@@ -9,6 +9,7 @@ mod turn;
 use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_session::{RestoreError, StateMachine};
 
+use crate::checksums::Checksums;
 use crate::connections::{Connections, probing};
 use crate::digests::OwnDigests;
 use crate::forming::Forming;
@@ -38,6 +39,7 @@ pub struct Engine {
     snapshots: Snapshots,
     measuring: Measuring,
     digests: OwnDigests,
+    checksums: Checksums,
     /// Named counters of the driver, which clients can request with those of the engine.
     driver_counters: Vec<(String, u64)>,
 }
@@ -60,7 +62,7 @@ impl Engine {
             node.stats.restored_index = meta.last.index;
         }
         let snapshots = Snapshots::new(&mut node, recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
-        let digests = OwnDigests::new(node.stats.restored_index, None);
+        let digests = OwnDigests::new(node.stats.restored_index);
         let mut forming = Forming::default();
         forming.start(&mut node, recovered);
         Ok(Engine {
@@ -73,6 +75,7 @@ impl Engine {
             snapshots,
             measuring: Measuring::default(),
             digests,
+            checksums: Checksums::default(),
             driver_counters: Vec::new(),
         })
     }
@@ -110,6 +113,7 @@ impl Engine {
             Input::SnapshotWithoutRoom(last) => self.snapshots.on_without_room(node, last),
             Input::BackupEncoded(encoded) => self.snapshots.on_backup_encoded(node, encoded),
             Input::Measured(measured) => self.measuring.on_measured(node, &measured),
+            Input::Checksums(page) => self.checksums.on_computed(node, page),
             Input::Space(space) => node.disk.space = Some(space),
             Input::Published(last) => self.snapshots.on_published(node, last),
             Input::ChunkRead { to, last, offset, data } => {
@@ -178,6 +182,7 @@ impl Engine {
             self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
             self.reads.next_deadline(),
             self.digests.next,
+            self.leader.as_ref().and(self.checksums.own.as_ref()).map(|_| node.now),
             self.snapshots.next_deadline(node),
             self.measuring.next_deadline(node),
             disk_watch::next_deadline(node),
@@ -205,6 +210,9 @@ impl Engine {
         repair::on_time(node);
         self.snapshots.on_time(node, self.leader.as_mut());
         scrub::on_time(node, self.snapshots.newest());
+        if let Some(leader) = &mut self.leader {
+            leader.compare_copies(node, &mut self.checksums, &mut self.digests);
+        }
         if self.digests.take_due(node) {
             match &mut self.leader {
                 Some(leader) => {
@@ -218,7 +226,8 @@ impl Engine {
 
     /// The state is now that of a received snapshot.
     fn on_state_replaced(&mut self, index: Index) {
-        self.digests = OwnDigests::new(index, Some(self.node.now));
+        self.digests.on_state_replaced(&self.node, index);
+        self.checksums.on_applied(&mut self.node, index);
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }
 

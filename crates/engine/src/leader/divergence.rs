@@ -256,6 +256,16 @@ impl DivergenceDetector {
         }
     }
 
+    /// Has the state of a follower replaced that the comparison of all resources has found wrong. Its next
+    /// report voids that, if it has another state or program by then.
+    pub(crate) fn condemn(&mut self, server: ServerId, program: u64, since: Index) {
+        let follower = self.others.entry(server).or_default();
+        if (follower.program, follower.since) != (program, since) {
+            *follower = FollowerDigests { program, since, ..FollowerDigests::default() };
+        }
+        follower.diverged = true;
+    }
+
     /// Returns whether a difference was found that is not decided yet.
     pub(crate) fn is_undecided(&self) -> bool {
         self.found.is_some()

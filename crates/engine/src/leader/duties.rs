@@ -113,11 +113,11 @@ impl Leader {
         Some((node.now + left.min(TIME_ENTRY_EVERY)).min(self.duties.last_entry + TIME_ENTRY_EVERY))
     }
 
-    /// Returns the earliest time at which [`Leader::lead`] will have something to do.
+    /// Returns the earliest time at which [`Leader::lead`] or [`Leader::compare_copies`] will have something to do.
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
         let expiry = self.liveness.next_deadline().filter(|_| node.is_established());
         let earliest = expiry.into_iter().chain(self.next_time_entry(node)).min();
         // After a refusal, nothing is proposed before the next attempt.
-        earliest.max(self.duties.retry_at)
+        earliest.max(self.duties.retry_at).into_iter().chain(self.comparison.due).min()
     }
 }

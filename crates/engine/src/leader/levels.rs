@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::feature::Feature;
 use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{Address, LinkId, Member, MemberKind, ServerId};
 use atomix_session::KindLevel;
@@ -82,7 +83,8 @@ fn shared_by(node: &Node, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
             shared.push(KindLevel { kind: kind.clone(), level });
         }
     }
-    // A new operation must find the revision of its release, also if the leader fails in between.
-    shared.sort_by_key(|level| !node.levels.is_revision(&level.kind));
+    // The leader may fail between two levels. Then each other level must find the mark, and a new operation
+    // must find the revision of its release.
+    shared.sort_by_key(|level| (level.kind != Feature::Mark.name(), !node.levels.is_revision(&level.kind)));
     shared
 }

@@ -4,6 +4,7 @@
 mod attaching;
 mod clients;
 mod commands;
+pub(crate) mod comparison;
 mod divergence;
 mod duties;
 mod events;
@@ -29,6 +30,7 @@ use atomix_session::deliveries::Deliveries;
 use atomix_session::liveness::Liveness;
 use atomix_session::table::Backlog;
 
+use self::comparison::Comparison;
 use self::divergence::DivergenceDetector;
 use self::held::HeldReplies;
 use self::readers::AwaitedEvents;
@@ -58,6 +60,7 @@ pub(crate) struct Leader {
     /// Queries that have waited for acknowledgements, and can be answered now.
     released_reads: VecDeque<u64>,
     divergence: DivergenceDetector,
+    comparison: Comparison,
     duties: Duties,
 }
 
@@ -132,6 +135,7 @@ impl Leader {
             awaited: AwaitedEvents::inherited(&node.table, node.now),
             released_reads: VecDeque::new(),
             divergence: DivergenceDetector::default(),
+            comparison: Comparison::new(node),
             duties: Duties { last_entry: node.now, ..Duties::default() },
         };
         for session in node.table.withheld() {
@@ -144,6 +148,7 @@ impl Leader {
     /// queries of a link.
     pub(crate) fn step_down(mut self, node: &mut Node, mut redirect_reads: impl FnMut(&mut Node, LinkId)) {
         node.leads_in = None;
+        node.differences.on_step_down();
         // The charges end with the leadership, whether or not their entries are committed.
         self.applied(node, Index(u64::MAX));
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();

@@ -1,6 +1,7 @@
-//! What a leader does about a divergence in a program's own resource, and about a panic of its code.
+//! What a leader does about a divergence, and about a panic in the code of a program's own resource.
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::comparison::Difference;
 use atomix_protocol::digest::{DIGESTS, DigestKey, DigestReport, Part, Stop};
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{Index, LinkId, ServerId};
@@ -8,7 +9,7 @@ use atomix_raft::{Raft, Refused};
 
 use super::Leader;
 use super::divergence::{DivergedFollower, Divergence, Remedy};
-use crate::digests::{DIGEST_INTERVAL, OwnDigests};
+use crate::digests::{self, DIGEST_INTERVAL, OwnDigests};
 use crate::node::Node;
 use crate::output::Notice;
 
@@ -107,6 +108,11 @@ impl Leader {
                 diverged
             }
         };
+        for &member in &servers {
+            let found =
+                Difference { member, path: path.clone(), has_majority: !stopped, ..Difference::default() };
+            node.differences.record(node.now, found);
+        }
         node.notice(Notice::Differs { path, index, servers, stopped, is_upgrade });
         true
     }
@@ -114,9 +120,7 @@ impl Leader {
     /// Has the state of a follower replaced. One at a time, because a follower that waits for a state commits
     /// nothing.
     fn replace_diverged(&self, node: &mut Node, can_snapshot: bool) {
-        let reached = |DivergedFollower { server, .. }: &DivergedFollower| {
-            node.peers.reaches(*server) && node.levels.knows(*server, DIGESTS)
-        };
+        let reached = |diverged: &DivergedFollower| digests::link_to(node, diverged.server).is_some();
         let Some(diverged) = self.divergence.diverged().find(reached) else { return };
         // The follower commits nothing from then on, and its memory may fill up. So the leader must be able
         // to take a snapshot first. It must also have committed the entries of earlier terms, since that may

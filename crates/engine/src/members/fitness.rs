@@ -1,12 +1,13 @@
-//! Refuses a joining server whose program can't read the state, before it becomes a member (M2).
+//! Refuses a server whose program can't read the state (M2).
 //!
-//! Otherwise it would stop as a learner, and that member would hold up each later upgrade.
+//! A joining server would stop as a learner, and that member would hold up each later upgrade. A member of a
+//! version before 0.1.3 would not even stop.
 
 use std::collections::BTreeMap;
 
 use atomix_protocol::LinkId;
-use atomix_protocol::feature::Feature;
-use atomix_protocol::handshake::RefusalReason;
+use atomix_protocol::feature::{Feature, needed_release};
+use atomix_protocol::handshake::{RefusalReason, UPGRADES};
 use atomix_protocol::stop::revision_of;
 
 use crate::node::Node;
@@ -33,9 +34,18 @@ pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
     false
 }
 
+/// Checks that a member stops by itself at a feature that it lacks, if the cluster has the mark (M13).
+///
+/// Only the applied mark counts. An uncommitted one may have to give way to the log of such a member.
+pub(crate) fn check_member(node: &Node, handshake_level: u32) -> Result<(), String> {
+    if handshake_level >= UPGRADES || node.table.levels().of(Feature::Mark.name()) == 0 {
+        return Ok(());
+    }
+    check_version(node, handshake_level)
+}
+
 fn check_version(node: &Node, handshake_level: u32) -> Result<(), String> {
-    let used = Feature::ALL.iter().filter(|feature| node.table.levels().of(feature.name()) > 0);
-    match used.map(|feature| feature.since()).max_by_key(|release| release.handshake_level) {
+    match needed_release(|feature| node.table.levels().of(feature) > 0) {
         Some(needed) if handshake_level < needed.handshake_level => Err(format!(
             "the cluster uses features of Atomix {}; start this server with that version or a later one",
             needed.version

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::feature::{self, Feature, Offer, PROGRAM, UPGRADE};
+use atomix_protocol::question::KindState;
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::stop::revision_of;
 use atomix_protocol::upgrade::Hold;
@@ -204,6 +205,17 @@ impl Levels {
     /// Returns whether a server has reported that it has a kind.
     pub(crate) fn knows(&self, server: ServerId, kind: &str) -> bool {
         self.others.get(&server).is_some_and(|other| other.of(kind) > 0)
+    }
+
+    /// Returns whether clients can open a kind, or will when the upgrade is finished.
+    pub(crate) fn state_of(&self, kind: &str) -> KindState {
+        if self.agreed.of(kind) > 0 {
+            KindState::On
+        } else if self.own.contains_key(kind) || self.others.values().any(|other| other.of(kind) > 0) {
+            KindState::Pending
+        } else {
+            KindState::Missing
+        }
     }
 
     /// Returns whether a connected server lacks a kind that all had before. Such a server runs an earlier

@@ -5,6 +5,7 @@
 
 pub(crate) mod accounts;
 mod addresses;
+mod differences;
 pub(crate) mod holds;
 pub(crate) mod levels;
 pub(crate) mod links;
@@ -26,6 +27,7 @@ use atomix_session::{Access, StateMachine};
 use bytes::Bytes;
 
 use self::accounts::Accounts;
+use self::differences::Differences;
 use self::levels::Levels;
 use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
@@ -55,6 +57,7 @@ pub(crate) struct Node {
     /// The replicated resources.
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) levels: Levels,
+    pub(crate) differences: Differences,
     pub(crate) disk: Disk,
     pub(crate) disk_watch: DiskWatch,
     pub(crate) elections: Elections,
@@ -85,6 +88,7 @@ impl Node {
             table: Table::new(Limits { sessions: options.sessions, window: options.window }),
             levels: Levels::new(machine.kinds(), machine.further_levels()),
             machine,
+            differences: Differences::default(),
             disk: Disk::new(recovered, now),
             disk_watch: DiskWatch::new(now),
             elections: Elections::new(recovered.hard_state.term),

@@ -10,9 +10,10 @@ use atomix_protocol::client::{
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::oversize::ReplyTooLarge;
-use atomix_protocol::question::Delivered;
+use atomix_protocol::question::{Delivered, FindKind};
 use atomix_protocol::{GroupId, Index, LinkId, LocalTime};
 use atomix_session::{Action, QueryContext};
+use bytes::Bytes;
 
 use self::waiting::{READ_OVERHEAD, Read, WaitingRead, WaitingReads};
 use crate::leader::{Leader, logged_time};
@@ -230,6 +231,9 @@ impl Reads {
                 let Some(leader) = leader else { return self.fail(node, &[read]) };
                 query.answer(node, leader, link, session)
             }
+            None if let Some(FindKind { kind }) = FindKind::decode(&query) => {
+                FindKind::answer(node.levels.state_of(&kind))
+            }
             None if leader.is_some_and(|leader| leader.delays_reads(node) && !leader.is_closing(session)) => {
                 self.waiting.by_sequence.remove(&read);
                 self.waiting.by_time.insert(read);
@@ -240,10 +244,22 @@ impl Reads {
                 ReplyTooLarge::limit(node.machine.query(&cx, &query), node.options.reply_bytes)
             }
         };
-        let answer = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };
-        let bytes = body.len();
-        let answer = ClientResponse::Answer(answer, body);
+        let header = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };
+        self.send_answer(node, read, header, body, not_after);
+    }
+
+    /// Ends a read with its answer. An answer that relies on the lease must leave by `not_after`.
+    fn send_answer(
+        &mut self,
+        node: &mut Node,
+        read: u64,
+        header: AnswerHeader,
+        body: Bytes,
+        not_after: Option<LocalTime>,
+    ) {
         let Some(read) = self.take_read(node, read) else { return };
+        let (link, bytes) = (read.link, body.len());
+        let answer = ClientResponse::Answer(header, body);
         node.stats.queries_answered += 1;
         match not_after {
             Some(not_after) => {

@@ -9,7 +9,8 @@ use atomix_protocol::client::{
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
 use atomix_protocol::handshake::{Hello, RefusalReason};
-use atomix_protocol::question::{Delivered, List};
+
+use atomix_protocol::question::{Delivered, FindKind, List};
 use atomix_protocol::{ClientId, DecodeError, Index, InstanceId, Sequence};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::{Add as AddRules, RemoveToken};
@@ -101,7 +102,10 @@ fn a1_every_kind_of_command_and_query_needs_a_right_at_its_path() {
         .flat_map(|tag| (0..4).map(move |zeros| [&[tag, 3][..], b"/ab", &vec![0; zeros]].concat()));
     for body in bodies.map(Bytes::from).chain([secret.body(&Get {}), secret.body(&Watch {})]) {
         assert_eq!(world.command(team, body.clone()), FORBIDDEN, "{body:?}");
-        assert_eq!(world.query(team, body.clone(), Consistency::Causal), FORBIDDEN, "{body:?}");
+        // That query names a kind, and no path.
+        if FindKind::decode(&body).is_none() {
+            assert_eq!(world.query(team, body.clone(), Consistency::Causal), FORBIDDEN, "{body:?}");
+        }
     }
     let list = |under: &str| List { under: under.into(), after: String::new() }.encode();
     assert_eq!(world.query(team, list("/"), Consistency::Linearizable), FORBIDDEN);

@@ -201,7 +201,10 @@ fn a_kind_without_a_level_is_refused_before_the_log() {
     world.until("levels", |world| all_have(world, (2, 0)));
     let client = world.client(None);
     assert_eq!(opening(&mut world, client, "map"), "done");
-    assert_eq!(opening(&mut world, client, "lock"), "not done: not all servers know that kind of resource");
+    assert_eq!(
+        opening(&mut world, client, "lock"),
+        format!("not done: {}", atomix_session::NotDone::UnknownKind)
+    );
     assert!(!world.lines(0).contains("lock"), "it is not in the log: {}", world.lines(0));
     replace(&mut world, 1, NEW);
     world.until("higher levels", |world| all_have(world, (3, 1)));

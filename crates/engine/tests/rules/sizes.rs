@@ -239,7 +239,11 @@ fn d10_settings_that_would_outlast_their_session_count_as_data() {
     let Ok(OpenReply::Opened { instance, .. }) = codec::from_bytes(&reply.body) else { panic!("{reply:?}") };
     let set = Open { client: map.client, instance }.body(&SetPermits { permits: 5 });
     assert_eq!(world.command(map.client, set), refusal(NotDone::OverQuota));
-    assert!(!Queue::COMMANDS_WITHOUT_DATA.contains(&Configure::NUMBER));
+    assert!(
+        !<<Queue as Resource>::Operations as atomix_resource::Operations<Queue>>::FLAGGED
+            .without_data
+            .contains(&Configure::NUMBER)
+    );
 }
 
 pub(crate) fn ask(world: &mut World, link: LinkId, request: BackupRequest) -> (BackupAnswer, Bytes) {

@@ -1,4 +1,4 @@
-//! Holds of upgrades (M12), and programs that lack what the cluster uses (M2).
+//! Holds of upgrades (M12), programs that lack what the cluster uses (M2), and the mark (M13).
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use atomix_engine::{Input, Notice, StopReason, replay};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS, RefusalReason, Role};
+use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS, RefusalReason, Role, UPGRADES};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::upgrade::{Hold, UpgradeAction, UpgradeStatus};
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Incarnation, Index, MemberKind, Term};
@@ -221,5 +221,40 @@ fn m2_a_server_of_an_earlier_version_can_not_join() {
         assert_eq!(heard.iter().any(is_refusal), members == 3, "{heard:?}");
         world.run(WHILE);
         assert_eq!(world.status(0).members.len(), members);
+    }
+}
+
+#[test]
+fn m13_a_member_of_an_earlier_version_is_refused_once_the_upgrade_is_finished() {
+    let mut world = old_cluster();
+    ask(&mut world, UpgradeAction::Hold(Hold::UntilFinished));
+    deploy(&mut world, 0..3, &[("(0.1.3 mark)", 1), ("map", 2)]);
+    let follower = (world.leader().expect("a leader") + 1) % 3;
+    let status = world.status(follower);
+    let member = status.members.iter().find(|member| Some(member.id) == status.server).expect("a record");
+    let hello = |feature_level| {
+        let (server, incarnation) = (Some(member.id), member.incarnation);
+        Frame::Hello(Hello { role: Role::Peer, server, incarnation, feature_level, ..client(status.cluster) })
+    };
+    let is_refused = |heard: Vec<Frame>| {
+        heard.iter().any(
+            |frame| matches!(frame, Frame::Refusal(it) if it.reason == RefusalReason::Version && it.detail.contains("0.1.3")),
+        )
+    };
+    // The member goes back during the hold, and an operator's finish has no effect.
+    world.crash(follower);
+    world.run(WHILE);
+    let (_, heard) = world.exchange(None, &[hello(OPERATORS)]);
+    assert!(!is_refused(heard));
+    assert!(ask(&mut world, UpgradeAction::Finish).hold.is_some());
+
+    world.start(follower);
+    world.run(WHILE);
+    assert_eq!(ask(&mut world, UpgradeAction::Finish).switched_on, ["(0.1.3 mark)"]);
+    world.crash(follower);
+    world.run(WHILE);
+    for feature_level in [OPERATORS, UPGRADES] {
+        let (_, heard) = world.exchange(None, &[hello(feature_level)]);
+        assert_eq!(is_refused(heard), feature_level == OPERATORS);
     }
 }

@@ -12,17 +12,17 @@ atomix::resource::operations! {
         /// Runs a transaction. Its puts are refused while the store has more than `quota` bytes.
         1: Write(txn: Txn, quota: u64) -> Result<Done, Refusal>,
         /// Runs a transaction without puts. A full cluster still takes it.
-        2: Remove(txn: Txn) -> Result<Done, Refusal>,
+        2: Remove(txn: Txn) -> Result<Done, Refusal> [frees],
         /// Gives up the history before a revision. Replies with the present revision.
-        3: Compact(revision: i64, quota: u64) -> Result<i64, Refusal>,
+        3: Compact(revision: i64, quota: u64) -> Result<i64, Refusal> [frees],
         /// Creates a lease. With the id zero, the store chooses one.
         4: Grant(id: i64, seconds: i64, quota: u64) -> Result<LeaseReport, Refusal>,
         /// Ends a lease, and deletes its keys. Replies with the present revision.
-        5: Revoke(id: i64) -> Result<i64, Refusal>,
-        /// Gives a lease its whole time again.
-        6: KeepAlive(id: i64) -> Result<LeaseReport, Refusal>,
+        5: Revoke(id: i64) -> Result<i64, Refusal> [frees],
+        /// Gives a lease its whole time again. It passes in a full cluster too, or all leases would end.
+        6: KeepAlive(id: i64) -> Result<LeaseReport, Refusal> [frees],
         /// Reports a lease. It is a command, because cluster time stands still between entries.
-        7: Inspect(id: i64) -> Result<LeaseReport, Refusal>,
+        7: Inspect(id: i64) -> Result<LeaseReport, Refusal> [for_readers],
         /// Records the URL of a server's gateway. Forgets the URLs of servers that are not in `members`.
         8: Announce(server: u64, url: String, members: Vec<u64>) -> (),
         /// Begins an import into an empty store, or in the place of an unfinished one. Replies with its

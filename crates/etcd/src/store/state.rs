@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use atomix::resource::parts::Deadlines;
 use atomix::resource::{
-    Answer, Apply, BadConfiguration, ClusterTime, CommandContext, Context, Deletion, NoEvent, Operation,
-    OrdMap, QueryContext, Resource, StateSize, TimerId,
+    Answer, Apply, BadConfiguration, ClusterTime, CommandContext, Context, Deletion, Hooks, NoEvent, OrdMap,
+    QueryContext, Resource, StateSize, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
 use super::keys::Keys;
 use super::leases::Lease;
-use super::op::{
-    Announce, Barrier, Compact, Done, Inspect, KeepAlive, Refusal, Remove, Revoke, StoreOperations, Write,
-};
+use super::op::{Announce, Barrier, Compact, Done, Refusal, Remove, StoreOperations, Write};
 
 /// Time for which compacted changes stay. Deferred reads and the watches of a lagging server still need them.
 const GRACE: Duration = Duration::from_secs(5);
@@ -118,10 +116,7 @@ impl Store {
 
 impl Resource for Store {
     const KIND: &'static str = "std/etcd";
-    const COMMANDS_OF_READERS: &'static [u16] = &[Inspect::NUMBER];
-    // Keep-alives must pass in a full cluster too. Otherwise all leases would end.
-    const COMMANDS_THAT_FREE: &'static [u16] =
-        &[Remove::NUMBER, Compact::NUMBER, Revoke::NUMBER, KeepAlive::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = StoreOperations;
     type Configuration = ();
     type Event = NoEvent;
@@ -154,9 +149,12 @@ impl Resource for Store {
             self.skip_to(self.revision.saturating_add_unsigned(skipped).min(i64::MAX / 4 * 3));
         }
     }
+}
 
-    fn state_size(&self) -> Option<StateSize> {
-        Some(StateSize::new(self.keys.len(), self.bytes_with(SNAPSHOT_OVERHEAD)))
+/// The hooks.
+impl Store {
+    fn state_size(&self) -> StateSize {
+        StateSize::new(self.keys.len(), self.bytes_with(SNAPSHOT_OVERHEAD))
     }
 }
 

@@ -12,13 +12,13 @@ operations! {
     commands {
         /// Registers the address at which the caller listens, and the names that it serves. Replaces its
         /// earlier registration. Replies `false` if the registration is too long.
-        1: Show(place: Place) -> bool,
+        1: Show(place: Place) -> bool [without_data],
         /// The caller listens no more.
-        2: Leave() -> bool,
+        2: Leave() -> bool [for_readers, frees],
         /// Registers the caller for changes of the places.
-        3: Watch() -> (),
+        3: Watch() -> () [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        4: Unwatch(watch: Sequence) -> (),
+        4: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
         /// Returns the places behind one, in the order of their ids, a page at a time.

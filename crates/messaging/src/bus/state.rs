@@ -3,7 +3,7 @@
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
-    Operation, Participants, QueryContext, Resource, SessionId, Slice,
+    Participants, QueryContext, Resource, SessionId, Slice,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -40,11 +40,8 @@ impl Bus {
 
 impl Resource for Bus {
     const KIND: &'static str = "std/bus";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER, Unwatch::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Show::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER];
     type Operations = BusOperations;
     type Configuration = ();
     type Event = BusEvent;

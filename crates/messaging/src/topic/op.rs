@@ -10,11 +10,11 @@ operations! {
     commands {
         /// Sends a message to all subscriptions, and replies how many these are. With `is_atomic`, their
         /// clients acknowledge it at once.
-        1: Publish(message: Bytes, is_atomic: bool) -> u64,
+        1: Publish(message: Bytes, is_atomic: bool) -> u64 [without_data, in_transactions],
         /// Subscribes the caller to later messages.
-        2: Subscribe() -> (),
+        2: Subscribe() -> () [for_readers],
         /// Ends a [`Subscribe`] made by the same instance.
-        3: Unsubscribe(subscription: Sequence) -> (),
+        3: Unsubscribe(subscription: Sequence) -> () [for_readers, frees],
     }
     queries {
         /// Returns the number of subscriptions.

@@ -2,7 +2,7 @@
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Operation, Participants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Hooks, Participants,
     QueryContext, Resource, SessionId, Slice, StateSize,
 };
 use serde::{Deserialize, Serialize};
@@ -18,19 +18,12 @@ pub struct Topic {
 
 impl Resource for Topic {
     const KIND: &'static str = "std/topic";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Unsubscribe::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Publish::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Subscribe::NUMBER, Unsubscribe::NUMBER];
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[Publish::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = TopicOperations;
     type Configuration = ();
     type Event = TopicEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(StateSize::of_requests(self.subscriptions.len()))
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Topic { subscriptions: Watchers::default() })
@@ -51,6 +44,13 @@ impl Resource for Topic {
 
     fn participants(&self, list: &mut Participants) {
         self.subscriptions.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Topic {
+    fn state_size(&self) -> StateSize {
+        StateSize::of_requests(self.subscriptions.len())
     }
 }
 

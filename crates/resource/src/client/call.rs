@@ -9,7 +9,7 @@ use atomix_protocol::envelope::OperationStatus;
 use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_protocol::stop::stop_reason;
 use atomix_protocol::{Effect, HasEffect, Index, codec};
-use atomix_session::{Completion, Outcome};
+use atomix_session::{Completion, NotDone, Outcome, SessionError};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
@@ -54,7 +54,8 @@ pub(crate) struct UntypedCall {
     /// Set if the closure of a transaction or of an update has made this write.
     pub(crate) own_write: Option<Arc<OwnWrite>>,
     /// Keeps the instance open: a query could arrive behind the operation that closes it.
-    pub(crate) _instance: Option<Arc<OpenInstance>>,
+    /// A deferred instance also knows why the call did not get to its resource.
+    pub(crate) instance: Option<Arc<OpenInstance>>,
 }
 
 impl<T: DeserializeOwned> Call<T> {
@@ -82,6 +83,16 @@ impl UntypedCall {
     fn poll_reply(&mut self, cx: &mut Context<'_>, keep: &mut Keep<'_>) -> Poll<Result<(), ResourceError>> {
         let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
         let outcome = ready!(Pin::new(completion).poll(cx));
+        if outcome == Err(SessionError::NotDone(NotDone::UnknownKind))
+            && let Some(deferred) = self.instance.as_ref().and_then(|instance| instance.deferred.as_ref())
+        {
+            // No server has seen the key, so the request may try again.
+            self.attempt
+                .iter()
+                .for_each(|attempt| _ = attempt.settle(Err(SessionError::NotDone(NotDone::Busy))));
+            deferred.hurry();
+            return Poll::Ready(Err(deferred.error()));
+        }
         let outcome = match &self.attempt {
             Some(attempt) => attempt.settle(outcome)??,
             None => outcome?,

@@ -4,12 +4,14 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use atomix_protocol::envelope::{self, Envelope, OpenReply};
+use atomix_protocol::envelope::{self, Envelope};
 use atomix_protocol::{InstanceId, ResourceId};
-use atomix_session::{NotDone, RecoveringSession, Renewal, Renewing, Session};
+use atomix_session::{EventSink, NotDone, RecoveringSession, Renewal, Renewing, Session, Subscription};
 use bytes::Bytes;
 
+use super::deferred::Deferred;
 use super::management::exists;
+use super::opening::OpenRequest;
 use crate::error::ResourceError;
 use crate::fencing::Announcement;
 use crate::unwritten;
@@ -22,6 +24,8 @@ pub(crate) struct OpenInstance {
     pub(crate) resource: ResourceId,
     /// Why this session could not open the resource. Then `id` is that of an earlier session.
     pub(crate) absence: Option<Absence>,
+    /// Set if this only stands for an instance that is opened later. Then its ids are zero.
+    pub(crate) deferred: Option<Arc<Deferred>>,
     /// Precedes the fenced commands of this opening.
     pub(crate) announcement: Announcement,
     close: Option<Bytes>,
@@ -52,10 +56,38 @@ impl OpenInstance {
             id: instance,
             resource,
             absence: None,
+            deferred: None,
             announcement: Announcement::default(),
             close,
             is_unwritten,
         })
+    }
+
+    /// Returns what stands for an instance until the cluster has switched its kind on.
+    pub(crate) fn deferred(session: Arc<dyn Session>, request: OpenRequest) -> Arc<Self> {
+        Arc::new(OpenInstance {
+            deferred: Some(Deferred::begin(session.clone(), request)),
+            session,
+            id: InstanceId(0),
+            resource: ResourceId(0),
+            absence: Some(Absence::Denied(NotDone::UnknownKind)),
+            announcement: Announcement::default(),
+            close: None,
+            is_unwritten: false,
+        })
+    }
+
+    /// Returns this instance, or the one that it has stood for.
+    fn resolved(self: &Arc<Self>) -> Arc<Self> {
+        self.deferred.as_ref().and_then(|deferred| deferred.opened()).unwrap_or(self).clone()
+    }
+
+    /// Passes the events of this instance to `sink`.
+    pub(crate) fn events(&self, sink: EventSink) -> Subscription {
+        match &self.deferred {
+            Some(deferred) => deferred.events(sink),
+            None => self.session.events(self.id, sink),
+        }
     }
 
     /// Returns the instance for a later session that could not open the resource.
@@ -66,6 +98,7 @@ impl OpenInstance {
             id,
             resource,
             absence: Some(why),
+            deferred: None,
             announcement: Announcement::default(),
             close: None,
             is_unwritten: self.is_unwritten && !matches!(why, Absence::Deleted),
@@ -98,8 +131,8 @@ impl InstanceRef {
     /// The opening in the present session.
     pub(crate) fn current(&self) -> Arc<OpenInstance> {
         match self {
-            InstanceRef::Single(instance) => instance.clone(),
-            InstanceRef::Recovering(recovering) => recovering.current().clone(),
+            InstanceRef::Single(instance) => instance.resolved(),
+            InstanceRef::Recovering(recovering) => recovering.current().resolved(),
         }
     }
 
@@ -137,11 +170,7 @@ impl InstanceRef {
 
 /// What a later session needs to open a resource again.
 pub(crate) struct ReopenRequest {
-    pub(crate) path: Arc<str>,
-    /// The request that opened it.
-    pub(crate) open: Bytes,
-    /// See [`OpenInstance::new`].
-    pub(crate) close: Option<u16>,
+    pub(crate) opening: OpenRequest,
     /// See [`Resource::IS_REMOVED_UNUSED`](crate::Resource::IS_REMOVED_UNUSED). Then the resource may be
     /// another one after the recovery, which all clients use from then on.
     pub(crate) is_removed_unused: bool,
@@ -162,21 +191,19 @@ impl ReopenRequest {
         session: &Arc<dyn Session>,
         last: &OpenInstance,
     ) -> Result<Arc<OpenInstance>, ResourceError> {
+        if last.deferred.is_some() {
+            return Ok(OpenInstance::deferred(session.clone(), self.opening.clone()));
+        }
+        let OpenRequest { path, open, .. } = &self.opening;
         let may_be_removed = self.is_removed_unused || last.is_unwritten;
-        if may_be_removed || exists(session, &self.path).await?.is_some() {
-            let open = if last.is_unwritten {
-                unwritten::reopening(&self.open, last.resource)
-            } else {
-                self.open.clone()
-            };
+        if may_be_removed || exists(session, path).await?.is_some() {
+            let open =
+                if last.is_unwritten { unwritten::reopening(open, last.resource) } else { open.clone() };
             // If the resource is deleted in between, this creates an empty one, which the handle does not
             // use.
             let outcome = session.submit(open, &mut |_| ()).await?;
-            let reply = unwritten::read_reply(&**session, &self.path, &outcome.body);
-            if let Some((OpenReply::Opened { instance, resource }, is_unwritten)) = reply {
-                let instance =
-                    OpenInstance::new(session.clone(), (instance, resource), self.close, is_unwritten);
-                let is_same_resource = resource == last.resource;
+            if let Ok(instance) = self.opening.instance_in(session, &outcome.body) {
+                let is_same_resource = instance.resource == last.resource;
                 if is_same_resource || (may_be_removed && self.accepts(&instance).await?) {
                     return Ok(instance);
                 }
@@ -230,10 +257,12 @@ impl Renewal for RecoveringInstance {
 
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
         let request = self.request.clone();
-        let last = self.current().clone();
+        let last = self.current().resolved();
         // The program may drop its handles meanwhile, and with them the client.
         let recovering = Arc::downgrade(&self);
         Box::pin(async move {
+            // The calls that have waited in the last session must have ended before the client repeats them.
+            last.deferred.iter().for_each(|deferred| deferred.end());
             while !session.state().is_final() {
                 let outcome = match request.open(&session, &last).await {
                     Err(ref error @ ResourceError::NotDone(why)) if error.is_denied() => {

@@ -6,6 +6,7 @@
 pub(crate) mod call;
 pub(crate) mod configuration;
 pub(crate) mod current_or_legacy;
+pub(crate) mod deferred;
 pub(crate) mod handle;
 pub(crate) mod instance;
 pub(crate) mod joinable;
@@ -16,3 +17,4 @@ mod sizes;
 pub mod stream;
 pub(crate) mod value_watch;
 pub(crate) mod view;
+pub(crate) mod waiting;

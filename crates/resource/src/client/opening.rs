@@ -8,17 +8,17 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
-use atomix_protocol::{InstanceId, ResourceId};
 use atomix_session::{NotDone, Session, SessionError};
 use bytes::Bytes;
 
+use super::deferred::is_offered;
 use super::handle::{Handle, UntypedHandle};
 use super::instance::{InstanceRef, OpenInstance, RecoveringInstance, ReopenRequest};
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
-use crate::path::full_path;
+use crate::path::{full_path, is_valid_path};
+use crate::registry::stopped::is_guarded;
 use crate::request::marks::marked_opening;
-
 use crate::state::operation::Operations;
 use crate::state::resource::{CodecOf, Resource};
 use crate::unwritten;
@@ -58,7 +58,7 @@ struct Kind {
 
 impl<R: Resource> Opening<R> {
     /// Submits the request immediately. While the kind has no level, the future repeats the request until
-    /// `timeout` has passed.
+    /// `timeout` has passed. Then it [defers](defer) the opening, or fails.
     pub(crate) fn new(
         session: &Arc<dyn Session>,
         path: &str,
@@ -70,8 +70,8 @@ impl<R: Resource> Opening<R> {
             name: R::KIND,
             close: R::Operations::CLOSE,
             is_removed_unused: R::IS_REMOVED_UNUSED,
-            is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
-            keeps_configuration: R::KEEPS_CONFIGURATION,
+            is_removed_unwritten: R::HOOKS.has_written.is_some(),
+            keeps_configuration: R::HOOKS.opened_unused.is_some(),
         };
         let encode = |most| CodecOf::<R>::encode_request(&[], configuration, most);
         let untyped = UntypedOpening::new(session, path, kind, &encode, sharing, timeout);
@@ -100,33 +100,29 @@ impl UntypedOpening {
         let spawner = session.clone();
         let handle = Box::pin(async move {
             let (mut reply, open) = submitted.map_err(EncodingError::of_operation)?;
-            let outcome = loop {
+            let Kind { name, close, is_removed_unused, .. } = kind;
+            let request = OpenRequest { kind: name, path: path.clone(), open, close };
+            let instance = loop {
                 let retry_at = match reply.of(client.clone()).await {
                     Err(SessionError::NotDone(NotDone::UnknownKind)) => session.now() + LEVEL_PAUSE,
-                    outcome => break outcome?,
+                    outcome => break request.instance_in(&session, &outcome?.body)?,
                 };
                 if retry_at >= give_up {
-                    return Err(ResourceError::UnknownKind(kind.name));
+                    break defer(session, request.clone()).await?;
                 }
                 session.sleep_until(retry_at).await;
-                reply = session.submit(open.clone(), &mut |_| ());
+                reply = session.submit(request.open.clone(), &mut |_| ());
             };
-            let Kind { close, is_removed_unused, .. } = kind;
-            let (reply, is_unwritten) =
-                unwritten::read_reply(&*session, &path, &outcome.body).ok_or(ResourceError::Undecodable)?;
-            let instance = OpenInstance::new(
-                session,
-                instance_in(reply, kind.name, path.to_string())?,
-                close,
-                is_unwritten,
-            );
             let Some(client) = client else {
                 return Ok(UntypedHandle::new(InstanceRef::Single(instance), None, path, sharing));
             };
-            let open = if kind.keeps_configuration { unwritten::reopening_as_is(&open) } else { open };
-            let is_as_configured = OnceLock::new();
-            let request =
-                ReopenRequest { path: path.clone(), open, close, is_removed_unused, is_as_configured };
+            let open = if kind.keeps_configuration {
+                unwritten::reopening_as_is(&request.open)
+            } else {
+                request.open
+            };
+            let opening = OpenRequest { open, ..request };
+            let request = ReopenRequest { opening, is_removed_unused, is_as_configured: OnceLock::new() };
             // The session may have ended meanwhile, and another one may have followed.
             let recovering = RecoveringInstance::new(client.clone(), instance, request);
             let recovering = recovering.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
@@ -161,18 +157,58 @@ fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing
     if kind.is_removed_unwritten { marked_opening(open) } else { Envelope::Open(open).encode() }
 }
 
-/// Returns the instance that the servers have opened at `path`, and its resource.
-fn instance_in(
-    reply: OpenReply,
-    kind: &'static str,
-    path: String,
-) -> Result<(InstanceId, ResourceId), ResourceError> {
-    match reply {
-        OpenReply::Opened { instance, resource } => Ok((instance, resource)),
-        OpenReply::WrongKind(found) => Err(ResourceError::WrongKind { path, wanted: kind, found }),
-        OpenReply::UnknownKind => Err(ResourceError::UnknownKind(kind)),
-        OpenReply::BadPath => Err(ResourceError::BadPath(path)),
-        OpenReply::BadConfiguration => Err(ResourceError::BadConfiguration(path)),
+/// Returns an instance whose calls wait for the end of an upgrade, if that will switch the kind on.
+///
+/// The handles of Atomix's own kinds are left out. They ask their resource when they are opened, or fall back to
+/// an earlier kind.
+async fn defer(session: Arc<dyn Session>, request: OpenRequest) -> Result<Arc<OpenInstance>, ResourceError> {
+    let unknown = ResourceError::UnknownKind(request.kind);
+    if !is_guarded(request.kind) || !is_offered(&*session, request.kind).await {
+        return Err(unknown);
+    }
+    if !is_valid_path(&request.path) {
+        return Err(ResourceError::BadPath(request.path.to_string()));
+    }
+    let instance = OpenInstance::deferred(session, request);
+    if instance.deferred.as_ref().is_some_and(|deferred| deferred.has_failed()) {
+        Err(unknown)
+    } else {
+        Ok(instance)
+    }
+}
+
+/// A request that opens a resource.
+#[derive(Clone)]
+pub(crate) struct OpenRequest {
+    pub(crate) kind: &'static str,
+    pub(crate) path: Arc<str>,
+    /// The encoded command.
+    pub(crate) open: Bytes,
+    /// Number of the operation that closes an instance.
+    pub(crate) close: Option<u16>,
+}
+
+impl OpenRequest {
+    /// Returns the instance that the reply names.
+    pub(crate) fn instance_in(
+        &self,
+        session: &Arc<dyn Session>,
+        reply: &Bytes,
+    ) -> Result<Arc<OpenInstance>, ResourceError> {
+        let (reply, is_unwritten) =
+            unwritten::read_reply(&**session, &self.path, reply).ok_or(ResourceError::Undecodable)?;
+        let path = || self.path.to_string();
+        match reply {
+            OpenReply::Opened { instance, resource } => {
+                Ok(OpenInstance::new(session.clone(), (instance, resource), self.close, is_unwritten))
+            }
+            OpenReply::WrongKind(found) => {
+                Err(ResourceError::WrongKind { path: path(), wanted: self.kind, found })
+            }
+            OpenReply::UnknownKind => Err(ResourceError::UnknownKind(self.kind)),
+            OpenReply::BadPath => Err(ResourceError::BadPath(path())),
+            OpenReply::BadConfiguration => Err(ResourceError::BadConfiguration(path())),
+        }
     }
 }
 

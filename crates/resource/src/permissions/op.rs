@@ -13,15 +13,15 @@ crate::operations! {
     pub struct PermissionOperations;
     commands {
         /// Adds rules, all or none. Replies whether one of them is new.
-        1: Add(rules: Vec<Rule>) -> Result<bool, PermissionRefusal>,
+        1: Add(rules: Vec<Rule>) -> Result<bool, PermissionRefusal> [without_data],
         /// Removes rules, all or none. Replies whether one of them existed.
-        2: Remove(rules: Vec<Rule>) -> Result<bool, PermissionRefusal>,
+        2: Remove(rules: Vec<Rule>) -> Result<bool, PermissionRefusal> [frees],
         /// Removes all rules. Tokens stay.
-        3: Clear() -> (),
+        3: Clear() -> () [frees],
         /// Adds the hash of a client's token. Replies with the id of the token.
-        4: AddToken(client: String, hash: [u8; 32]) -> Result<u64, PermissionRefusal>,
+        4: AddToken(client: String, hash: [u8; 32]) -> Result<u64, PermissionRefusal> [without_data],
         /// Removes a token. Replies whether it existed.
-        5: RemoveToken(id: u64) -> bool,
+        5: RemoveToken(id: u64) -> bool [frees],
     }
     queries {
         /// Returns all rules and tokens.

@@ -12,7 +12,8 @@ use super::op::{
 };
 use crate::path::{is_below, is_valid_path};
 use crate::state::context::{CommandContext, Context, QueryContext};
-use crate::state::operation::{Answer, Apply, Operation};
+use crate::state::hooks::Hooks;
+use crate::state::operation::{Answer, Apply};
 use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 use crate::state::size::StateSize;
 
@@ -39,18 +40,12 @@ pub struct Permissions {
 
 impl Resource for Permissions {
     const KIND: &'static str = "std/permissions";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Remove::NUMBER, Clear::NUMBER, RemoveToken::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Add::NUMBER, AddToken::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Manage;
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = PermissionOperations;
     type Configuration = ();
     type Event = NoEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        let entries = self.rules.len() + self.tokens.len();
-        Some(StateSize::new(entries, entries * ENTRY_BYTES))
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())
@@ -63,6 +58,14 @@ impl Resource for Permissions {
 
     fn is_idle(&self) -> bool {
         self.rules.is_empty() && self.tokens.is_empty()
+    }
+}
+
+/// The hooks.
+impl Permissions {
+    fn state_size(&self) -> StateSize {
+        let entries = self.rules.len() + self.tokens.len();
+        StateSize::new(entries, entries * ENTRY_BYTES)
     }
 }
 

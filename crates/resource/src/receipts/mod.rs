@@ -25,7 +25,7 @@ use crate::fencing::{FenceRefusal, Fenceable};
 
 /// Changes the reply of an operation in postcard, or of its fenced form. `None` for another operation.
 ///
-/// See [`Resource::reply_for_receipt`](crate::Resource::reply_for_receipt).
+/// See [`Hooks::reply_for_receipt`](crate::Hooks::reply_for_receipt).
 pub fn changed_reply<O: Fenceable>(
     command: u16,
     reply: &[u8],

@@ -171,7 +171,7 @@ impl Registry {
                     is_query && list.selection.path().is_none_or(|path| may(Right::Read, path))
                 }
                 // The leader leaves out the sessions that the client may not see.
-                Query::Sessions | Query::Delivered => is_query,
+                Query::Sessions | Query::Delivered | Query::Kind => is_query,
             },
             Request::Malformed => false,
         }

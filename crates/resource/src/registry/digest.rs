@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, Part, Stop};
 use atomix_protocol::{ClusterTime, Index, ResourceId, Term};
 use atomix_session::{Context as EntryContext, Traced};
@@ -158,6 +159,10 @@ impl Traced for Registry {
 
     fn is_wrong(&self) -> bool {
         self.state.digester.is_wrong
+    }
+
+    fn checksums(&self, first: ResourceId) -> Option<Box<dyn FnOnce() -> Page + Send>> {
+        Some(Box::new(self.state.checksums(first)))
     }
 }
 

@@ -126,7 +126,7 @@ impl<R: Resource> Machine for R {
     }
 
     fn has_written(&self, command: u16) -> bool {
-        Resource::has_written(self, command)
+        R::HOOKS.has_written.is_none_or(|has_written| has_written(self, command))
     }
 
     fn held_tokens(&self) -> Option<Vec<crate::Index>> {
@@ -134,7 +134,7 @@ impl<R: Resource> Machine for R {
     }
 
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>> {
-        Resource::judge_token(self, token)
+        (R::HOOKS.judge_token)(self, token)
     }
 
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>> {
@@ -146,17 +146,21 @@ impl<R: Resource> Machine for R {
     }
 
     fn opened_unused(&mut self, configuration: &Bytes) {
-        if let Ok(configuration) = read_configuration::<R>(configuration) {
-            Resource::opened_unused(self, configuration);
+        if let Some(opened_unused) = R::HOOKS.opened_unused
+            && let Ok(configuration) = read_configuration::<R>(configuration)
+        {
+            opened_unused(self, configuration);
         }
     }
 
     fn session_closes(&mut self, session: SessionId) {
-        Resource::session_closes(self, session);
+        if let Some(session_closes) = R::HOOKS.session_closes {
+            session_closes(self, session);
+        }
     }
 
     fn dead_tasks(&self) -> u64 {
-        Resource::dead_tasks(self)
+        (R::HOOKS.dead_tasks)(self)
     }
 
     fn version(&self) -> u16 {
@@ -176,8 +180,7 @@ impl<R: Resource> Machine for R {
     }
 
     fn counted_size(&self) -> Option<StateSize> {
-        // The code of a program's own kind may panic.
-        if is_guarded(R::KIND) { None } else { self.state_size() }
+        R::HOOKS.state_size.map(|state_size| state_size(self))
     }
 
     fn count_entries(&self) -> u64 {
@@ -265,17 +268,17 @@ impl Kind {
             close,
             right,
             for_readers,
-            in_transactions: R::OPERATIONS_IN_TRANSACTIONS,
+            in_transactions: R::Operations::FLAGGED.in_transactions,
             names: R::Operations::NAMES,
             is_removed_unused,
-            is_removed_unwritten: R::IS_REMOVED_UNWRITTEN,
-            keeps_configuration: R::KEEPS_CONFIGURATION,
-            notes_closing: R::NOTES_CLOSING,
+            is_removed_unwritten: R::HOOKS.has_written.is_some(),
+            keeps_configuration: R::HOOKS.opened_unused.is_some(),
+            notes_closing: R::HOOKS.session_closes.is_some(),
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,
             growth: growth::<R>,
-            reply_for_receipt: R::reply_for_receipt,
+            reply_for_receipt: R::HOOKS.reply_for_receipt,
             create,
             restore,
             without_new_fields: without_new_fields::<R>,
@@ -299,11 +302,11 @@ fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
 
 pub(crate) fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
     let closes = R::Operations::CLOSE == Some(number);
-    if closes || R::COMMANDS_THAT_FREE.contains(&number) || R::is_removal(number, body) {
+    if closes || R::COMMANDS_THAT_FREE.contains(&number) || (R::HOOKS.is_removal)(number, body) {
         Growth::Frees
     } else if R::COMMANDS_OF_READERS.contains(&number) {
         Growth::Reads
-    } else if R::COMMANDS_WITHOUT_DATA.contains(&number) {
+    } else if R::Operations::FLAGGED.without_data.contains(&number) {
         Growth::Passing
     } else {
         Growth::Stores

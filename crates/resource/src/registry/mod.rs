@@ -4,6 +4,7 @@
 mod access;
 mod audit;
 mod calls;
+mod checksums;
 mod comparison;
 pub(crate) mod digest;
 mod journal;

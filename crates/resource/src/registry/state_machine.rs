@@ -93,7 +93,7 @@ impl StateMachine for Registry {
             Query::Progress(progress) => self.state.progress(&progress),
             Query::Sizes(list) => self.state.list_sizes(&list).encode(),
             Query::Troubles(find) => self.state.troubles(&find).encode(),
-            Query::Delivered | Query::Sessions | Query::Participants(_) => malformed(),
+            Query::Delivered | Query::Kind | Query::Sessions | Query::Participants(_) => malformed(),
         }
     }
 

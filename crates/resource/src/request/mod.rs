@@ -11,7 +11,7 @@ pub(crate) mod marks;
 use atomix_protocol::envelope::{DeleteResource, Envelope, OpenResource, Operation};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::overview::{ListParticipants, ListSessions};
-use atomix_protocol::question::{Delivered, List};
+use atomix_protocol::question::{Delivered, FindKind, List};
 use atomix_protocol::sizes::ListSizes;
 use atomix_protocol::stop::Resume;
 use atomix_protocol::tags;
@@ -64,6 +64,7 @@ pub(crate) enum Query {
     Troubles(FindTroubles),
     /// The engine answers this and the following ones, but the registry decides on their rights.
     Delivered,
+    Kind,
     Sessions,
     Participants(ListParticipants),
 }
@@ -98,6 +99,7 @@ impl Request {
             tags::LIST_SIZES => Query::Sizes(ListSizes::decode(bytes)?),
             tags::FIND_TROUBLES => Query::Troubles(FindTroubles::decode(bytes)?),
             tags::DELIVERED => Delivered::decode(bytes).map(|_| Query::Delivered)?,
+            tags::FIND_KIND => FindKind::decode(bytes).map(|_| Query::Kind)?,
             tags::LIST_SESSIONS => ListSessions::decode(bytes).map(|_| Query::Sessions)?,
             tags::LIST_PARTICIPANTS => Query::Participants(ListParticipants::decode(bytes)?),
             _ => return None,

@@ -4,6 +4,8 @@
 //! through a [`Context`](crate::Context). `registry` hosts such states.
 
 pub(crate) mod context;
+mod flags;
+pub(crate) mod hooks;
 pub mod operation;
 pub mod ordered;
 pub mod parts;

@@ -18,6 +18,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::context::{CommandContext, QueryContext};
+#[doc(hidden)]
+pub use super::flags::{Flag, Flagged, count, select};
 use crate::encoding::compact::Bounds;
 use crate::encoding::{self, Codec, Encoding};
 
@@ -56,6 +58,10 @@ pub trait Operations<S> {
     /// The same numbers, each with the name of the operation's type.
     #[doc(hidden)]
     const NAMES: &'static [(u16, &'static str)] = &[];
+
+    /// Numbers of the operations with each flag.
+    #[doc(hidden)]
+    const FLAGGED: Flagged = Flagged::NONE;
 
     /// Number of the operation that closes a handle's instance. Without one, an instance stays until its
     /// session ends.
@@ -199,13 +205,23 @@ pub const fn level(numbers: &[u16]) -> u16 {
 /// lock (see [`fencing`](crate::fencing)). With `encoding { SelfDescribing }` at the end, the kind has that
 /// [`Encoding`]. It never changes after a release.
 ///
+/// Flags in brackets may follow a reply. The fenced form of a command has its flags too.
+///
+/// | flag | the command |
+/// |---|---|
+/// | `for_readers` | needs only the right to read, because it begins or ends a watch, or gives something back |
+/// | `frees` | only removes data or releases something, so it passes at the quota and on a full disk |
+/// | `repeatable` | may occur several times in one transaction |
+///
 /// ```
 /// atomix_resource::operations! {
 ///     /// The operations of a counter.
 ///     pub struct CounterOperations;
 ///     commands {
 ///         /// Adds a number. Replies with the sum.
-///         1: Add(amount: u64) -> u64,
+///         1: Add(amount: u64) -> u64 [repeatable],
+///         /// Returns to zero.
+///         3: Reset() -> () [frees],
 ///     }
 ///     queries {
 ///         /// Returns the sum.
@@ -234,10 +250,12 @@ macro_rules! operations {
         commands { $(
             $(#[$command_meta:meta])*
             $command_number:literal : $command:ident $(($($command_field:ident : $command_type:ty),*))? -> $command_reply:ty
+            $([$($command_flag:ident),*])?
         ),* $(,)? }
         queries { $(
             $(#[$query_meta:meta])*
             $query_number:literal : $query:ident $(($($query_field:ident : $query_type:ty),*))? -> $query_reply:ty
+            $([$($query_flag:ident),*])?
         ),* $(,)? }
         $(fenced { $($fenced_number:literal : $fenced:ident),* $(,)? })?
         $(close { $close_number:literal })?
@@ -301,6 +319,15 @@ macro_rules! operations {
 
             const NAMES: &'static [(u16, &'static str)] =
                 &[$(($command_number, stringify!($command)),)* $(($query_number, stringify!($query)),)*];
+
+            const FLAGGED: $crate::operation::Flagged = $crate::flagged! {
+                [
+                    $(($command_number, &[$($($crate::operation::Flag::$command_flag),*)?]),)*
+                    $(($query_number, &[$($($crate::operation::Flag::$query_flag),*)?]),)*
+                ]
+                [$($((<$fenced as $crate::Operation>::NUMBER, $fenced_number),)*)?]
+                for_readers frees without_data repeatable in_transactions
+            };
 
             const CLOSE: Option<u16> = [$(Some($close_number),)? None][0];
 

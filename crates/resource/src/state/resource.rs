@@ -9,12 +9,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::context::{Caller, Context};
+use super::hooks::Hooks;
 use super::operation::Operations;
-use super::size::StateSize;
 use super::snapshot;
 use crate::encoding::Codec;
-use crate::fencing::FenceRefusal;
-use crate::own_writes::footprint::{KeysRead, KeysWritten};
 
 /// The replicated state of a resource: a deterministic state machine.
 ///
@@ -56,55 +54,40 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// recovers then creates it again.
     const IS_REMOVED_UNUSED: bool = false;
 
-    /// Whether servers remove an unused resource until [`Resource::has_written`] was true once. A client that
-    /// recovers then creates it again. This is for kinds without a configuration that were released without
-    /// [`Resource::IS_REMOVED_UNUSED`].
-    #[doc(hidden)]
-    const IS_REMOVED_UNWRITTEN: bool = false;
-
-    /// Whether servers call [`Resource::opened_unused`]. This is for a kind that was released without keeping
-    /// its configuration while it is unused.
-    #[doc(hidden)]
-    const KEEPS_CONFIGURATION: bool = false;
-
-    /// Whether servers call [`Resource::session_closes`].
-    #[doc(hidden)]
-    const NOTES_CLOSING: bool = false;
-
     /// The right that creates the resource and sends its commands, in a cluster with
     /// [rules](crate::permissions). Queries need [`Right::Read`].
     const RIGHT: Right = Right::Write;
 
     /// Numbers of the commands that need only [`Right::Read`]. They begin or end a watch, or give back what
     /// the caller holds.
-    const COMMANDS_OF_READERS: &'static [u16] = &[];
+    ///
+    /// By default, these are the commands with the [flag](crate::operations) `for_readers`.
+    const COMMANDS_OF_READERS: &'static [u16] = Self::Operations::FLAGGED.for_readers;
 
     /// Numbers of the commands that only remove data, or release something. A cluster takes them also when its
     /// state has reached the quota, and when its disks are full.
-    const COMMANDS_THAT_FREE: &'static [u16] = &[];
-
-    /// Numbers of the commands that add nothing that outlasts their session. A cluster takes them also when its
-    /// state has reached the quota.
-    #[doc(hidden)]
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[];
+    ///
+    /// By default, these are the commands with the [flag](crate::operations) `frees`.
+    const COMMANDS_THAT_FREE: &'static [u16] = Self::Operations::FLAGGED.frees;
 
     /// Numbers of the commands that one [transaction](crate::transaction) may have several times. Of the
     /// other commands, it takes one at most for each resource.
     ///
     /// All commands of a transaction have the same [index](Context::index) and the same
     /// [caller](crate::CommandContext::caller). So list no command that uses one of these as an id.
-    const REPEATABLE_COMMANDS: &'static [u16] = &[];
-
-    /// Numbers of the operations that a transaction may have, if this is one of Atomix's own kinds. All
-    /// servers must decide alike, so only a new operation can join a released list.
-    #[doc(hidden)]
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[];
+    ///
+    /// By default, these are the commands with the [flag](crate::operations) `repeatable`.
+    const REPEATABLE_COMMANDS: &'static [u16] = Self::Operations::FLAGGED.repeatable;
 
     /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery), so that a
     /// writer waits for the clients that watch. A session that has such a resource open only to read it gets
     /// the timeout of readers. Set it to `false` if no command waits for events.
     const CONFIRMS_DELIVERY: bool =
         !matches!(Self::KIND.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock");
+
+    /// What only Atomix's own kinds need.
+    #[doc(hidden)]
+    const HOOKS: Hooks<Self> = Hooks::NONE;
 
     /// Commands and queries, as listed by [`operations!`](crate::operations).
     type Operations: Operations<Self>;
@@ -169,45 +152,6 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
         false
     }
 
-    /// Returns whether the arguments of a command make it one that only removes data.
-    #[doc(hidden)]
-    fn is_removal(_command: u16, _body: &Bytes) -> bool {
-        false
-    }
-
-    /// Returns what the reply of a query depends on. `None` stands for the whole state. Only clients call
-    /// this.
-    #[doc(hidden)]
-    fn keys_read(_query: u16, _body: &Bytes, _reply: Option<&[u8]>) -> Option<KeysRead> {
-        None
-    }
-
-    /// Returns what a command changes. Only clients call this.
-    #[doc(hidden)]
-    fn keys_written(command: u16, _body: &Bytes) -> KeysWritten {
-        if Self::COMMANDS_OF_READERS.contains(&command) { KeysWritten::Nothing } else { KeysWritten::Unknown }
-    }
-
-    /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas
-    /// keep the result, so it never changes after a release.
-    #[doc(hidden)]
-    fn reply_for_receipt(_command: u16, _reply: &[u8]) -> Option<Bytes> {
-        None
-    }
-
-    /// Returns the size of the state, at the cost of reading a few counters. With `None`, servers measure it.
-    #[doc(hidden)]
-    fn state_size(&self) -> Option<StateSize> {
-        None
-    }
-
-    /// Returns whether the command with this number, which was just applied, has written to a resource that
-    /// was unwritten before.
-    #[doc(hidden)]
-    fn has_written(&self, _command: u16) -> bool {
-        true
-    }
-
     /// Returns the fencing tokens of the grants that are held now. `None` if this resource grants nothing, or
     /// does not tell.
     ///
@@ -228,13 +172,6 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
         let _ = list;
     }
 
-    /// Decides about the token of a [fenced](crate::fencing) command, in place of [`Resource::held_tokens`].
-    /// This is for a resource whose tokens are not indexes of entries.
-    #[doc(hidden)]
-    fn judge_token(&self, _token: crate::Index) -> Option<Result<(), FenceRefusal>> {
-        None
-    }
-
     /// Returns the grants that an operator can [revoke](crate::revocation), each with its request and its
     /// token. With `session`, those of other sessions may be left out. `None` if the resource has no such
     /// grants.
@@ -251,22 +188,6 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// keep them until the session gives them back or ends.
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index) {
         let _ = (cx, session, through);
-    }
-
-    /// Gets the configuration of a client that opens the resource while no session has it open. The recovery
-    /// of a client does not count.
-    #[doc(hidden)]
-    fn opened_unused(&mut self, _configuration: Self::Configuration) {}
-
-    /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called
-    /// after an expiry.
-    #[doc(hidden)]
-    fn session_closes(&mut self, _session: SessionId) {}
-
-    /// Returns the number of tasks that have failed for good, for `atomix doctor`. It must not panic.
-    #[doc(hidden)]
-    fn dead_tasks(&self) -> u64 {
-        0
     }
 
     /// Reads a state from a snapshot that has it in the form `version`.

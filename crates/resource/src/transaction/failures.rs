@@ -33,7 +33,9 @@ pub(super) fn decision_in<'a>(
             Err(error @ ResourceError::ReplyTooLarge { .. }) => (None, error),
             _ => (None, earlier_servers()),
         },
-        Err(SessionError::NotDone(NotDone::UnknownKind)) => (None, earlier_servers()),
+        Err(SessionError::NotDone(NotDone::UnknownKind)) => {
+            (None, targets.deferred_error().unwrap_or_else(earlier_servers))
+        }
         Err(error @ SessionError::NotDone(NotDone::Forbidden)) => {
             let part = match (targets.absent(), targets.session().and_then(|session| session.missing_right()))
             {

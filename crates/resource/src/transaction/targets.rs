@@ -9,10 +9,12 @@ use bytes::Bytes;
 
 use super::wire::{Call, Commit, Condition, Reading};
 use crate::client::handle::refusal;
-use crate::client::instance::InstanceRef;
+use crate::client::instance::{InstanceRef, OpenInstance};
+use crate::error::ResourceError;
 use crate::own_writes::Place;
-use crate::own_writes::footprint::{KeysRead, KeysWritten};
+use crate::own_writes::footprint::KeysWritten;
 use crate::receipts::Attempt;
+use crate::state::hooks::KeysReadBy;
 
 /// What a transaction keeps of a handle.
 #[derive(Clone)]
@@ -27,9 +29,6 @@ pub(crate) struct Target {
     pub(crate) keys_read: KeysReadBy,
     pub(crate) keys_written: fn(u16, &Bytes) -> KeysWritten,
 }
-
-/// See [`Resource::keys_read`](crate::Resource::keys_read).
-type KeysReadBy = fn(u16, &Bytes, Option<&[u8]>) -> Option<KeysRead>;
 
 impl Target {
     pub(super) fn place(&self) -> Place {
@@ -93,15 +92,17 @@ impl Targets {
         absent.map(|target| target.path.clone())
     }
 
+    /// Returns why a resource is not open, if its opening was deferred.
+    pub(super) fn deferred_error(&self) -> Option<ResourceError> {
+        self.0.iter().find_map(|target| Some(target.instance.current().deferred.as_ref()?.error()))
+    }
+
     /// Submits a request immediately. There must be a target.
     pub(super) fn submit(&self, request: Request, bytes: usize) -> Completion {
         let client = self.client();
         let completion = match &client {
             Some(client) if self.0.iter().all(|target| target.is_patient) => {
-                let kind = match request {
-                    Request::Commit(_) => CallKind::Command,
-                    Request::Reading(_) => CallKind::Query,
-                };
+                let kind = request.kind();
                 let targets = self.clone();
                 client.submit_across_sessions(kind, bytes, move || targets.submit_now(request.clone(), None))
             }
@@ -115,8 +116,25 @@ impl Targets {
         self.submit_now(commit, Some(attempt)).of(self.client())
     }
 
-    fn submit_now(&self, mut request: Request, attempt: Option<&Attempt>) -> Completion {
-        let instances: Vec<_> = self.0.iter().map(|target| target.instance.current()).collect();
+    fn submit_now(&self, request: Request, attempt: Option<&Attempt>) -> Completion {
+        self.submit_to(self.0.iter().map(|target| target.instance.current()).collect(), request, attempt)
+    }
+
+    fn submit_to(
+        &self,
+        mut instances: Vec<Arc<OpenInstance>>,
+        mut request: Request,
+        attempt: Option<&Attempt>,
+    ) -> Completion {
+        let deferred =
+            instances.iter().enumerate().find_map(|(at, instance)| Some((at, instance.deferred.clone()?)));
+        if let Some((at, deferred)) = deferred.filter(|_| attempt.is_none()) {
+            let targets = self.clone();
+            return deferred.call(request.kind(), 0, move |open| {
+                instances[at] = open.clone();
+                targets.submit_to(instances, request, None)
+            });
+        }
         let session = &instances[0].session;
         if instances.iter().any(|instance| !Arc::ptr_eq(&instance.session, session)) {
             // A handle belongs to a session that has ended.
@@ -140,6 +158,13 @@ impl Targets {
 }
 
 impl Request {
+    fn kind(&self) -> CallKind {
+        match self {
+            Request::Commit(_) => CallKind::Command,
+            Request::Reading(_) => CallKind::Query,
+        }
+    }
+
     fn for_each_call(&mut self, mut change: impl FnMut(&mut Call)) {
         let conditions = match self {
             Request::Commit(Commit { conditions, effects }) => {

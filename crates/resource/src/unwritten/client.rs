@@ -34,7 +34,7 @@ pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Op
 }
 
 /// Returns the opening that continues `open` in a later session, and leaves the configuration as it is: see
-/// [`Resource::KEEPS_CONFIGURATION`](crate::Resource::KEEPS_CONFIGURATION).
+/// [`Hooks::opened_unused`](crate::Hooks::opened_unused).
 pub(crate) fn reopening_as_is(open: &Bytes) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
         unreachable!("a handle keeps the opening that it has encoded")

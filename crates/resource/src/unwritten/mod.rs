@@ -1,5 +1,5 @@
 //! Resources that go with their last instance as long as they were never written: see
-//! [`Resource::IS_REMOVED_UNWRITTEN`].
+//! [`Hooks::has_written`](crate::Hooks::has_written).
 //!
 //! A client that recovers must be able to create such a resource again, and clients of earlier versions
 //! can't. So:

@@ -2,6 +2,7 @@
 //! changed.
 
 mod capable;
+mod flags;
 mod releases;
 
 use std::collections::BTreeMap;

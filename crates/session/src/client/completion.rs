@@ -55,7 +55,10 @@ impl Completion {
         Completion { source: Source::Recoverable(call), client: None, _queued: None }
     }
 
-    pub(crate) fn withdrawn_by(self, queued: Subscription) -> Self {
+    /// Keeps `queued` until the caller drops this future.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn withdrawn_by(self, queued: Subscription) -> Self {
         Completion { _queued: Some(queued), ..self }
     }
 

@@ -54,8 +54,8 @@ pub enum NotDone {
         "the server could not decode the command: it is malformed, nested too deep, or has too many empty items"
     )]
     Malformed,
-    /// The command would create a resource of a kind that not all servers are known to support yet.
-    #[error("not all servers know that kind of resource")]
+    /// The call needs a kind of resource, or an operation, that not all servers are known to support.
+    #[error("not all servers know that kind of resource or that operation: see `atomix upgrade status`")]
     UnknownKind,
     /// The session ended before the command was sent. A retry does not help: the client opens no other
     /// session, or does so only after the program has dropped the guards of this one.

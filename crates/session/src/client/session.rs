@@ -3,6 +3,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
@@ -104,6 +105,18 @@ pub trait Session: Send + Sync + 'static {
     /// stop.
     fn command_bytes(&self) -> usize {
         usize::MAX
+    }
+
+    /// Returns the time limit of commands and queries. `None` without a limit.
+    #[doc(hidden)]
+    fn operation_timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns whether this is the client of an embedded server that has a kind of resource.
+    #[doc(hidden)]
+    fn embeds_kind(&self, _kind: &str) -> bool {
+        false
     }
 
     /// Returns the client if this object stands for its successive sessions. `None` if it is a single

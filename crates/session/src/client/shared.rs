@@ -387,6 +387,10 @@ impl Session for CoreSession {
         self.shared.command_bytes
     }
 
+    fn operation_timeout(&self) -> Option<Duration> {
+        self.shared.operation_timeout
+    }
+
     fn submit_detached(&self, command: Bytes) {
         let now = self.shared.clock.now();
         // There is no caller to report a refusal to. The end of the session then releases what the command

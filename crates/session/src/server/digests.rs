@@ -1,5 +1,6 @@
 //! The part of a state machine that makes digests. Servers compare them to find a divergence.
 
+use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{Digest, Stop};
 use atomix_protocol::{ClusterTime, Index, ResourceId};
 
@@ -30,4 +31,11 @@ pub trait Traced {
 
     /// Returns whether this state has applied operations to a resource that the other servers had stopped.
     fn is_wrong(&self) -> bool;
+
+    /// Returns the work that computes the checksums of some resources of any kind, from `first` on. It has a
+    /// copy of their present states, and can run on any thread. `None` if the servers can't be compared.
+    #[doc(hidden)]
+    fn checksums(&self, _first: ResourceId) -> Option<Box<dyn FnOnce() -> Page + Send>> {
+        None
+    }
 }

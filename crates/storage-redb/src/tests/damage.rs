@@ -208,11 +208,11 @@ fn what_is_not_ours_is_refused() {
     let (device, _) = used();
     tamper(&device, |transaction| {
         let mut meta = transaction.open_table(META).expect("opens");
-        meta.insert(FORMAT, &[2, 0, 0, 0, 9, 9][..]).expect("inserts");
+        meta.insert(FORMAT, &[3, 0, 0, 0, 9, 9][..]).expect("inserts");
     });
     let newer = try_start(&device).map(drop);
     assert!(
-        matches!(&newer, Err(StorageError::OtherVersion(text)) if text.contains("version 2")),
+        matches!(&newer, Err(StorageError::OtherVersion(text)) if text.contains("version 3")),
         "{newer:?}"
     );
     let other = Device::of(Vec::new(), true);

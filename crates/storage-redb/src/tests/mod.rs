@@ -4,6 +4,7 @@ mod crash;
 mod damage;
 mod device;
 mod faults;
+mod version_mark;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{

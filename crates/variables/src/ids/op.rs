@@ -8,7 +8,7 @@ operations! {
     pub struct IdOperations;
     commands {
         /// Reserves ids: those that the index of this command names.
-        1: Take() -> (),
+        1: Take() -> () [without_data],
     }
     queries {}
     close { 2 }

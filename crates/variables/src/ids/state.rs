@@ -1,6 +1,6 @@
 //! The replicated state of an id generator.
 
-use atomix_resource::{Apply, BadConfiguration, CommandContext, NoEvent, Operation, Resource, StateSize};
+use atomix_resource::{Apply, BadConfiguration, CommandContext, Hooks, NoEvent, Resource, StateSize};
 use serde::{Deserialize, Serialize};
 
 use super::op::{IdOperations, Take};
@@ -11,15 +11,11 @@ pub struct Ids;
 
 impl Resource for Ids {
     const KIND: &'static str = "std/ids";
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Take::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = IdOperations;
     type Configuration = ();
     type Event = NoEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(StateSize::default())
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Ids)
@@ -27,6 +23,13 @@ impl Resource for Ids {
 
     fn is_idle(&self) -> bool {
         true
+    }
+}
+
+/// The hooks.
+impl Ids {
+    fn state_size(&self) -> StateSize {
+        StateSize::default()
     }
 }
 

@@ -10,17 +10,17 @@ operations! {
     pub struct LongOperations;
     commands {
         /// Adds to the number. Replies with the sum.
-        1: Add(delta: i64) -> Result<i64, Overflow>,
+        1: Add(delta: i64) -> Result<i64, Overflow> [in_transactions],
         /// Sets the number, if it is `when` or there is no such condition. Replies with the number before.
-        2: Set(value: i64, when: Option<i64>) -> i64,
+        2: Set(value: i64, when: Option<i64>) -> i64 [in_transactions],
         /// Registers the caller for later numbers. Replies with the present one.
-        3: Watch() -> i64,
+        3: Watch() -> i64 [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        4: Unwatch(watch: Sequence) -> (),
+        4: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
         /// Returns the number.
-        5: Get() -> i64,
+        5: Get() -> i64 [in_transactions],
     }
     close { 6 }
 }

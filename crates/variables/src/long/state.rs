@@ -3,7 +3,7 @@
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Operation,
     Participants, QueryContext, Resource, SessionId, Slice, StateSize,
 };
 use serde::{Deserialize, Serialize};
@@ -19,16 +19,39 @@ pub struct Long {
 
 impl Resource for Long {
     const KIND: &'static str = "std/long";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Unwatch::NUMBER];
-    const IS_REMOVED_UNWRITTEN: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[Add::NUMBER, Set::NUMBER, Get::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        keys_read: Self::keys_read,
+        keys_written: Self::keys_written,
+        has_written: Some(Self::has_written),
+        ..Hooks::NONE
+    };
     type Operations = LongOperations;
     type Configuration = ();
     type Event = LongEvent;
 
-    fn state_size(&self) -> Option<StateSize> {
-        Some(StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len()))
+    fn create((): ()) -> Result<Self, BadConfiguration> {
+        Ok(Self::default())
+    }
+
+    fn session_ended(&mut self, _: &mut Context<'_>, session: SessionId) -> Slice {
+        self.watchers.end_session(session)
+    }
+
+    fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
+        cx.publish(self.watchers.all(), &LongEvent::Deleted);
+        Deletion::Now
+    }
+
+    fn participants(&self, list: &mut Participants) {
+        self.watchers.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Long {
+    fn state_size(&self) -> StateSize {
+        StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len())
     }
 
     fn keys_read(_: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
@@ -49,26 +72,9 @@ impl Resource for Long {
         }
     }
 
-    fn create((): ()) -> Result<Self, BadConfiguration> {
-        Ok(Self::default())
-    }
-
-    fn session_ended(&mut self, _: &mut Context<'_>, session: SessionId) -> Slice {
-        self.watchers.end_session(session)
-    }
-
     fn has_written(&self, command: u16) -> bool {
         // A write of zero counts too.
         !Self::COMMANDS_OF_READERS.contains(&command)
-    }
-
-    fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
-        cx.publish(self.watchers.all(), &LongEvent::Deleted);
-        Deletion::Now
-    }
-
-    fn participants(&self, list: &mut Participants) {
-        self.watchers.list_in(list);
     }
 }
 

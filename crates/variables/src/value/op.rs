@@ -10,26 +10,26 @@ operations! {
     pub struct ValueOperations;
     commands {
         /// Sets the value, or removes it. It is removed once `keep_ms` milliseconds have passed.
-        1: Set(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written,
+        1: Set(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written [in_transactions],
         /// Registers the caller for later values. Replies with the present one.
-        2: Watch() -> Option<Bytes>,
+        2: Watch() -> Option<Bytes> [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        3: Unwatch(watch: Sequence) -> (),
+        3: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// As [`Set`], but a value that exists keeps its deadline. `keep_ms` is only for a new value.
-        7: SetKeeping(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written,
+        7: SetKeeping(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written [in_transactions],
         /// Replaces the deadline of the value, or ends it. Replies whether there is a value.
-        8: Renew(keep_ms: Option<u64>) -> bool,
+        8: Renew(keep_ms: Option<u64>) -> bool [frees],
         /// Replies how long the value will live. It is a command, because a query knows only the time of the
         /// last log entry.
-        9: TimeLeft() -> Ttl,
+        9: TimeLeft() -> Ttl [for_readers],
         /// Asks for a turn to update the value.
         10: TakeTurn(request: TurnRequest) -> Turn,
         /// Ends a [`TakeTurn`] made by the same instance.
-        11: EndTurn(turn: Sequence) -> (),
+        11: EndTurn(turn: Sequence) -> () [frees],
     }
     queries {
         /// Returns the value.
-        4: Get() -> Option<Held>,
+        4: Get() -> Option<Held> [in_transactions],
         /// Returns the value, and whether a caller has the turn to update it.
         12: GetToUpdate() -> (Option<Held>, bool),
     }

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use atomix_resource::fencing::{Fenceable, Fences, Guarded};
+use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Operation,
-    Participants, QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Participants,
+    QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,50 +34,18 @@ pub struct Value {
 
 impl Resource for Value {
     const KIND: &'static str = "std/value";
-    const COMMANDS_THAT_FREE: &'static [u16] =
-        &[Unwatch::NUMBER, Renew::NUMBER, Renew::FENCED_NUMBER, EndTurn::NUMBER];
-    const IS_REMOVED_UNWRITTEN: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] =
-        &[Set::NUMBER, SetKeeping::NUMBER, Get::NUMBER, Set::FENCED_NUMBER, SetKeeping::FENCED_NUMBER];
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        is_removal: Self::is_removal,
+        keys_read: Self::keys_read,
+        keys_written: Self::keys_written,
+        reply_for_receipt: Self::reply_for_receipt,
+        has_written: Some(Self::has_written),
+        ..Hooks::NONE
+    };
     type Operations = ValueOperations;
     type Configuration = ();
     type Event = ValueEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        let bytes = self.held.as_ref().map_or(0, |held| held.value.len());
-        Some(StateSize::new(self.held.iter().count(), bytes).with_requests(self.watchers.len()))
-    }
-
-    fn is_removal(command: u16, body: &Bytes) -> bool {
-        decode_as::<Set>(command, body).is_some_and(|set| set.value.is_none())
-            || decode_as::<SetKeeping>(command, body).is_some_and(|set| set.value.is_none())
-    }
-
-    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
-        let without_value = |written: Written| Written {
-            before: written.before.map(|held| Held { value: Bytes::new(), ..held }),
-            ..written
-        };
-        changed_reply::<Set>(command, reply, without_value)
-            .or_else(|| changed_reply::<SetKeeping>(command, reply, without_value))
-    }
-
-    fn keys_read(_: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
-        Some(KeysRead::entries(Keys::ONLY).with_reply(reply))
-    }
-
-    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
-        let set = set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)));
-        let Some((value, when)) = set else { return KeysWritten::Nothing };
-        let condition = match when {
-            When::Always => Precondition::Always,
-            When::Absent => Precondition::Absent,
-            When::Version(_) => Precondition::Matching,
-        };
-        KeysWritten::of_key(Bytes::new(), value.is_some(), condition)
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())
@@ -97,10 +65,6 @@ impl Resource for Value {
         }
     }
 
-    fn has_written(&self, _command: u16) -> bool {
-        self.held.is_some() || self.fences != Fences::default()
-    }
-
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &ValueEvent::Deleted);
         self.turns.wake_all(cx);
@@ -109,6 +73,48 @@ impl Resource for Value {
 
     fn participants(&self, list: &mut Participants) {
         self.watchers.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Value {
+    fn state_size(&self) -> StateSize {
+        let bytes = self.held.as_ref().map_or(0, |held| held.value.len());
+        StateSize::new(self.held.iter().count(), bytes).with_requests(self.watchers.len())
+    }
+
+    fn is_removal(command: u16, body: &Bytes) -> bool {
+        decode_as::<Set>(command, body).is_some_and(|set| set.value.is_none())
+            || decode_as::<SetKeeping>(command, body).is_some_and(|set| set.value.is_none())
+    }
+
+    fn keys_read(_: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        Some(KeysRead::entries(Keys::ONLY).with_reply(reply))
+    }
+
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
+        let set = set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)));
+        let Some((value, when)) = set else { return KeysWritten::Nothing };
+        let condition = match when {
+            When::Always => Precondition::Always,
+            When::Absent => Precondition::Absent,
+            When::Version(_) => Precondition::Matching,
+        };
+        KeysWritten::of_key(Bytes::new(), value.is_some(), condition)
+    }
+
+    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
+        let without_value = |written: Written| Written {
+            before: written.before.map(|held| Held { value: Bytes::new(), ..held }),
+            ..written
+        };
+        changed_reply::<Set>(command, reply, without_value)
+            .or_else(|| changed_reply::<SetKeeping>(command, reply, without_value))
+    }
+
+    fn has_written(&self, _command: u16) -> bool {
+        self.held.is_some() || self.fences != Fences::default()
     }
 }
 

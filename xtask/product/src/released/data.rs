@@ -137,6 +137,9 @@ async fn write_and_restart(servers: &mut Servers, binary: &Path) -> Result<()> {
             servers.take_snapshots(binary).await?;
         }
     }
+    // One server begins with its new snapshot, and the others still have the state from the released data.
+    servers.restart(0).await?;
+    servers.check_copies_and_logs(binary).await?;
     servers.stop_all().await?;
     servers.start_all().await?;
     compare(&written, &servers.operator(binary).run("map list", &[NEW_MAP]).await?).context("the new entries")

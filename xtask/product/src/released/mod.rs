@@ -8,7 +8,7 @@
 //! | `data` | its data directories open whole and stay usable, and its backup is restored |
 //! | `programs` | programs written against its public API compile unchanged, and pass |
 //! | `interfaces` | this tree still has its HTTP routes and its metrics |
-//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost |
+//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost; then it refuses the data |
 
 mod binaries;
 mod client;
@@ -30,6 +30,7 @@ use crate::task::{Context as _, End, Result};
 use binaries::Binaries;
 use release::Release;
 use script::Shell;
+use upgrade::Versions;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -88,14 +89,19 @@ async fn check(parts: &[Part]) -> Result<End> {
                 }
             }
             Part::Upgrade => {
+                let mut built = Vec::new();
                 for release in &releases {
-                    if let Err(why) = old::fetch(release) {
-                        skipped.push(format!("{why}, for {}", release.name));
-                        continue;
+                    match old::fetch(release) {
+                        Ok(()) => built.push((release, old::build(release)?)),
+                        Err(why) => skipped.push(format!("{why}, for {}", release.name)),
                     }
-                    let old = old::build(release)?;
-                    let new = server::build()?;
-                    report(release, upgrade::check(release, &old, &new).await)?;
+                }
+                for (release, old) in &built {
+                    let released = built.iter().map(|(_, binary)| binary.as_path()).collect();
+                    // No release removes a kind.
+                    let is_latest = releases.iter().all(|other| other.kinds.len() <= release.kinds.len());
+                    let versions = Versions { old, new: &server::build()?, released, is_latest };
+                    report(release, upgrade::check(release, &versions).await)?;
                 }
             }
         }

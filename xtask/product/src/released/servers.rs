@@ -27,6 +27,8 @@ pub(super) struct Servers {
     pub(super) gateways: Gateways,
     /// The setting `snapshot-log-bytes` at the next start, unless a flag overrides it.
     pub(super) snapshot_log_bytes: &'static str,
+    /// Whether a server holds upgrades after its next start. Released versions ignore the variable.
+    pub(super) holds_upgrades: bool,
     token_file: Option<PathBuf>,
 }
 
@@ -40,7 +42,8 @@ impl Servers {
             cluster,
             gateways,
             snapshot_log_bytes: "8KiB",
-            token_file: release.optional(OPERATOR_TOKEN),
+            holds_upgrades: false,
+            token_file: None,
         })
     }
 
@@ -55,11 +58,15 @@ impl Servers {
         let free = async || addresses.iter().all(is_free).then_some(());
         until(&format!("{} to be free", addresses.join(", ")), WAIT, free).await?;
         let config = release.optional(CONFIG).map(|file| format!("--config={}", file.display()));
-        Servers::new(release, Cluster::prepare_at(binary, addresses.into(), config.as_deref().as_slice())?)
+        let cluster = Cluster::prepare_at(binary, addresses.into(), config.as_deref().as_slice())?;
+        Ok(Servers { token_file: release.optional(OPERATOR_TOKEN), ..Servers::new(release, cluster)? })
     }
 
     pub(super) fn start(&mut self, server: usize) -> Result<()> {
         let mut prefix = vec!["env".into(), format!("ATOMIX_SNAPSHOT_LOG_BYTES={}", self.snapshot_log_bytes)];
+        // Copies that come from different versions, logs and snapshots must be equal.
+        prefix.push("ATOMIX_COMPARE_INTERVAL=300ms".into());
+        prefix.extend(self.holds_upgrades.then(|| "ATOMIX_HOLD_UPGRADES=manual".into()));
         prefix.extend(self.gateways.http.get(server).map(|address| format!("ATOMIX_HTTP={address}")));
         prefix.extend(self.gateways.etcd.get(server).map(|address| format!("ATOMIX_ETCD_LISTEN={address}")));
         Ok(self.cluster.start_server_under(server, &Vec::from_iter(prefix.iter().map(String::as_str)))?)
@@ -82,6 +89,34 @@ impl Servers {
         }
         for server in 0..self.cluster.size() {
             self.cluster.ended(server, WAIT).await?;
+        }
+        Ok(())
+    }
+
+    /// Restarts a server with the cluster's present executable, and waits until it has caught up.
+    pub(super) async fn restart(&mut self, server: usize) -> Result<()> {
+        self.cluster.signal(server, Signal::TERM)?;
+        let code = self.cluster.ended(server, WAIT).await?;
+        ensure!(code == Some(0), "server {} ended with {code:?}", server + 1);
+        self.start(server)?;
+        Ok(self.cluster.caught_up(server, WAIT).await?)
+    }
+
+    /// Waits until the leader has compared the members' copies anew. No log may have an error or a difference.
+    pub(super) async fn check_copies_and_logs(&self, binary: &Path) -> Result<()> {
+        let comparisons = async || {
+            let printed = self.operator(binary).run("status", &["--json"]).await.ok()?;
+            let status: serde_json::Value = serde_json::from_str(&printed).ok()?;
+            let servers = status["servers"].as_array()?.iter();
+            servers.map(|server| server["named_counters"]["comparisons_total"].as_u64()).sum::<Option<u64>>()
+        };
+        let before = until("the counters", WAIT, comparisons).await?;
+        until("a comparison", WAIT, async || comparisons().await.filter(|count| *count > before + 1)).await?;
+        for server in 0..self.cluster.size() {
+            for line in std::fs::read_to_string(self.cluster.log(server))?.lines() {
+                let is_bad = line.contains(" ERROR ") || line.contains("differs");
+                ensure!(!is_bad, "server {} logged: {line}", server + 1);
+            }
         }
         Ok(())
     }

@@ -84,6 +84,7 @@ fn verify(backup: &Path, register: impl FnOnce(Registry) -> Registry) -> Result 
     let index = summary.index();
     let bytes = summary.state_bytes();
     say!("{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes");
+    say!("{name}: Atomix {} or later can restore it", summary.version());
     Ok(())
 }
 

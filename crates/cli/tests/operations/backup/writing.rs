@@ -14,7 +14,8 @@ async fn a_backup_passes_through_pipes() {
         "atomix backup - > both 2>&1 && atomix backup verify both",
         "mkfifo fifo; atomix backup verify fifo & atomix backup fifo && wait $!",
     ] {
-        assert!(place.out(script).await.contains("nothing is wrong"), "{script}");
+        let out = place.out(script).await;
+        assert!(out.contains("nothing is wrong") && out.contains("Atomix 0.1.3 or later"), "{script}: {out}");
     }
     place.out("atomix backup - | atomix restore - --data-dir new").await;
     place.check_restored("new").await;
@@ -104,7 +105,8 @@ async fn runs_at_once_all_succeed() {
         let after = line.split_once("through entry ").expect("an index").1;
         after.split(',').next().expect("digits").parse().expect("a number")
     };
-    let mut indexes: Vec<u64> = out.lines().map(index).collect();
+    let mut indexes: Vec<u64> =
+        out.lines().filter(|line| !line.ends_with("can restore it")).map(index).collect();
     assert_eq!((indexes.len(), indexes.pop()), (7, indexes.into_iter().max()), "{out}");
 }
 

@@ -23,7 +23,7 @@ operations! {
     pub struct MapOperations;
     commands {
         /// Sets a key. Replies with its previous entry.
-        1: Put(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
+        1: Put(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal> [in_transactions],
         /// Sets a key if it is absent. Otherwise nothing changes, and the reply is the key's entry.
         2: PutIfAbsent(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
         /// Sets a key if it is present. Replies with its previous entry, or with `None` if the key is absent
@@ -32,26 +32,26 @@ operations! {
         /// Sets a key if its entry has this version. Replies whether it had.
         4: ReplaceIf(key: Bytes, version: Index, value: Bytes) -> bool,
         /// Removes a key. Replies with its previous entry.
-        5: Remove(key: Bytes) -> Option<Entry>,
+        5: Remove(key: Bytes) -> Option<Entry> [frees, in_transactions],
         /// Removes a key if its entry has this version. Replies whether it had.
-        6: RemoveIf(key: Bytes, version: Index) -> bool,
-        7: Clear -> (),
+        6: RemoveIf(key: Bytes, version: Index) -> bool [frees],
+        7: Clear -> () [frees, in_transactions],
         /// Registers the instance for later changes, which it gets as [`MapEvent`]s. If the scope is one key,
         /// the reply is the key's current entry.
-        8: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal>,
+        8: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal> [for_readers],
         /// Ends a [`Watch`], if it exists.
         /// `watch` is the sequence number of that command, which the same instance sent.
-        9: Unwatch(watch: Sequence) -> (),
+        9: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
         /// Returns the entry of a key.
-        32: Get(key: Bytes) -> Option<Entry>,
+        32: Get(key: Bytes) -> Option<Entry> [in_transactions],
         /// Returns whether a key is present.
-        33: ContainsKey(key: Bytes) -> bool,
-        34: Len -> u64,
+        33: ContainsKey(key: Bytes) -> bool [in_transactions],
+        34: Len -> u64 [in_transactions],
         /// Returns entries in the order of their keys, as many as fit into one reply.
         /// `after` is the last key that the caller has. `None` starts at the first key.
-        35: Entries(after: Option<Bytes>) -> Page,
+        35: Entries(after: Option<Bytes>) -> Page [in_transactions],
     }
     fenced {
         64: Put,

@@ -2,11 +2,10 @@
 
 use std::ops::Bound;
 
-use atomix_resource::fencing::{Fenceable, Fences, Guarded};
-use atomix_resource::footprint::{KeysRead, KeysWritten};
+use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
     Participants, QueryContext, Resource, SessionId, Slice, limits,
 };
 use bytes::Bytes;
@@ -38,39 +37,11 @@ pub struct MapState {
 
 impl Resource for MapState {
     const KIND: &'static str = "map";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[
-        Remove::NUMBER,
-        Remove::FENCED_NUMBER,
-        RemoveIf::NUMBER,
-        RemoveIf::FENCED_NUMBER,
-        Clear::NUMBER,
-        Clear::FENCED_NUMBER,
-        Unwatch::NUMBER,
-    ];
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER];
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[
-        Put::NUMBER,
-        Remove::NUMBER,
-        Clear::NUMBER,
-        Get::NUMBER,
-        ContainsKey::NUMBER,
-        Len::NUMBER,
-        Entries::NUMBER,
-        Put::FENCED_NUMBER,
-        Remove::FENCED_NUMBER,
-        Clear::FENCED_NUMBER,
-    ];
+    const HOOKS: Hooks<Self> =
+        Hooks { keys_read: footprint::keys_read, keys_written: footprint::keys_written, ..Hooks::NONE };
     type Operations = MapOperations;
     type Configuration = ();
     type Event = MapEvent;
-
-    fn keys_read(query: u16, body: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
-        footprint::keys_read(query, body, reply)
-    }
-
-    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        footprint::keys_written(command, body)
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())

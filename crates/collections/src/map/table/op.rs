@@ -24,37 +24,37 @@ operations! {
     commands {
         /// Sets a key, or removes it if there is no value. The entry is removed once `keep_ms` milliseconds
         /// have passed.
-        1: Write(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
+        1: Write(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal> [in_transactions],
         /// Removes all keys.
-        2: Clear() -> (),
+        2: Clear() -> () [frees, in_transactions],
         /// Removes the first keys of a range, as many as one reply holds, and replies with their entries.
-        3: RemoveRange(span: Span) -> Page,
+        3: RemoveRange(span: Span) -> Page [frees],
         /// Registers the caller for later changes. Replies what the key holds, if the watch is about one.
-        4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal>,
+        4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal> [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        5: Unwatch(watch: Sequence) -> (),
+        5: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// As [`Write`], but an entry that exists keeps its deadline. `keep_ms` is only for a new entry.
-        14: WriteKeeping(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal>,
+        14: WriteKeeping(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal> [in_transactions],
         /// Replaces the deadline of an entry, or ends it. Replies whether the entry exists.
-        15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool,
+        15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool [frees],
         /// Replies how long an entry will live. It is a command, because a query knows only the time of the
         /// last log entry.
-        16: TimeLeft(key: Bytes) -> Ttl,
+        16: TimeLeft(key: Bytes) -> Ttl [for_readers],
         /// Asks for a turn to update a key.
         17: TakeTurn(request: TurnRequest) -> Turn,
         /// Ends a [`TakeTurn`] made by the same instance.
-        18: EndTurn(turn: Sequence) -> (),
+        18: EndTurn(turn: Sequence) -> () [frees],
     }
     queries {
         /// Returns what a key holds.
-        6: Get(key: Bytes) -> Option<Entry>,
+        6: Get(key: Bytes) -> Option<Entry> [in_transactions],
         /// Returns whether a key holds something.
-        7: Contains(key: Bytes) -> bool,
+        7: Contains(key: Bytes) -> bool [in_transactions],
         /// Returns the number of keys.
-        8: Len() -> u64,
+        8: Len() -> u64 [in_transactions],
         /// Returns the first entries of a range, or the last ones: as many as one reply holds, and at most
         /// `limit`.
-        9: Range(span: Span, is_backwards: bool, limit: u64) -> Page,
+        9: Range(span: Span, is_backwards: bool, limit: u64) -> Page [in_transactions],
         /// Returns what a key holds, and whether a caller has the turn to update it.
         19: GetToUpdate(key: Bytes) -> (Option<Entry>, bool),
     }

@@ -22,55 +22,55 @@ operations! {
         /// Adds an item at the end, and waits for its outcome.
         2: Submit(value: Bytes) -> Verdict<Given>,
         /// Removes the first item, and replies with it.
-        3: Pop() -> Option<Bytes>,
+        3: Pop() -> Option<Bytes> [frees, in_transactions],
         /// Hands out the first item, once there is one.
-        4: Take(wait: Wait) -> Verdict<Given>,
+        4: Take(wait: Wait) -> Verdict<Given> [frees],
         /// Removes the item of a [`Take`] made by the same instance. Replies whether it was still handed out.
-        5: Done(request: Sequence) -> bool,
+        5: Done(request: Sequence) -> bool [for_readers, frees, in_transactions],
         /// Ends a [`Take`] or [`Submit`] made by the same instance. An item that was handed out returns to
         /// its place.
-        6: Leave(request: Sequence, because: Returned) -> bool,
+        6: Leave(request: Sequence, because: Returned) -> bool [for_readers, frees],
         /// Removes the first item with this value, unless it is handed out. Replies whether there was one.
-        7: Remove(value: Bytes) -> bool,
+        7: Remove(value: Bytes) -> bool [frees],
         /// Removes all items that are neither handed out nor dead.
-        8: Clear() -> (),
+        8: Clear() -> () [frees],
         /// Returns a dead item to its place. Replies whether there was one.
-        9: Revive(item: Index) -> bool,
+        9: Revive(item: Index) -> bool [without_data],
         /// Removes a dead item. Replies whether there was one.
-        10: Discard(item: Index) -> bool,
+        10: Discard(item: Index) -> bool [frees],
         /// Registers the caller for later changes.
-        11: Watch() -> (),
+        11: Watch() -> () [for_readers],
         /// Ends a [`Watch`] made by the same instance.
-        12: Unwatch(watch: Sequence) -> (),
+        12: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Extends the queue. Sets the backoff and the time limit, if the other settings are the queue's and
         /// no client has set them. Replies with the queue's settings.
-        18: Declare(settings: Option<AllSettings>) -> AllSettings,
+        18: Declare(settings: Option<AllSettings>) -> AllSettings [frees],
         /// Replaces the settings.
         19: Configure(settings: AllSettings) -> (),
         /// Adds all of the tasks whose keys are free, or none.
-        20: Enqueue(tasks: Vec<NewTask>) -> Result<Vec<Submitted>, Rejected>,
+        20: Enqueue(tasks: Vec<NewTask>) -> Result<Vec<Submitted>, Rejected> [in_transactions],
         /// As [`Take`], for a worker. The value of the item is a [`Ticket`]. [`Done`], [`Fail`] and [`Leave`]
         /// end the claim.
-        21: Claim(wait: Wait, reader: Reader) -> Verdict<Given>,
+        21: Claim(wait: Wait, reader: Reader) -> Verdict<Given> [frees],
         /// Lets a [`Claim`] keep its task for at least this long. Replies whether it still has the task.
-        22: Extend(request: Sequence, by_ms: u64) -> bool,
+        22: Extend(request: Sequence, by_ms: u64) -> bool [frees],
         /// Ends a [`Claim`] with an error. Replies whether it still had the task.
-        23: Fail(request: Sequence, error: String, retry: Retry) -> bool,
+        23: Fail(request: Sequence, error: String, retry: Retry) -> bool [for_readers, frees],
         /// Removes a task that waits. Replies whether there was one.
-        24: Cancel(task: Selector) -> bool,
+        24: Cancel(task: Selector) -> bool [frees, in_transactions],
         /// Covers a span of a schedule. Adds the task unless the end of the span, which is its tick, was
         /// covered before. Without a task, it also sets the schedule's text.
         25: Tick(name: String, text: String, span: Span, task: Option<NewTask>) -> Result<ScheduleRecord, Rejected>,
         /// Removes the record of a schedule. Replies whether there was one.
-        26: Unschedule(name: String) -> bool,
+        26: Unschedule(name: String) -> bool [frees],
     }
     queries {
         /// Returns the first item.
-        13: Peek() -> Option<Bytes>,
+        13: Peek() -> Option<Bytes> [in_transactions],
         /// Returns whether an item has this value, and is not handed out.
         14: Contains(value: Bytes) -> bool,
         /// Returns the settings, and how many items there are.
-        15: Inspect() -> Inspection,
+        15: Inspect() -> Inspection [in_transactions],
         /// Returns dead items behind the given one, as many as one reply holds. An empty list is the last
         /// one.
         16: Dead(after: Index) -> Vec<(Index, Item)>,

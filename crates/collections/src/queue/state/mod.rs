@@ -19,8 +19,8 @@ use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Bytes, Caller, Context, Deletion, Index, InstanceId, Operation, Participants, Resource,
-    Sequence, SessionId, Slice, StateSize, TimerId,
+    BadConfiguration, Bytes, Caller, Context, Deletion, Hooks, Index, InstanceId, Operation, Participants,
+    Resource, Sequence, SessionId, Slice, StateSize, TimerId,
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -30,8 +30,8 @@ use self::task::Task;
 use self::task_map::TaskMap;
 use self::waiting::WaitingTasks;
 use super::op::{
-    self, BATCH_TASKS, Done, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned,
-    ScheduleRecord, Unwatch, Watch,
+    self, BATCH_TASKS, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned, ScheduleRecord,
+    Unwatch, Watch,
 };
 use super::settings::QueueSettings;
 
@@ -95,97 +95,23 @@ struct Extension {
 
 impl Resource for Queue {
     const KIND: &'static str = "std/queue";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[
-        op::Pop::NUMBER,
-        op::Take::NUMBER,
-        Done::NUMBER,
-        Leave::NUMBER,
-        op::Remove::NUMBER,
-        op::Clear::NUMBER,
-        op::Discard::NUMBER,
-        Unwatch::NUMBER,
-        op::Declare::NUMBER,
-        op::Claim::NUMBER,
-        op::Extend::NUMBER,
-        Fail::NUMBER,
-        op::Cancel::NUMBER,
-        op::Unschedule::NUMBER,
-    ];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[op::Revive::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
-    const KEEPS_CONFIGURATION: bool = true;
-    const NOTES_CLOSING: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] =
-        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Done::NUMBER, Fail::NUMBER];
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[
-        op::Enqueue::NUMBER,
-        op::Pop::NUMBER,
-        Done::NUMBER,
-        op::Cancel::NUMBER,
-        op::Peek::NUMBER,
-        op::Inspect::NUMBER,
-    ];
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        keys_read: Self::keys_read,
+        keys_written: Self::keys_written,
+        judge_token: Self::judge_token,
+        opened_unused: Some(Self::opened_unused),
+        session_closes: Some(Self::session_closes),
+        dead_tasks: Self::dead_tasks,
+        ..Hooks::NONE
+    };
     type Operations = QueueOperations;
     type Configuration = Option<QueueSettings>;
     type Event = QueueEvent;
 
-    fn state_size(&self) -> Option<StateSize> {
-        let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
-        let requests =
-            self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
-        Some(StateSize::new(self.len(), bytes).with_requests(requests))
-    }
-
-    fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
-        match query {
-            // A further item does not change the first one.
-            op::Peek::NUMBER => Some(KeysRead::presence(Keys::ONLY).with_reply(reply)),
-            op::Inspect::NUMBER => {
-                let inspection = reply.and_then(|reply| postcard::from_bytes::<op::Inspection>(reply).ok());
-                let is_present = inspection.map(|inspection| inspection.ready > 0);
-                Some(KeysRead { is_present, ..KeysRead::entries(Keys::ONLY) })
-            }
-            _ => None,
-        }
-    }
-
-    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        let is_plain = |task: &op::NewTask| task.priority == 0 && task.delay_ms == 0 && task.key.is_none();
-        let appends =
-            || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
-        match command {
-            // The other commands of readers remove or return an item.
-            Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
-            op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
-            op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            op::Enqueue::NUMBER if appends() => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            _ => KeysWritten::Unknown,
-        }
-    }
-
     fn create(settings: Option<QueueSettings>) -> Result<Self, BadConfiguration> {
         Ok(Queue { settings: settings.unwrap_or_default(), ..Queue::default() })
-    }
-
-    fn opened_unused(&mut self, settings: Option<QueueSettings>) {
-        if let Some(settings) = settings
-            && self.is_extended()
-            && self.len() == 0
-        {
-            self.settings.limits = settings.limits;
-            self.extension.is_timing_declared = false;
-            self.extension.is_configured = false;
-        }
-    }
-
-    fn dead_tasks(&self) -> u64 {
-        self.dead.len() as u64
-    }
-
-    fn session_closes(&mut self, session: SessionId) {
-        if self.is_extended() && !of_session(&self.grants, session).is_empty() {
-            self.extension.closed.insert(session, ());
-        }
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
@@ -255,6 +181,47 @@ impl Resource for Queue {
         self.len() == 0 && self.takers.is_empty() && !keeps_settings && self.extension.schedules.is_empty()
     }
 
+    fn participants(&self, list: &mut Participants) {
+        self.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Queue {
+    fn state_size(&self) -> StateSize {
+        let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
+        let requests =
+            self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
+        StateSize::new(self.len(), bytes).with_requests(requests)
+    }
+
+    fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
+        match query {
+            // A further item does not change the first one.
+            op::Peek::NUMBER => Some(KeysRead::presence(Keys::ONLY).with_reply(reply)),
+            op::Inspect::NUMBER => {
+                let inspection = reply.and_then(|reply| postcard::from_bytes::<op::Inspection>(reply).ok());
+                let is_present = inspection.map(|inspection| inspection.ready > 0);
+                Some(KeysRead { is_present, ..KeysRead::entries(Keys::ONLY) })
+            }
+            _ => None,
+        }
+    }
+
+    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
+        let is_plain = |task: &op::NewTask| task.priority == 0 && task.delay_ms == 0 && task.key.is_none();
+        let appends =
+            || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
+        match command {
+            // The other commands of readers remove or return an item.
+            Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
+            op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
+            op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
+            op::Enqueue::NUMBER if appends() => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
+            _ => KeysWritten::Unknown,
+        }
+    }
+
     fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
         let greatest = self.extension.last_number?;
         Some(if self.tokens.contains(&token) {
@@ -266,8 +233,25 @@ impl Resource for Queue {
         })
     }
 
-    fn participants(&self, list: &mut Participants) {
-        self.list_in(list);
+    fn opened_unused(&mut self, settings: Option<QueueSettings>) {
+        if let Some(settings) = settings
+            && self.is_extended()
+            && self.len() == 0
+        {
+            self.settings.limits = settings.limits;
+            self.extension.is_timing_declared = false;
+            self.extension.is_configured = false;
+        }
+    }
+
+    fn session_closes(&mut self, session: SessionId) {
+        if self.is_extended() && !of_session(&self.grants, session).is_empty() {
+            self.extension.closed.insert(session, ());
+        }
+    }
+
+    fn dead_tasks(&self) -> u64 {
+        self.dead.len() as u64
     }
 }
 

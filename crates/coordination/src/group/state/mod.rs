@@ -12,17 +12,16 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact,
-    InstanceId, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice,
-    StateSize, TimerId,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
+    InstanceId, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use self::table::Tasks;
 use super::op::{
-    Cancel, Finish, GroupEvent, GroupOperations, How, Join, JoinRefusal, Leave, Leaving, Listed, Members,
-    Remove, SetData, Stalls, Status, StopServing, TaskEnd, Unwatch, Watch,
+    Cancel, GroupEvent, GroupOperations, How, Join, JoinRefusal, Leave, Leaving, Listed, Members, Remove,
+    SetData, Stalls, Status, TaskEnd, Unwatch, Watch,
 };
 
 /// Longest id of a member.
@@ -216,33 +215,13 @@ impl Group {
 
 impl Resource for Group {
     const KIND: &'static str = "std/group";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[
-        Leave::NUMBER,
-        Remove::NUMBER,
-        Unwatch::NUMBER,
-        super::op::Serve::NUMBER,
-        StopServing::NUMBER,
-        Finish::NUMBER,
-        Cancel::NUMBER,
-        super::op::Report::NUMBER,
-    ];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Join::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
     const RIGHT: Right = Right::Own;
-    const COMMANDS_OF_READERS: &'static [u16] =
-        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, StopServing::NUMBER, Finish::NUMBER, Cancel::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = GroupOperations;
     type Configuration = ();
     type Event = GroupEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        let requests = self.members.len() + self.watchers.len() + 3 * self.tasks.all.len();
-        Some(
-            StateSize::new(self.members.len(), self.bytes + self.tasks.stored_bytes())
-                .with_requests(requests),
-        )
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Group::default())
@@ -290,6 +269,15 @@ impl Resource for Group {
             list.holder(member.client.session).detail(format!("member {id}"));
         }
         self.watchers.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Group {
+    fn state_size(&self) -> StateSize {
+        let requests = self.members.len() + self.watchers.len() + 3 * self.tasks.all.len();
+
+        StateSize::new(self.members.len(), self.bytes + self.tasks.stored_bytes()).with_requests(requests)
     }
 }
 

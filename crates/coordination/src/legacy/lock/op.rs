@@ -16,12 +16,12 @@ operations! {
     pub struct LockOperations;
     commands {
         /// Requests the lock. If the request has to wait, a [`LockEvent`] brings the verdict.
-        1: Acquire(wait: Wait) -> Acquired,
+        1: Acquire(wait: Wait) -> Acquired [without_data],
         /// Gives the grant with this token back. Replies whether there was such a grant.
-        2: Release(token: Index) -> bool,
+        2: Release(token: Index) -> bool [for_readers, frees],
         /// Ends a request: takes it out of the queue, or takes its grant back. `contender` is the sequence
         /// number of the [`Acquire`], which the same instance sent.
-        3: Cancel(contender: Sequence) -> (),
+        3: Cancel(contender: Sequence) -> () [for_readers, frees],
     }
     queries {
         32: Inspect -> Inspection,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Index, Operation,
-    Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId, limits,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Hooks, Index, Participants,
+    QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId, limits,
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,17 +52,11 @@ impl LockState {
 
 impl Resource for LockState {
     const KIND: &'static str = "lock";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Release::NUMBER, Cancel::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER];
     const RIGHT: Right = Right::Own;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Release::NUMBER, Cancel::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = LockOperations;
     type Configuration = ();
     type Event = LockEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(StateSize::of_requests(self.holder.iter().count() + self.queue.len()))
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())
@@ -117,6 +111,13 @@ impl Resource for LockState {
                 .revoked(self.deleting);
         }
         self.queue.list_in(list, |()| "the lock");
+    }
+}
+
+/// The hooks.
+impl LockState {
+    fn state_size(&self) -> StateSize {
+        StateSize::of_requests(self.holder.iter().count() + self.queue.len())
     }
 }
 

@@ -6,8 +6,8 @@ pub(super) mod limit;
 
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Operation, QueryContext, Resource, Right,
-    StateSize, serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
+    serve_grants,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,18 +23,12 @@ pub struct Semaphore(Grants<Limit>);
 
 impl Resource for Semaphore {
     const KIND: &'static str = "std/semaphore";
-    const COMMANDS_THAT_FREE: &'static [u16] = &[Leave::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Acquire::NUMBER];
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Leave::NUMBER];
+    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
     type Operations = SemaphoreOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;
-
-    fn state_size(&self) -> Option<StateSize> {
-        Some(self.0.size())
-    }
 
     fn create(permits: Option<u32>) -> Result<Self, BadConfiguration> {
         Ok(Semaphore(Grants::new(Limit::new(permits.ok_or(BadConfiguration)?))))
@@ -44,6 +38,13 @@ impl Resource for Semaphore {
 
     fn is_idle(&self) -> bool {
         self.0.is_idle() && !self.0.capacity().is_set()
+    }
+}
+
+/// The hooks.
+impl Semaphore {
+    fn state_size(&self) -> StateSize {
+        self.0.size()
     }
 }
 

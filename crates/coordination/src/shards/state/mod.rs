@@ -20,7 +20,7 @@ mod reports;
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
-    Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Index, InstanceId, Operation,
+    Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Index, InstanceId,
     Participants, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId,
 };
 use imbl::OrdMap;
@@ -28,8 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::{Layout, ShardId};
 use super::op::{
-    Claim, Departure, Join, Key, Leave, Release, Remove, Row, SetLayout, ShardsEvent, ShardsOperations,
-    ShardsRefusal, Unwatch, Watch,
+    Departure, Key, Row, SetLayout, ShardsEvent, ShardsOperations, ShardsRefusal, Unwatch, Watch,
 };
 
 /// Most grants of an ended session that one log entry takes back. Each is an event for every watcher.
@@ -147,12 +146,9 @@ fn of_session<V: Clone>(
 
 impl Resource for Shards {
     const KIND: &'static str = "std/shards";
-    const COMMANDS_THAT_FREE: &'static [u16] =
-        &[Leave::NUMBER, Release::NUMBER, Remove::NUMBER, Unwatch::NUMBER];
-    const COMMANDS_WITHOUT_DATA: &'static [u16] = &[Join::NUMBER, Claim::NUMBER];
     const RIGHT: Right = Right::Own;
-    const COMMANDS_OF_READERS: &'static [u16] =
-        &[Watch::NUMBER, Unwatch::NUMBER, Leave::NUMBER, Release::NUMBER];
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), judge_token: Self::judge_token, ..Hooks::NONE };
     type Operations = ShardsOperations;
     type Configuration = Option<Layout>;
     type Event = ShardsEvent;
@@ -162,12 +158,6 @@ impl Resource for Shards {
         let mut shards = Shards { granted_count: layout.count(), ..Shards::default() };
         shards.lay_out(layout, Index::ZERO);
         Ok(shards)
-    }
-
-    fn state_size(&self) -> Option<StateSize> {
-        let bytes = self.slots.len() * SLOT_BYTES + self.name_bytes as usize + self.process_bytes as usize;
-        let requests = self.members.len() + self.processes.len() + self.grants.len() + self.watchers.len();
-        Some(StateSize::new(self.slots.len(), bytes).with_requests(requests))
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
@@ -202,17 +192,6 @@ impl Resource for Shards {
         Some(self.tokens.keys().copied().collect())
     }
 
-    /// A later grant of another shard says nothing about a token. So a token passes only while it is held.
-    fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
-        Some(if self.tokens.contains_key(&token) {
-            Ok(())
-        } else if token < self.last_token {
-            Err(FenceRefusal::OutOfDate { token, greatest: self.last_token })
-        } else {
-            Err(FenceRefusal::NotAToken)
-        })
-    }
-
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
         let with_token = |(claim, shard): (&Caller, &ShardId)| Some((*claim, self.grants.get(shard)?.token));
         Some(match session {
@@ -228,6 +207,26 @@ impl Resource for Shards {
 
     fn participants(&self, list: &mut Participants) {
         self.list_in(list);
+    }
+}
+
+/// The hooks.
+impl Shards {
+    fn state_size(&self) -> StateSize {
+        let bytes = self.slots.len() * SLOT_BYTES + self.name_bytes as usize + self.process_bytes as usize;
+        let requests = self.members.len() + self.processes.len() + self.grants.len() + self.watchers.len();
+        StateSize::new(self.slots.len(), bytes).with_requests(requests)
+    }
+
+    /// A later grant of another shard says nothing about a token. So a token passes only while it is held.
+    fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
+        Some(if self.tokens.contains_key(&token) {
+            Ok(())
+        } else if token < self.last_token {
+            Err(FenceRefusal::OutOfDate { token, greatest: self.last_token })
+        } else {
+            Err(FenceRefusal::NotAToken)
+        })
     }
 }
 

@@ -123,6 +123,7 @@ impl Disk {
                 self.spoils = self.spoils.saturating_sub(1);
                 vec![Input::Published(meta.last)]
             }
+            Output::Checksums(work) => vec![Input::Checksums(work())],
             Output::Compact(through) => {
                 self.entries.retain(|entry| entry.id.index > through);
                 Vec::new()

@@ -93,6 +93,11 @@ impl<R: Resource> Handle<R> {
     /// With [`Sharing::Shared`], all handles of this session use one instance. With [`Sharing::Own`], this
     /// handle gets a new one. For example, it is then a contender of its own for a lock.
     ///
+    /// During an upgrade that adds one of a program's own kinds, the opening succeeds if some server has the
+    /// kind. Calls then wait for the end of the upgrade. After their time limit, they fail with
+    /// [`ResourceError::UnknownKind`]. Until the resource is really open, its ids are zero, and
+    /// [`Handle::command_numbered`] waits only inside [`Handle::in_open_session`].
+    ///
     /// # Errors
     /// [`ResourceError::WrongKind`] if the path holds a resource of another kind. [`ResourceError::BadPath`],
     /// [`ResourceError::BadConfiguration`] or [`ResourceError::UnknownKind`] if the servers refuse. *not
@@ -241,6 +246,9 @@ impl<R: Resource> Handle<R> {
     ///
     /// `numbered` is called before any event that the command causes can arrive. It is not called if the
     /// session refuses the command. It must not use the session.
+    ///
+    /// While the handle waits for the upgrade that adds its kind, the command is refused. Inside
+    /// [`Handle::in_open_session`], it waits.
     pub fn command_numbered<O: Operation>(
         &self,
         command: &O,
@@ -335,8 +343,7 @@ impl<R: Resource> Handle<R> {
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, CodecOf::<R>::decode(body).map_err(error));
         };
-        let instance = self.untyped.instance_ref.current();
-        instance.session.events(instance.id, Box::new(decode))
+        self.open_instance().events(Box::new(decode))
     }
 
     /// Returns the session. If the client recovers, this stands for its sessions one after the other.

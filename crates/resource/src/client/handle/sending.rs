@@ -32,6 +32,9 @@ impl<R: Resource> Handle<R> {
     /// If the program has asked that calls wait for the next session, an attempt is repeated there that was
     /// *not done* because its session had ended.
     ///
+    /// While the handle waits for the upgrade that adds its kind, the future makes the first attempt. So later
+    /// calls may overtake it, unless the program awaits it first.
+    ///
     /// # Errors
     /// Those of the last attempt.
     pub fn in_open_session<T, F, A>(
@@ -44,15 +47,36 @@ impl<R: Resource> Handle<R> {
         A: FnMut(Self) -> F + Send,
     {
         let patient = self.patient_client().map(|client| (client.clone(), client.now(), self.clone()));
-        let first = attempt(self.present());
+        let first = if self.is_deferred() { Err(self.clone()) } else { Ok(attempt(self.present())) };
         async move {
-            let mut result = first.await;
+            let mut result = match first {
+                Ok(first) => first.await,
+                Err(deferred) => deferred.attempt_when_open(&mut attempt).await,
+            };
             let Some((client, since, handle)) = patient else { return result };
             while result.as_ref().is_err_and(is_between_sessions) && client.reopened(since).await {
-                result = attempt(handle.present()).await;
+                result = handle.attempt_when_open(&mut attempt).await;
             }
             result
         }
+    }
+
+    async fn attempt_when_open<T, F>(&self, attempt: impl FnOnce(Self) -> F) -> Result<T, ResourceError>
+    where
+        F: Future<Output = Result<T, ResourceError>>,
+    {
+        self.until_open().await?;
+        attempt(self.present()).await
+    }
+
+    /// Waits for a deferred opening, within the time limit of calls.
+    pub(crate) fn until_open(&self) -> impl Future<Output = Result<(), ResourceError>> + Send {
+        self.untyped.until_open()
+    }
+
+    /// Returns whether the opening waits for the end of an upgrade.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.untyped.is_deferred()
     }
 
     /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is under way, it
@@ -109,8 +133,8 @@ impl<R: Resource> Handle<R> {
             is_patient: self.patient_client().is_some(),
             path: self.untyped.path.clone(),
             kind: R::KIND,
-            keys_read: R::keys_read,
-            keys_written: R::keys_written,
+            keys_read: R::HOOKS.keys_read,
+            keys_written: R::HOOKS.keys_written,
         }
     }
 
@@ -125,7 +149,7 @@ impl<R: Resource> Handle<R> {
             kind: R::KIND,
             number: O::NUMBER,
             commands_of_readers: R::COMMANDS_OF_READERS,
-            keys_written: R::keys_written,
+            keys_written: R::HOOKS.keys_written,
             encode: &|head, most| CodecOf::<R>::encode_request(head, operation, most),
         })
     }

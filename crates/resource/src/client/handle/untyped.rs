@@ -10,13 +10,14 @@ use std::sync::Arc;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{self, Envelope, Sharing};
 use atomix_protocol::{InstanceId, Sequence};
-use atomix_session::{CallKind, Completion, RecoveringSession, Session};
+use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session};
 use bytes::Bytes;
 
 use super::sending::refusal;
 use crate::client::call::UntypedCall;
 use crate::client::instance::{InstanceRef, OpenInstance};
 use crate::encoding::{Encoder, EncodingError};
+use crate::error::ResourceError;
 use crate::fencing::{FencingToken, Form};
 use crate::own_writes::footprint::KeysWritten;
 use crate::own_writes::{Enclosing, OwnWrite, Place};
@@ -34,6 +35,9 @@ pub(crate) struct UntypedHandle {
     /// Whether commands use reserved room.
     pub(super) is_reserved: bool,
     pub(super) sharing: Sharing,
+    /// Whether the opening was [deferred](crate::client::deferred). Other handles need not check that for each
+    /// call.
+    may_be_deferred: bool,
     /// The closures that have cloned this handle, perhaps for a task that they spawn.
     pub(super) enclosing: Enclosing,
 }
@@ -76,6 +80,7 @@ impl UntypedHandle {
     ) -> Self {
         let encoder = Encoder::new(instance_ref.current().session.command_bytes());
         let enclosing = Enclosing::default();
+        let may_be_deferred = instance_ref.current().deferred.is_some();
         UntypedHandle {
             instance_ref,
             client,
@@ -84,6 +89,7 @@ impl UntypedHandle {
             fence: None,
             is_reserved: false,
             sharing,
+            may_be_deferred,
             enclosing,
         }
     }
@@ -137,14 +143,18 @@ impl UntypedHandle {
         };
         let mut call = match submission {
             Submission::Plain if let Some(call) = self.keyed_call(command, wrapped) => call,
+            Submission::Fenced if let Some(call) = self.keyed_call(command, Some(Form::Marked)) => call,
             Submission::Plain if let Some(client) = self.patient_client() => {
                 self.patient_call(client, command, CallKind::Command, move |session, encoded| {
                     submit(session, is_reserved, encoded, &mut |_| ())
                 })
             }
+            Submission::Plain | Submission::Fenced if self.is_deferred() => {
+                let is_marked = matches!(submission, Submission::Fenced);
+                self.deferred_command(command, if is_marked { Some(Form::Marked) } else { wrapped })
+            }
             Submission::Plain => in_present_session(&mut |_| ()),
             Submission::Numbered(numbered) => in_present_session(numbered),
-            Submission::Fenced if let Some(call) = self.keyed_call(command, Some(Form::Marked)) => call,
             Submission::Fenced => self.call(command, |session, encoded| {
                 session.submit(self.in_form(Some(Form::Marked), encoded), &mut |_| ())
             }),
@@ -155,9 +165,11 @@ impl UntypedHandle {
 
     pub(super) fn command_detached(&self, command: &Request<'_>) {
         let instance = self.instance_ref.current();
-        if let Ok(encoded) = self.encode(instance.id, command) {
-            // A former holder must still be able to end its watches, and to give back what it has.
-            let fence = self.fence.filter(|_| command.is_write());
+        // A former holder must still be able to end its watches, and to give back what it has.
+        let fence = self.fence.filter(|_| command.is_write());
+        if instance.deferred.is_some() {
+            self.deferred_command(command, fence.map(Form::Wrapped));
+        } else if let Ok(encoded) = self.encode(instance.id, command) {
             let own_write = self.note(command);
             instance.session.submit_detached(self.in_form(fence.map(Form::Wrapped), encoded));
             own_write.inspect(|write| write.submitted());
@@ -168,8 +180,49 @@ impl UntypedHandle {
         let send = move |session: &dyn Session, encoded| session.query(encoded, consistency);
         match self.patient_client() {
             Some(client) => self.patient_call(client, query, CallKind::Query, send),
+            None if self.is_deferred() => self.deferred_call(query, CallKind::Query, send),
             None => self.call(query, send),
         }
+    }
+
+    /// Returns whether the opening waits for the end of an upgrade.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.may_be_deferred && self.instance_ref.current().deferred.is_some()
+    }
+
+    pub(super) async fn until_open(&self) -> Result<(), ResourceError> {
+        let Some(deferred) = self.instance_ref.current().deferred.clone() else { return Ok(()) };
+        deferred.until_open().await.map_err(|error| match (error, &self.client) {
+            (ResourceError::NotDone(NotDone::SessionEnded), Some(client)) => {
+                ResourceError::NotDone(client.refusal())
+            }
+            (error, _) => error,
+        })
+    }
+
+    fn deferred_command(&self, command: &Request<'_>, form: Option<Form>) -> UntypedCall {
+        if form.is_some() {
+            self.announce_fencing();
+        }
+        let is_reserved = self.is_reserved;
+        self.deferred_call(command, CallKind::Command, move |session, encoded| {
+            let encoded = form.into_iter().fold(encoded, |encoded, form| form.of(encoded));
+            submit(session, is_reserved, encoded, &mut |_| ())
+        })
+    }
+
+    /// As [`UntypedHandle::call`], when the resource is open.
+    fn deferred_call(
+        &self,
+        request: &Request<'_>,
+        kind: CallKind,
+        send: impl FnOnce(&dyn Session, Bytes) -> Completion + Send + 'static,
+    ) -> UntypedCall {
+        let instance = self.instance_ref.current();
+        let completion = self.encode(instance.id, request).map(|bytes| {
+            Encoded { kind, instance: instance.id, number: request.number, bytes }.send_to(&instance, send)
+        });
+        self.await_reply(request, completion, instance)
     }
 
     /// Notes a command that is about to be submitted. `None` outside of closures, and if it changes nothing.
@@ -234,22 +287,15 @@ impl UntypedHandle {
         client: &Arc<RecoveringSession>,
         request: &Request<'_>,
         kind: CallKind,
-        send: impl Fn(&dyn Session, Bytes) -> Completion + Send + Sync + 'static,
+        send: impl Fn(&dyn Session, Bytes) -> Completion + Copy + Send + Sync + 'static,
     ) -> UntypedCall {
         let instance_ref = self.instance_ref.clone();
         let instance = self.instance_ref.current();
-        let first = instance.id;
-        let number = request.number;
-        let completion = self.encode(first, request).map(|encoded| {
-            client.submit_across_sessions(kind, encoded.len(), move || {
-                let instance = instance_ref.current();
-                let request = if instance.id == first {
-                    encoded.clone()
-                } else {
-                    // A later session has another instance, which the head of the request names.
-                    [&head(instance.id, number), &encoded[head(first, number).len()..]].concat().into()
-                };
-                refusal(&instance).unwrap_or_else(|| send(&*instance.session, request))
+        let completion = self.encode(instance.id, request).map(|bytes| {
+            let length = bytes.len();
+            let encoded = Encoded { kind, instance: instance.id, number: request.number, bytes };
+            client.submit_across_sessions(kind, length, move || {
+                encoded.clone().send_to(&instance_ref.current(), send)
             })
         });
         self.await_reply(request, completion, instance)
@@ -267,7 +313,8 @@ impl UntypedHandle {
             operation: request.number,
             attempt: None,
             own_write: None,
-            _instance: Some(instance).filter(|instance| instance.can_be_closed()),
+            instance: Some(instance)
+                .filter(|instance| instance.can_be_closed() || instance.deferred.is_some()),
         }
     }
 }
@@ -281,6 +328,39 @@ impl Clone for UntypedHandle {
             enclosing: self.enclosing.and_running(),
             ..*self
         }
+    }
+}
+
+/// An operation that may get to another instance than the one for which it was encoded.
+#[derive(Clone)]
+struct Encoded {
+    kind: CallKind,
+    instance: InstanceId,
+    number: u16,
+    bytes: Bytes,
+}
+
+impl Encoded {
+    /// Lets `send` submit the operation to an instance, as soon as that is open.
+    fn send_to(
+        self,
+        instance: &OpenInstance,
+        send: impl FnOnce(&dyn Session, Bytes) -> Completion + Send + 'static,
+    ) -> Completion {
+        match &instance.deferred {
+            Some(deferred) => deferred
+                .call(self.kind, self.bytes.len(), |open| send(&*open.session, self.bytes_for(open.id))),
+            None => {
+                refusal(instance).unwrap_or_else(|| send(&*instance.session, self.bytes_for(instance.id)))
+            }
+        }
+    }
+
+    fn bytes_for(self, instance: InstanceId) -> Bytes {
+        if instance == self.instance {
+            return self.bytes;
+        }
+        [&head(instance, self.number), &self.bytes[head(self.instance, self.number).len()..]].concat().into()
     }
 }
 

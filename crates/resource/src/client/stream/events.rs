@@ -97,7 +97,6 @@ impl<R: Resource> Handle<R> {
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, CodecOf::<R>::decode(body).map_err(error), body.len());
         };
-        let instance = self.open_instance();
-        instance.session.events(instance.id, Box::new(decode))
+        self.open_instance().events(Box::new(decode))
     }
 }

@@ -1,12 +1,10 @@
 //! A grant that this process holds.
 
 use std::fmt;
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::panic::Location;
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::task::Poll;
 use std::time::Duration;
 
 use atomix_protocol::{Index, Sequence};
@@ -18,6 +16,7 @@ use super::requests::AnyRequests;
 use super::revocations::Revocable;
 use super::running::run_while_valid;
 use crate::client::joinable::Joinable;
+use crate::client::waiting::first;
 use crate::error::ResourceError;
 use crate::fencing::{Fencing, FencingToken};
 
@@ -320,15 +319,4 @@ pub(super) async fn ended(session: &dyn Session) {
     if states.wait_for(|state: &SessionState| state.is_final()).await.is_err() {
         pending().await
     }
-}
-
-/// Output of the future that is ready first: of `one`, if both are. The other is dropped.
-pub(super) async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    let mut one = pin!(one);
-    let mut other = pin!(other);
-    poll_fn(|cx| match one.as_mut().poll(cx) {
-        Poll::Ready(output) => Poll::Ready(output),
-        Poll::Pending => other.as_mut().poll(cx),
-    })
-    .await
 }

@@ -9,11 +9,12 @@ use atomix_protocol::{LocalTime, Sequence};
 use atomix_session::Session;
 use tokio::sync::oneshot;
 
-use super::hold::{Hold, ended, first};
+use super::hold::{Hold, ended};
 use super::pending::{GrantResult, Reply};
 use super::requests::{AnyRequests, Denied};
 use super::revocations::Revocable;
 use super::waiters::Decision;
+use crate::client::waiting::{before, first, sleep_until};
 use crate::error::ResourceError;
 use crate::grant::wire::Refusal;
 
@@ -141,21 +142,4 @@ async fn is_valid(session: &dyn Session) -> bool {
         }
     }
     !session.state().is_final()
-}
-
-/// Without a deadline, this never resolves.
-pub(super) async fn sleep_until(session: Arc<dyn Session>, deadline: Option<LocalTime>) {
-    match deadline {
-        Some(deadline) => session.sleep_until(deadline).await,
-        None => pending().await,
-    }
-}
-
-/// The output of a future, unless the other is ready before.
-pub(super) async fn before<T>(future: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
-    let over = async {
-        other.await;
-        None
-    };
-    first(async { Some(future.await) }, over).await
 }

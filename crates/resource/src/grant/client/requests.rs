@@ -12,11 +12,12 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::pending::{Pending, Queued, Reply};
-use super::request::{Request, before, sleep_until};
+use super::request::Request;
 use super::revocations::Revocations;
 use super::waiters::Waiters;
 use crate::client::handle::{Handle, is_between_sessions};
 use crate::client::per_session::PerSession;
+use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::grant::wire::{GrantEvent, Refusal, Verdict};
 use crate::registry::stopped::is_guarded;
@@ -187,7 +188,7 @@ impl<S: Granting> Requests<S> {
         Pending(Box::pin(self.across_sessions(command, deadline, Repetition::Always, attempt)))
     }
 
-    /// Immediately makes an attempt. If calls wait for a recovery, makes it again in the next session, as far
+    /// Makes an attempt immediately, or after a deferred opening. If calls wait for a recovery, makes it again in the next session, as far
     /// as `repetition` allows.
     fn across_sessions<O, T, F, A>(
         self: &Arc<Self>,
@@ -202,36 +203,61 @@ impl<S: Granting> Requests<S> {
         F: Future<Output = Result<T, Denied>> + Send,
         A: Fn(&Self, &O) -> F + Send,
     {
-        let may_repeat = |_: &_| repetition == Repetition::Always || !self.handle.is_guarded();
-        let patient = self.handle.patient_client().filter(may_repeat).and_then(|client| {
-            // An operation need not be `Clone`, but it can be encoded.
-            let encoded = CodecOf::<S>::encode_request(&[], command, usize::MAX).ok()?;
-            Some((self.clone(), client.clone(), self.handle.present(), encoded))
-        });
-        let first = attempt(self, command);
+        let may_repeat = |_: &_| match repetition {
+            Repetition::Always => true,
+            Repetition::AsWrite => !self.handle.is_guarded(),
+            Repetition::Never => false,
+        };
+        let patient = self.handle.patient_client().filter(may_repeat).cloned();
+        let is_deferred = self.handle.is_deferred();
+        // An operation need not be `Clone`, but it can be encoded.
+        let keep = || {
+            Some((
+                self.clone(),
+                self.handle.present(),
+                CodecOf::<S>::encode_request(&[], command, usize::MAX).ok()?,
+            ))
+        };
+        let kept = if is_deferred || patient.is_some() { keep() } else { None };
+        let first = (!is_deferred).then(|| attempt(self, command));
         async move {
-            let mut result = first.await;
-            let Some((requests, client, mut present, encoded)) = patient else { return result };
-            while let Err(denied) = &result {
-                let was_not_done = matches!(denied, Denied::Resource(error) if is_between_sessions(error));
-                let is_void = repetition == Repetition::Always
-                    && denied.is_unknown()
-                    && present.session().state().is_final();
-                if !was_not_done && !is_void {
-                    break;
+            let mut result = match first {
+                Some(first) => Some(first.await),
+                None => None,
+            };
+            let unencodable = || Err(ResourceError::Unencodable.into());
+            let Some((requests, mut present, encoded)) = kept else {
+                return result.unwrap_or_else(unencodable);
+            };
+            loop {
+                if let Some(result) = result.take() {
+                    let (Err(denied), Some(client)) = (&result, &patient) else { return result };
+                    let was_not_done =
+                        matches!(denied, Denied::Resource(error) if is_between_sessions(error));
+                    let is_void = repetition == Repetition::Always
+                        && denied.is_unknown()
+                        && present.session().state().is_final();
+                    if !was_not_done && !is_void {
+                        return result;
+                    }
+                    match before(client.reopened(client.now()), sleep_until(client.clone(), deadline)).await {
+                        Some(true) => present = requests.handle.present(),
+                        Some(false) => return result,
+                        None => return Err(Denied::Refused(Refusal::TimedOut)),
+                    }
                 }
-                match before(client.reopened(client.now()), sleep_until(client.clone(), deadline)).await {
-                    Some(true) => present = requests.handle.present(),
-                    Some(false) => break,
+                let time_up = sleep_until(present.session().clone(), deadline);
+                result = Some(match before(present.until_open(), time_up).await {
+                    Some(Ok(())) => {
+                        match CodecOf::<S>::decode(&encoded).map(|command| attempt(&requests, &command)) {
+                            Ok(next) => next.await,
+                            Err(_) => return unencodable(),
+                        }
+                    }
+                    Some(Err(error)) => Err(error.into()),
                     None => return Err(Denied::Refused(Refusal::TimedOut)),
-                }
-                let Ok(next) = CodecOf::<S>::decode(&encoded).map(|command| attempt(&requests, &command))
-                else {
-                    break;
-                };
-                result = next.await;
+                });
             }
-            result
         }
     }
 
@@ -319,16 +345,19 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        let (mut request, reply) = self.submit(command, location);
-        async move {
-            match reply.await {
-                Some(Err(error)) => {
-                    request.failed(&error);
-                    Err(error)
+        let attempt = move |requests: &Self, command: &O| {
+            let (mut request, reply) = requests.submit(command, location);
+            async move {
+                match reply.await {
+                    Some(Err(error)) => {
+                        request.failed(&error);
+                        Err(error)
+                    }
+                    reply => Ok(Queued { request, reply }),
                 }
-                reply => Ok(Queued { request, reply }),
             }
-        }
+        };
+        Box::pin(self.across_sessions(command, None, Repetition::Never, attempt))
     }
 
     fn submit<O>(
@@ -368,6 +397,7 @@ enum Repetition {
     Always,
     /// Only one that was certainly not done, and that no guard may have protected.
     AsWrite,
+    Never,
 }
 
 /// `None` if the request waits.

@@ -385,6 +385,14 @@ impl Session for RecoveringSession {
         self.current().command_bytes()
     }
 
+    fn operation_timeout(&self) -> Option<Duration> {
+        self.current().operation_timeout()
+    }
+
+    fn embeds_kind(&self, kind: &str) -> bool {
+        self.current().embeds_kind(kind)
+    }
+
     fn submit_detached(&self, command: Bytes) {
         self.current().submit_detached(command);
     }

@@ -4,7 +4,7 @@
 //!
 //! | part | version | bytes |
 //! |---|---|---|
-//! | `sessions` | 2 | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
+//! | `sessions` | 2, or 3 with the [`mark`] | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
 //! | `leaderships` | 1 | a list of [`Leadership`]s in ascending order; postcard. Left out if it is empty |
 //! | `clients` | 1 | the times of entries, and the descriptions of clients by session; postcard. Left out before the level `(clients)` |
 //! | `machine` | 1 | the state machine's snapshot, up to the trailer |
@@ -20,7 +20,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use atomix_protocol::client::Leadership;
-use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
+use atomix_protocol::feature::Feature;
+use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, mark};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,8 @@ use crate::server::state_machine::{RestoreError, SnapshotSource, StateMachine};
 use crate::server::timers::Timers;
 
 const SESSIONS: (&str, u16) = ("sessions", 2);
+/// The same bytes, in a version that releases before 0.1.3 refuse.
+const MARKED_SESSIONS: (&str, u16) = ("sessions", 3);
 const LEADERSHIPS: (&str, u16) = ("leaderships", 1);
 const CLIENTS: (&str, u16) = ("clients", 1);
 const MACHINE: (&str, u16) = ("machine", 1);
@@ -99,12 +102,17 @@ impl Restored {
     /// If the bytes are not a valid snapshot. The state of `machine` is then unspecified.
     pub fn read(snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<Self, RestoreError> {
         let mut rest = snapshot.clone();
-        let sessions = take_part(&mut rest, SESSIONS)?;
+        let first = if mark::is_in_snapshot(snapshot) { MARKED_SESSIONS } else { SESSIONS };
+        let sessions = take_part(&mut rest, first)?;
         let leaderships = take_optional_part(&mut rest, LEADERSHIPS)?;
         let clients = take_optional_part(&mut rest, CLIENTS)?;
         let of_machine = last_part(rest)?;
 
         let mut state = State::read(sessions)?;
+        // The reverse is valid: an earlier release may have applied the mark, and then written this snapshot.
+        if first == MARKED_SESSIONS && state.levels.of(Feature::Mark.name()) == 0 {
+            return Err(malformed("the sessions have the version of the mark, but not its level"));
+        }
         if let Some(bytes) = leaderships {
             state.leaderships = codec::from_bytes::<Vec<Leadership>>(&bytes)
                 .ok()
@@ -166,7 +174,8 @@ impl SnapshotSource for Source {
         // double the memory.
         let mut length = CountingWriter { out: &mut io::sink(), count: 0 };
         self.state.write(&mut length)?;
-        begin_part(out, SESSIONS, length.count)?;
+        let is_marked = self.state.levels.of(Feature::Mark.name()) > 0;
+        begin_part(out, if is_marked { MARKED_SESSIONS } else { SESSIONS }, length.count)?;
         self.state.write(out)?;
         write_optional_part(out, LEADERSHIPS, &self.state.leaderships_part())?;
         write_optional_part(out, CLIENTS, &self.state.clients_part())?;

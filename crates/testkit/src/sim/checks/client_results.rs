@@ -1,7 +1,7 @@
 //! Checks of the replies, answers and events that a client receives.
 
 use atomix_collections::legacy::map::op::{Entries, MapEvent, Watch};
-use atomix_coordination::legacy::lock::op::{Acquire, LockEvent};
+use atomix_coordination::legacy::lock::op::LockEvent;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::{Index, Sequence, codec};
@@ -15,8 +15,9 @@ use crate::sim::history::session_model::{ExpectedEvent, Model, SessionRecord};
 use crate::sim::nodes::client::{Client, ClientContext, PendingCommand, PendingQuery};
 use crate::sim::run::coverage::Situation;
 use crate::sim::workload::contender::Lock;
+use crate::sim::workload::kinds::Kinds;
 use crate::sim::workload::operation::{
-    Call, Handle, LockCommand, Purpose, SharedResource, is_refusal, read_opened, read_reply,
+    Handle, LockCommand, Purpose, SharedResource, is_refusal, read_opened, read_reply,
 };
 
 /// How a command or a query has ended.
@@ -160,6 +161,7 @@ impl Client {
         context: &mut ClientContext<'_>,
     ) {
         let reply = result.as_ref().ok().map(|outcome| &outcome.body);
+        let kinds = context.settings.kinds();
         let not_done = matches!(result, Err(SessionError::NotDone(_)));
         let refused = |status| reply.is_some_and(|reply| is_refusal(reply, status));
         let unsupported = refused(OperationStatus::UnknownOperation);
@@ -169,7 +171,10 @@ impl Client {
             (Purpose::Open(place) | Purpose::WorkloadOpen(place), _) => {
                 let Some((instance, resource)) = reply.and_then(read_opened) else { return };
                 self.session.instances.insert(instance, place);
-                self.session.handles.insert(place, Handle { place, instance, resource });
+                // Today's handles close their instance, so the users need an opening of their own.
+                if sent.command.purpose == Purpose::Open(place) || kinds == Kinds::Legacy {
+                    self.session.handles.insert(place, Handle { place, instance, resource });
+                }
             }
             // Servers of an earlier version can refuse a release or a cancel. Then the lock is free only when
             // the session ends.
@@ -184,7 +189,7 @@ impl Client {
             (Purpose::Lock(command), Some(handle)) => match command {
                 LockCommand::Acquire(_) if not_done => self.contender.end((Lock::of(&handle), sequence)),
                 LockCommand::Acquire(_) => {
-                    let reply = reply.and_then(read_reply::<Acquire>);
+                    let reply = result.as_ref().ok().and_then(|it| kinds.read_acquired(it.index, &it.body));
                     self.contender.acquired((Lock::of(&handle), sequence), reply, context);
                 }
                 // The user still has to release the lock.
@@ -214,7 +219,9 @@ impl Client {
                     self.forget_handle(map);
                 }
             }
-            Some(lock) if let Ok(told) = codec::from_bytes(&event.body) => {
+            Some(lock)
+                if let Some(told) = context.settings.kinds().read_lock_event(event.index, &event.body) =>
+            {
                 if let LockEvent::Granted { token, .. } = told {
                     let grant = context.model.grants.get(&(lock.resource, token));
                     check!(
@@ -329,7 +336,8 @@ impl Client {
     pub(crate) fn check_left(&self, model: &Model) -> Check {
         let (Some(program), Some(session)) = (&self.application, self.session.id) else { return Ok(()) };
         let registry = &model.reference.registry;
-        let mut left = [inspection::holders(registry), inspection::waiters(registry)].concat();
+        let (holders, waiters) = inspection::lock_requests(registry);
+        let mut left = [holders, waiters].concat();
         left.retain(|left| left.session == session && program.contenders.contains(&left.sequence));
         check!(
             Invariant::ResourceGuarantees,
@@ -339,10 +347,10 @@ impl Client {
     }
 
     /// A copy that follows the changes of the map is equal to the map.
-    pub(crate) fn check_copy(&self, model: &mut Model) -> Check {
+    pub(crate) fn check_copy(&self, model: &mut Model, kinds: Kinds) -> Check {
         let (Some(program), Some(session)) = (&self.application, self.session.id) else { return Ok(()) };
         let Some(handle) = self.session.handles.get(&SharedResource::Map) else { return Ok(()) };
-        let query = Call::new(&Entries { after: None }).encode(handle.instance);
+        let query = kinds.entries().encode(handle.instance);
         let page = read_reply::<Entries>(&model.reference.answer(session, &query, model.applied));
         page.map_or(Ok(()), |page| program.check_copy(&page)).context(|| format!("session {session}"))
     }

@@ -4,8 +4,6 @@
 use std::fmt::Debug;
 use std::mem;
 
-use atomix_collections::legacy::map::op::{Entries, Get, Len, Put};
-use atomix_coordination::legacy::lock::op::Inspect;
 use atomix_protocol::client::Consistency;
 use atomix_raft::Raft;
 
@@ -21,7 +19,7 @@ use crate::sim::run::settings::Time;
 use crate::sim::run::world::World;
 use crate::sim::trace::Actor;
 use crate::sim::trace::wording::list;
-use crate::sim::workload::operation::{Call, SharedResource, key_bytes};
+use crate::sim::workload::operation::SharedResource;
 
 /// Number of sessions that try a query of the check.
 const SCAN_ATTEMPTS: usize = 5;
@@ -80,7 +78,8 @@ impl World {
         self.stop_client(client);
         self.start_client(client)?;
         self.expect_ready(client, deadline)?;
-        let fresh = Put { key: key_bytes(0), value: "fresh".into() };
+        let kinds = self.settings.kinds();
+        let fresh = kinds.put(kinds.key(0), kinds.value("fresh".into()));
         self.with_client(client, |user, context| _ = user.call_map(&fresh, context))?;
         self.expect_answer(client, deadline)
     }
@@ -144,7 +143,7 @@ impl World {
             }
             // A program that ended before may have written until now.
             self.expect_events()?;
-            self.clients[number].check_copy(&mut self.model).at_client(number)?;
+            self.clients[number].check_copy(&mut self.model, self.settings.kinds()).at_client(number)?;
             self.with_client(number, |client, context| {
                 if let Some(application) = &mut client.application {
                     application.leave();
@@ -183,8 +182,8 @@ impl World {
             },
         )?;
         let registry = &self.model.reference.registry;
-        let left =
-            [inspection::holders(registry), inspection::waiters(registry), inspection::watches(registry)];
+        let (holders, waiters) = inspection::lock_requests(registry);
+        let left = [holders, waiters, inspection::watches(registry)];
         check!(
             Invariant::ResourceGuarantees,
             left.iter().all(Vec::is_empty),
@@ -255,11 +254,11 @@ impl World {
             return self.workload.proposals.scan(&self.history.ledger);
         }
         let deadline = self.progress_deadline();
-        let keys = (0..self.settings.keys).map(|key| Call::new(&Get { key: key_bytes(key) }));
-        let map = keys.chain([Call::new(&Len), Call::new(&Entries { after: None })]);
+        let kinds = self.settings.kinds();
+        let keys = (0..self.settings.keys).map(|key| kinds.get(kinds.key(key)));
+        let map = keys.chain([kinds.size(), kinds.entries()]);
         let map = map.map(|query| (SharedResource::Map, query));
-        let locks =
-            (0..self.settings.demand.locks).map(|lock| (SharedResource::Lock(lock), Call::new(&Inspect)));
+        let locks = (0..self.settings.demand.locks).map(|lock| (SharedResource::Lock(lock), kinds.inspect()));
         'queries: for (place, query) in map.chain(locks) {
             // A short session can end with its leader. Then the client tries again with a new one.
             for _ in 0..SCAN_ATTEMPTS {

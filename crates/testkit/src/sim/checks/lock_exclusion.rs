@@ -5,9 +5,11 @@ use atomix_resource::fencing::FencingToken;
 use atomix_session::core::Core;
 
 use crate::sim::checks::{Check, Invariant};
+use crate::sim::history::inspection;
 use crate::sim::history::session_model::Model;
 use crate::sim::nodes::client::Client;
 use crate::sim::run::settings::Time;
+use crate::sim::workload::kinds::Kinds;
 use crate::sim::workload::programs::Share;
 
 impl Client {
@@ -59,7 +61,13 @@ impl Client {
         for held in self.counts_on() {
             let lock = self.session.handles.values().find(|at| at.resource == held.lock);
             let Some(lock) = lock else { continue };
-            let holder = model.reference.holder(session, lock.instance);
+            let reference = &model.reference;
+            // The query of today's lock does not show a holder whose grant is revoked.
+            let revoked = || {
+                reference.lock_of(lock.instance).filter(|(_, kinds)| *kinds == Kinds::Current)?;
+                inspection::holder(&reference.registry, &lock.place.path())
+            };
+            let holder = reference.holder(session, lock.instance).or_else(revoked);
             let is_holder = holder == Some((session, held.token));
             check!(
                 Invariant::LockExclusion,

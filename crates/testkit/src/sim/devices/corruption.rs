@@ -254,6 +254,10 @@ impl Image {
         std::mem::take(&mut self.corruption.refused)
     }
 
+    pub(crate) fn file_names(&self) -> Vec<String> {
+        self.names.keys().cloned().collect()
+    }
+
     pub(crate) fn names_of(&self, part: FileKind) -> Vec<String> {
         self.names.keys().filter(|name| FileKind::of(name) == Some(part)).cloned().collect()
     }

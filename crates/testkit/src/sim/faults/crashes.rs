@@ -2,6 +2,7 @@
 
 use atomix_storage::StorageError;
 
+use crate::sim::checks::version_safety::check_mark;
 use crate::sim::checks::{Check, Invariant, Subject};
 use crate::sim::devices::network::{Node, Reach};
 use crate::sim::devices::power_loss::{CrashKind, PowerLossModel};
@@ -182,11 +183,11 @@ impl World {
 
         self.trace_change(Actor::Server(server), |_| wording::start(&found));
         self.checkers.on_start(&mut self.history, server, &found).at_server(server)?;
+        check_mark(&self.servers[server].disk, &found).at_server(server)?;
 
         let damage = found.recovered.damage.clone();
         let version = self.servers[server].version;
         self.checkers.version_safety.runs(&self.history, server, version);
-        self.model.versions.insert(version);
         self.move_server(server);
         let at = &mut self.servers[server];
         if let Err(why) = at.start(self.now, self.profile, &self.settings, threads, found) {

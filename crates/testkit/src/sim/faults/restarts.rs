@@ -45,7 +45,7 @@ impl PlannedCrash {
                 Some(if self.seed.is_multiple_of(2) { DiskCall::Write } else { DiskCall::Sync })
             }
             // Probes and the scrub are frequent, and would take most of these faults away from the other reads.
-            (Class::ReadFailure, Task::Do(Output::Probe | Output::Scrub(_)))
+            (Class::ReadFailure, Task::Do(Output::Probe | Output::Scrub(_) | Output::Checksums(_)))
                 if !self.seed.is_multiple_of(4) =>
             {
                 None

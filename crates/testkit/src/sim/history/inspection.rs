@@ -1,15 +1,15 @@
-//! Reads locks and maps of the first release from a snapshot of the registry.
+//! Reads locks and maps from a snapshot of the registry.
 
 use std::collections::BTreeMap;
 
-use atomix_collections::legacy::map::MapState;
-use atomix_collections::legacy::map::op::{Entry, Scope};
-use atomix_coordination::legacy::lock::LockState;
-use atomix_protocol::{Index, codec};
-use atomix_resource::{Caller, Registry, Resource};
+use atomix_collections::table::op::{Entry, Scope};
+use atomix_protocol::{Index, SessionId, codec};
+use atomix_resource::grant::{Grants, Permits};
+use atomix_resource::{Caller, Registry};
 use atomix_session::StateMachine;
 use bytes::Bytes;
 
+use crate::sim::workload::kinds::Kinds;
 use crate::sim::workload::programs::RESIZED_SEMAPHORE;
 
 /// The name of the part of a snapshot that holds one resource.
@@ -18,26 +18,47 @@ const RESOURCE: &str = "resource";
 /// Kinds whose resources the registry removes when no session has them open.
 const REMOVED: [&str; 4] = ["std/barrier", "std/election", "std/lock", "std/semaphore"];
 
-/// What a map writes into a snapshot, up to its watches.
+/// What a map of either kind writes into a snapshot, up to its watches.
 type MapImage = (BTreeMap<Bytes, Entry>, BTreeMap<Caller, Scope>);
 
-/// What a lock writes into a snapshot, up to its queue.
+/// What a legacy lock writes into a snapshot, up to its queue.
 type LockImage = (Option<(Caller, Index)>, BTreeMap<Index, (Caller, ())>);
 
-/// Requests that hold locks.
-pub(crate) fn holders(machine: &dyn StateMachine) -> Vec<Caller> {
-    images::<LockImage>(machine, LockState::KIND).filter_map(|(holder, _)| Some(holder?.0)).collect()
+/// The requests that hold locks, and those that wait for them.
+pub(crate) fn lock_requests(machine: &dyn StateMachine) -> (Vec<Caller>, Vec<Caller>) {
+    let mut holders = Vec::new();
+    let mut waiters = Vec::new();
+    for (_, kind, state) in resources(machine) {
+        match Kinds::of_lock(&kind) {
+            Some(Kinds::Legacy) => {
+                let (holder, queue): LockImage = image(&state);
+                holders.extend(holder.map(|(request, _)| request));
+                waiters.extend(queue.into_values().map(|(request, ())| request));
+            }
+            Some(Kinds::Current) => {
+                let grants: Grants<Permits> = image(&state);
+                holders.extend(grants.revocable(None).into_iter().flatten().map(|(request, _)| request));
+                waiters.extend(grants.queue().commands());
+            }
+            None => {}
+        }
+    }
+    (holders, waiters)
 }
 
-/// Requests that wait for locks.
-pub(crate) fn waiters(machine: &dyn StateMachine) -> Vec<Caller> {
-    let queues = images::<LockImage>(machine, LockState::KIND).map(|(_, queue)| queue);
-    queues.flat_map(BTreeMap::into_values).map(|(request, ())| request).collect()
+/// The holder of one of today's locks and its token, also if the grant is revoked but not yet given back.
+pub(crate) fn holder(machine: &dyn StateMachine, path: &str) -> Option<(SessionId, Index)> {
+    let (.., state) = resources(machine).into_iter().find(|(found, ..)| found == path)?;
+    let grants = image::<Grants<Permits>>(&state).revocable(None)?;
+    let [(request, token)] = grants[..] else { return None };
+    Some((request.session, token))
 }
 
 /// Commands that have registered watches of maps.
 pub(crate) fn watches(machine: &dyn StateMachine) -> Vec<Caller> {
-    images::<MapImage>(machine, MapState::KIND).flat_map(|(_, watches)| watches.into_keys()).collect()
+    let kinds = [Kinds::Legacy, Kinds::Current].map(Kinds::map);
+    let maps = resources(machine).into_iter().filter(|(_, kind, _)| kinds.contains(&kind.as_str()));
+    maps.flat_map(|(.., state)| image::<MapImage>(&state).1.into_keys()).collect()
 }
 
 /// Paths of resources that the registry removes when no session has them open.
@@ -46,10 +67,9 @@ pub(crate) fn unused(registry: &Registry) -> Vec<String> {
     unused.map(|(path, ..)| path).filter(|path| path != RESIZED_SEMAPHORE).collect()
 }
 
-/// Decodes the first fields of all resources of a kind.
-fn images<T: serde::de::DeserializeOwned>(machine: &dyn StateMachine, kind: &str) -> impl Iterator<Item = T> {
-    let states = resources(machine).into_iter().filter(move |(_, of, _)| of == kind).map(|(.., state)| state);
-    states.map(|state| codec::take_from_bytes::<T>(&state).expect("a state is read as it was written").0)
+/// Decodes the first fields of a state.
+fn image<T: serde::de::DeserializeOwned>(state: &Bytes) -> T {
+    codec::take_from_bytes(state).expect("a state is read as it was written").0
 }
 
 /// Path, kind and state of each resource in a snapshot.

@@ -6,14 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::legacy::lock::op::Inspect;
 use atomix_protocol::client::{EventHeader, ReplyOutcome};
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::Delivered;
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId, codec};
-use atomix_resource::{Registry, Resource};
+use atomix_resource::Registry;
 use atomix_session::table::{Effect, Limits, Table};
 use atomix_session::{Levels, QueryContext, StateMachine, Traced};
 use bytes::Bytes;
@@ -22,7 +21,8 @@ use crate::sim::devices::network::Node;
 use crate::sim::history::session_model::{ExpectedEvent, session_entry};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Use;
-use crate::sim::workload::operation::{Call, read_opened, read_reply};
+use crate::sim::workload::kinds::Kinds;
+use crate::sim::workload::operation::{read_opened, read_reply};
 use crate::sim::workload::programs::Program;
 
 /// Number of times that an event of one kind and variant counts as rare in a run.
@@ -164,9 +164,10 @@ impl Reference {
         self.past.get(&index).map(|(table, registry)| digest(table, registry))
     }
 
-    /// Returns the lock of an instance, if it is one of the first release.
-    pub(crate) fn lock_of(&self, instance: InstanceId) -> Option<ResourceId> {
-        self.instances.get(&instance).filter(|(kind, _)| kind == LockState::KIND).map(|(_, lock)| *lock)
+    /// Returns the resource of an instance, if it is a lock.
+    pub(crate) fn lock_of(&self, instance: InstanceId) -> Option<(ResourceId, Kinds)> {
+        let (kind, lock) = self.instances.get(&instance)?;
+        Some((*lock, Kinds::of_lock(kind)?))
     }
 
     /// Returns the holder of a lock and its token. The session must have the lock open.
@@ -174,9 +175,10 @@ impl Reference {
         let (index, time) = self.table.applied();
         // Servers of an earlier version may refuse this query.
         let mut levels = Levels::default();
-        levels.raise(LockState::KIND.into(), u16::MAX);
+        let (_, kinds) = self.lock_of(instance)?;
+        levels.raise(kinds.lock().into(), u16::MAX);
         let cx = QueryContext { index, time, session, levels: &levels };
-        read_reply::<Inspect>(&self.registry.query(&cx, &Call::new(&Inspect).encode(instance)))?.holder
+        read_reply::<Inspect>(&self.registry.query(&cx, &kinds.inspect().encode(instance)))?.holder
     }
 }
 

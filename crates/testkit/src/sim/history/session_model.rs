@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use atomix_coordination::legacy::lock::op::{Acquire, Acquired, LockEvent};
 use atomix_protocol::client::EndReason;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
+use atomix_protocol::question::{FindKind, KindState};
 use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
-use atomix_protocol::{
-    ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term, codec,
-};
+use atomix_protocol::{ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term};
 use atomix_resource::Operation;
 use atomix_resource::receipts;
 use atomix_session::StateMachine as _;
@@ -26,7 +25,7 @@ use crate::sim::history::reference_copy::{EntryEffects, Reference};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::Settings;
-use crate::sim::workload::operation::{is_refusal, read_reply};
+use crate::sim::workload::operation::is_refusal;
 
 /// Names a command.
 type Request = (SessionId, Sequence);
@@ -107,14 +106,14 @@ pub(crate) struct Model {
     /// The commands that clients have submitted.
     pub(crate) submitted: BTreeMap<Request, Bytes>,
     not_done: BTreeSet<Request>,
-    /// Grants of the first release's locks, by lock and token. True if the term changed while the holder
+    /// Grants of locks, by lock and token. True if the term changed while the holder
     /// waited.
     pub(crate) grants: BTreeMap<(ResourceId, Index), bool>,
-    /// Term in which each request for such a lock began to wait.
+    /// Term in which each request for a lock began to wait.
     waiting: BTreeMap<Request, Term>,
     pub(crate) reference: Reference,
-    /// The versions with which servers have started.
-    pub(crate) versions: BTreeSet<Version>,
+    /// The earlier versions of the servers that have refused a query as unknown, by the index of their state.
+    pub(crate) refusals: BTreeSet<(Index, Version)>,
     /// Situations that are not counted yet.
     pub(crate) situations: Vec<Situation>,
 }
@@ -131,7 +130,7 @@ impl Model {
             submitted: BTreeMap::new(),
             not_done: BTreeSet::new(),
             grants: BTreeMap::new(),
-            versions: BTreeSet::new(),
+            refusals: BTreeSet::new(),
             waiting: BTreeMap::new(),
             reference,
             situations: Vec::new(),
@@ -250,8 +249,9 @@ impl Model {
         };
         record.events.extend_from_slice(events);
         for ExpectedEvent { instance, body, .. } in events {
-            if let Some(lock) = self.reference.lock_of(*instance)
-                && let Ok(LockEvent::Granted { contender, token }) = codec::from_bytes(body)
+            if let Some((lock, kinds)) = self.reference.lock_of(*instance)
+                && let Some(LockEvent::Granted { contender, token }) =
+                    kinds.read_lock_event(self.applied, body)
             {
                 self.grant(term, (session, contender), lock, token)?;
             }
@@ -293,8 +293,9 @@ impl Model {
         record.ended = Some((self.applied, reason));
         self.open.retain(|_, open| open.session != session);
         let before = self.reference.registry_at(self.applied.previous())?;
-        let held = inspection::holders(before).iter().any(|request| request.session == session);
-        let waited = inspection::waiters(before).iter().any(|request| request.session == session);
+        let (holders, waiters) = inspection::lock_requests(before);
+        let held = holders.iter().any(|request| request.session == session);
+        let waited = waiters.iter().any(|request| request.session == session);
         self.note(Situation::ExpiredWhileHolding, reason == EndReason::Expired && held);
         self.note(Situation::ExpiredWhileWaiting, reason == EndReason::Expired && waited);
         self.note(Situation::GhostTakenOver, reason == EndReason::TakenOver && (held || waited));
@@ -343,9 +344,9 @@ impl Model {
         }
         if let Ok(Envelope::Operation(operation, _)) = Envelope::decode(body)
             && operation.number == Acquire::NUMBER
-            && let Some(lock) = self.reference.lock_of(operation.instance)
+            && let Some((lock, kinds)) = self.reference.lock_of(operation.instance)
         {
-            match read_reply::<Acquire>(&reply) {
+            match kinds.read_acquired(self.applied, &reply) {
                 Some(Acquired::Granted { token }) => self.grant(term, request, lock, token)?,
                 Some(Acquired::Waiting) => _ = self.waiting.insert(request, term),
                 _ => {}
@@ -367,21 +368,30 @@ impl Model {
             return Ok(());
         }
         // A server that has returned to an earlier version refuses a query that it lacks (M2).
-        if is_refusal(&outcome.body, OperationStatus::UnknownOperation) && self.is_lacked(session, query) {
+        if is_refusal(&outcome.body, OperationStatus::UnknownOperation)
+            && self.is_lacked(session, query, outcome.index)
+        {
             return Ok(());
+        }
+        // The other answers depend on the servers that are connected.
+        if let Some(FindKind { kind }) = FindKind::decode(query) {
+            let is_on = self.reference.levels_at(outcome.index).of(&kind) > 0;
+            let state = FindKind::read_answer(&outcome.body);
+            let is_right = state.is_some_and(|state| (state == KindState::On) == is_on);
+            return check!(invariant, is_right, "{kind} is {state:?} at {}", outcome.index);
         }
         let expected = self.reference.answer(session, query, outcome.index);
         let query = Envelope::decode(query);
         check!(invariant, outcome.body == expected, "{query:?} got {outcome:?}, must be {expected:?}")
     }
 
-    /// Returns whether a version of this run lacks an operation of a query. Once its instance is closed, its
-    /// kind is unknown, and each earlier version counts.
-    fn is_lacked(&self, session: SessionId, query: &Bytes) -> bool {
+    /// Returns whether a server that lacks an operation of a query has refused a query at this index. Once the
+    /// instance is closed, its kind is unknown, and each earlier version counts.
+    fn is_lacked(&self, session: SessionId, query: &Bytes, index: Index) -> bool {
         let needed = self.reference.registry.needs(session, query);
         let lacks = |version: &Version| {
             needed.is_empty() || needed.iter().any(|it| version.level(&it.kind) < it.level)
         };
-        self.versions.iter().filter(|version| **version != Version::NEWEST).any(lacks)
+        self.refusals.iter().any(|(at, version)| *at == index && lacks(version))
     }
 }

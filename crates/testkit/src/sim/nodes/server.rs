@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use atomix_engine::{Engine, Input as EngineInput, ScrubPace, Stats as EngineStats};
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
+use atomix_protocol::feature::Feature;
+use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{
     Address, BootNonce, ClusterId, Configuration, Incarnation, LocalTime, Member, MemberKind, ServerId,
 };
@@ -21,7 +23,7 @@ use crate::sim::nodes::storage_threads::{DiskContent, Threads};
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
-use crate::sim::run::settings::{LEAST_GRANTED, Settings, Time};
+use crate::sim::run::settings::{Additions, LEAST_GRANTED, Settings, Time};
 use crate::succession::has_quorum;
 
 /// An input of a server.
@@ -232,6 +234,9 @@ impl Server {
         options.probe_interval = Some(4 * settings.election_timeout.1);
         let election = settings.election_timeout.1;
         options.scrub = Some(ScrubPace { bytes: 256 << 10, interval: election / 16, pause: 6 * election });
+        let Additions { marks, upgrade_hold, compare_interval, .. } = settings.additions;
+        options.hold = (upgrade_hold > 0).then(|| Hold::For(Duration::from_micros(upgrade_hold)));
+        options.compare_interval = (compare_interval > 0).then(|| Duration::from_micros(compare_interval));
         options.read_wait = settings.read_wait;
         options.session_timeouts =
             (Duration::from_micros(LEAST_GRANTED), Duration::from_micros(settings.longest_granted));
@@ -255,8 +260,8 @@ impl Server {
             entries: found.entries,
         };
         let register = settings.program.as_ref().map(|program| program.register);
-        let registry = Box::new(self.version.registry(register));
-        Engine::new(options, recovered, registry, now).map_err(|error| error.to_string())
+        let registry = self.version.registry(register).as_of(Feature::Mark.name(), marks.into());
+        Engine::new(options, recovered, Box::new(registry), now).map_err(|error| error.to_string())
     }
 
     fn new_raft_only(&mut self, now: LocalTime, settings: &Settings, found: DiskContent) -> Option<RaftOnly> {

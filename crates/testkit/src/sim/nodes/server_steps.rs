@@ -3,6 +3,7 @@
 use atomix_engine::{Input as EngineInput, Notice, Output, StopReason};
 use atomix_protocol::client::{ClientResponse, EndReason};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::envelope::OperationStatus;
 use atomix_protocol::{Address, EntryKind, Index, LinkId};
 use atomix_raft::Role;
 use bytes::Bytes;
@@ -16,12 +17,14 @@ use crate::sim::faults::divergence::with_error;
 use crate::sim::nodes::raft_only::ServerOutput;
 use crate::sim::nodes::server::{Input, Machine, Process, server_at};
 use crate::sim::nodes::storage_threads::{Task, WriteKind, lane_of};
+use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
 use crate::sim::run::settings::Time;
 use crate::sim::run::world::World;
 use crate::sim::trace::{Actor, wording};
+use crate::sim::workload::operation::is_refusal;
 
 impl World {
     pub(crate) fn tell_server(&mut self, server: Node, delivery: Delivery) -> Check {
@@ -214,6 +217,13 @@ impl World {
                 return Ok(());
             }
             (Ok(Frame::Response(response)), _) => {
+                let version = self.servers[server].version;
+                if let ClientResponse::Answer(header, body) = &response
+                    && version != Version::NEWEST
+                    && is_refusal(body, OperationStatus::UnknownOperation)
+                {
+                    self.model.refusals.insert((header.index, version));
+                }
                 self.checkers.follower_freshness.check_response(&self.servers[server], link, &response)?
             }
             _ => {}
@@ -232,6 +242,12 @@ impl World {
         self.trace_change(Actor::Server(server), |world| wording::notice(world, notice));
         match notice {
             Notice::SnapshotInstalled(_) => self.installed(),
+            Notice::UpgradeHeld(_) => self.coverage.count(Situation::UpgradeHeld, 1),
+            Notice::CopyDiffers(difference) => check!(
+                Invariant::StateMachineSafety,
+                self.has_divergence(),
+                "the comparison finds {difference:?}"
+            )?,
             Notice::FilesReplaced => self.coverage.count(Situation::FilesReplaced, 1),
             Notice::Failed { told, why } => {
                 self.check_failure_has_cause(server, why)?;

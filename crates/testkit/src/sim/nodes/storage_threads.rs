@@ -35,7 +35,9 @@ pub(crate) fn lane_of(output: &Output) -> Option<usize> {
     match output {
         Output::Write(..) | Output::Probe | Output::Publish(_) | Output::Compact(_) => Some(LOG),
         Output::Space(_) | Output::BeginRepair | Output::FinishRepair => Some(LOG),
-        Output::Measure(_) | Output::EncodeBackup(..) | Output::Scrub(_) => Some(READS),
+        Output::Measure(_) | Output::Checksums(_) | Output::EncodeBackup(..) | Output::Scrub(_) => {
+            Some(READS)
+        }
         Output::TakeSnapshot(..) | Output::WriteChunk { .. } => Some(SNAPSHOTS),
         Output::Fetch { .. } | Output::ReadChunk { .. } | Output::ReadBackup { .. } => Some(READS),
         Output::LoadSnapshot(_) | Output::Restore(..) | Output::Retire(_) => Some(READS),
@@ -333,6 +335,7 @@ impl Threads {
                 Input::Scrubbed(self.reader.scrub(step.bytes)?.expect("files have a scrub"))
             }
             Output::Measure(measurement) => Input::Measured(measurement.run()),
+            Output::Checksums(work) => Input::Checksums(work()),
             Output::EncodeBackup(mut meta, mut source) => {
                 let mut bytes = Vec::new();
                 source.write_to(&mut bytes).map_err(|error| StorageError::Failed(error.to_string()))?;

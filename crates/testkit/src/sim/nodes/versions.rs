@@ -10,8 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
 
-/// The kinds of resources of the first release.
-pub(crate) const KINDS: [&str; 2] = [MapState::KIND, LockState::KIND];
 /// The highest operation of queues before they had those of task queues.
 const PLAIN_QUEUES: u16 = 17;
 /// Probability that servers begin with an earlier version.

@@ -1,5 +1,6 @@
 //! Upgrades and downgrades of servers, and checks of the operations on which the servers agree.
 
+use atomix_protocol::feature::is_record;
 use atomix_protocol::session::RaiseLevel;
 use atomix_protocol::{Configuration, Index, Member};
 use atomix_raft::Raft;
@@ -76,9 +77,10 @@ impl World {
         let known = self.history.ledger.last();
         let news = (known.0 + 1..=through.0).filter_map(|index| self.history.logged(server, Index(index)));
         let raises: Vec<RaiseLevel> = news.filter_map(raise_in).collect();
-        let more = |raise: &RaiseLevel| raise.level > at.version.level(&raise.kind);
+        let lacks = |name: &str, level| !is_record(name) && level > at.version.level(name);
         let mut levels = self.model.reference.table.levels().iter();
-        levels.any(|(kind, level)| level > at.version.level(kind)) || raises.iter().any(more)
+        levels.any(|(name, level)| lacks(name, level))
+            || raises.iter().any(|raise| lacks(&raise.kind, raise.level))
     }
 
     /// Whether running servers have different versions.
@@ -100,7 +102,8 @@ impl World {
         let newest = Version::NEWEST.registry(None).kinds();
         self.expect_none(
             Invariant::CommandLiveness,
-            self.progress_deadline(),
+            // The time of a hold begins again if a member has gone back.
+            self.progress_deadline() + 3 * self.settings.additions.upgrade_hold,
             "a level of all servers is not committed",
             |world| {
                 newest

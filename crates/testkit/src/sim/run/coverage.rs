@@ -177,6 +177,10 @@ situations! {
     TwoVersions "commit with two versions" FULL;
     /// Servers agreed on more operations of a kind after an upgrade.
     LevelRaised "level raised after an upgrade" FULL;
+    /// A leader began to hold an upgrade.
+    UpgradeHeld "upgrade held" FULL;
+    /// A leader compared all resources of the members.
+    CopiesCompared "copies compared" FULL;
     /// Servers refused an operation that not all of them support.
     LevelRefused "operation refused for its level" FULL;
     /// A server stopped because its version lacked an operation that the others have.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use atomix_resource::{Operations, Resource, ResourceHandle};
 
-use crate::sim::faults::divergence::DistributedDivergentCounter;
+use crate::sim::faults::divergence::{BuiltInHandle, DistributedDivergentCounter, Divergence, Increment};
 use crate::sim::run::coverage::{Coverage, DivergenceRepairs, Use};
 use crate::sim::run::plan::Options;
 use crate::sim::run::profile::Profile;
@@ -51,7 +51,21 @@ pub fn check_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs, Violatio
             // The resource may have been stopped.
             let _ = counter.call().await;
         });
-    try_seeds(Program { diverges: true, ..program }, seeds).map(|coverage| coverage.divergence)
+    try_seeds(Program { divergence: Some(Divergence::Own), ..program }, seeds)
+        .map(|coverage| coverage.divergence)
+}
+
+/// Does the same as [`check_divergence`] with a kind that counts as one of Atomix's own. Finally all servers
+/// must have equal states, unless no majority agrees.
+///
+/// # Errors
+/// If the states differ, or if another check fails.
+pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs, Violation> {
+    let program = Program::new::<BuiltInHandle>(async |counter: &BuiltInHandle, _| {
+        drop(counter.0.command(&Increment {}).await)
+    });
+    try_seeds(Program { divergence: Some(Divergence::BuiltIn), ..program }, seeds)
+        .map(|coverage| coverage.divergence)
 }
 
 /// Runs enough seeds of [`check_divergence`] to include a leader with a wrong copy.

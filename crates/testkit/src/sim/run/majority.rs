@@ -12,7 +12,6 @@ use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
 use crate::sim::history::membership::{holds_log, is_joint};
 use crate::sim::nodes::server::{Server, id_of};
-use crate::sim::nodes::versions::KINDS;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
@@ -58,7 +57,8 @@ impl World {
 
     /// Whether all members have reported their operations at some time, so that resources can be created.
     pub(crate) fn has_levels(&self) -> bool {
-        let has_all = |engine: &Engine| KINDS.into_iter().all(|kind| engine.table().levels().of(kind) > 0);
+        let kinds = [self.settings.kinds().map(), self.settings.kinds().lock()];
+        let has_all = |engine: &Engine| kinds.into_iter().all(|kind| engine.table().levels().of(kind) > 0);
         self.servers.iter().any(|server| server.process.is_some() && server.engine().is_none_or(has_all))
     }
 

@@ -22,6 +22,7 @@ use std::time::Duration;
 use crate::sim::checks::{Check, Failure, Invariant, panic_message};
 use crate::sim::devices::network::{ConnectionId, Node, Reach, Signal};
 use crate::sim::faults::Class;
+use crate::sim::faults::divergence::Divergence;
 use crate::sim::run::coverage::Coverage;
 use crate::sim::run::plan::{Options, Plan};
 use crate::sim::run::profile::Profile;
@@ -120,10 +121,10 @@ pub fn run(seed: u64, options: &Options) -> Report {
 fn replay(seed: u64, options: &Options) -> String {
     if let Some(program) = &options.program {
         let seeds = seed..seed + 1;
-        return if program.diverges {
-            format!("check_divergence({seeds:?})")
-        } else {
-            format!("check_resource({seeds:?}, …)")
+        return match program.divergence {
+            Some(Divergence::Own) => format!("check_divergence({seeds:?})"),
+            Some(Divergence::BuiltIn) => format!("check_built_in_divergence({seeds:?})"),
+            None => format!("check_resource({seeds:?}, …)"),
         };
     }
     let mut command = String::from("cargo xtask sim");

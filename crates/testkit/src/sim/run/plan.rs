@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::sim::faults::{Class, PlannedFault, Source, Swarm};
 use crate::sim::run::profile::Profile;
-use crate::sim::run::settings::{Settings, Time};
+use crate::sim::run::settings::{Additions, Settings, Time};
 use crate::sim::trace::wording::span;
 use crate::sim::trace::{Verbosity, fault_wording};
 use crate::sim::workload::programs::Program;
@@ -152,7 +152,8 @@ impl Plan {
     }
 
     pub(crate) fn settings(&self) -> Result<Settings, String> {
-        Settings::draw(self.seed, self.profile).with(&self.settings)
+        Settings { additions: Additions::default(), ..Settings::draw(self.seed, self.profile) }
+            .with(&self.settings)
     }
 
     fn source(&self, class: Class) -> Source {

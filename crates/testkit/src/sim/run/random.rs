@@ -33,6 +33,7 @@ pub(crate) enum Component {
     Grant,
     Fence,
     Waiting,
+    Additions,
 }
 
 /// Mixes two numbers with the finaliser of SplitMix64.

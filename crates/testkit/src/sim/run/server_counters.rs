@@ -60,6 +60,7 @@ impl World {
                 RetryAfterSnapshot retries_after_snapshot;
                 DeposedWithRequests deposed_in_flight;
                 ClientRelayed relays;
+                CopiesCompared comparisons;
                 EventResent events_resent;
                 RemovedRefused removed_refused;
                 HandedOverAtShutdown handed_over_at_shutdown;

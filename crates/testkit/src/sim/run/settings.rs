@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::sim::nodes::versions::InitialVersions;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
+use crate::sim::workload::kinds::Kinds;
 use crate::sim::workload::programs::Program;
 
 /// Microseconds of simulated time.
@@ -73,6 +74,8 @@ pub(crate) struct Settings {
     pub(crate) reckless: bool,
     /// Versions of the servers at the beginning. Has its own random stream.
     pub(crate) versions: InitialVersions,
+    #[serde(flatten)]
+    pub(crate) additions: Additions,
     /// Behaviour of the users.
     #[serde(flatten)]
     pub(crate) demand: Demand,
@@ -81,6 +84,32 @@ pub(crate) struct Settings {
     /// A resource of another program. Clients with real handles then use only this one.
     #[serde(skip)]
     pub(crate) program: Option<Program>,
+}
+
+/// Settings that earlier plans lack. With the defaults, such a plan runs as it did. Has its own random stream.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Additions {
+    /// Whether the shared map and locks have today's kinds, and not those of the first release.
+    current_kinds: bool,
+    /// Whether the newest version has the mark that refuses earlier releases.
+    pub(crate) marks: bool,
+    /// How long servers hold each upgrade. Zero for no hold.
+    pub(crate) upgrade_hold: Time,
+    /// Pause between two comparisons of all copies. Zero for none.
+    pub(crate) compare_interval: Time,
+}
+
+impl Additions {
+    fn draw(seed: u64, versions: &InitialVersions) -> Additions {
+        let mut r = Random::stream(seed, Component::Additions, 0);
+        Additions {
+            // A cluster that has begun with an earlier version has the legacy kinds, as real ones have.
+            current_kinds: r.chance(0.95) && versions.servers == 0,
+            marks: true,
+            upgrade_hold: if r.chance(0.5) { r.scale(100, 5_000) * MILLISECOND } else { 0 },
+            compare_interval: r.scale(200, 3_000) * MILLISECOND,
+        }
+    }
 }
 
 /// Behaviour of one client.
@@ -181,6 +210,7 @@ impl Settings {
         let promise = if leases.chance(0.3) { leases.range(shortest / 3, shortest) / 1_000 } else { 0 };
         let calm = demand.calm && profile == Profile::Full;
         let shortest_session = if calm { session.max(2_500 * MILLISECOND) } else { session };
+        let versions = InitialVersions::draw(seed, profile);
         let mut grants = Random::stream(seed, Component::Grant, 0);
         let limit = (grants.chance(0.4) && !calm).then(|| grants.scale(LEAST_GRANTED, shortest_session));
         Settings {
@@ -214,11 +244,17 @@ impl Settings {
             padding: r.pick(&[0, 0, 3_000, 20_000]).unwrap_or(0) as usize,
             promise: Duration::from_millis(promise),
             reckless: Random::stream(seed, Component::Corruption, 0).chance(RECKLESS),
-            versions: InitialVersions::draw(seed, profile),
+            additions: Additions::draw(seed, &versions),
+            versions,
             demand,
             operator: OperatorSettings::draw(seed),
             program: None,
         }
+    }
+
+    /// The kinds of the shared map and locks.
+    pub(crate) fn kinds(&self) -> Kinds {
+        if self.additions.current_kinds { Kinds::Current } else { Kinds::Legacy }
     }
 
     /// Mean time for one disk task and this number of messages, one after the other.

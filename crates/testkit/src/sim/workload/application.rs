@@ -89,7 +89,7 @@ impl Application {
     /// The changes of a watch add up to the content of the map.
     pub(crate) fn check_copy(&self, page: &Page) -> Check {
         let board = self.board.borrow();
-        let Some((key, copy)) = &*board.copy.borrow() else { return Ok(()) };
+        let Some((key, copy)) = &board.encoded_copy() else { return Ok(()) };
         let held = page.entries.iter().filter(|(held, _)| key.as_ref().is_none_or(|key| key.0 == held));
         let held: Vec<_> = held.map(|(key, entry)| (key, &entry.value, entry.version)).collect();
         let told: Vec<_> = copy.iter().map(|(key, at)| (&key.0, &at.value.0, at.version.index())).collect();

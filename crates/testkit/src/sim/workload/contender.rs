@@ -4,6 +4,7 @@
 //! valid any more.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use atomix_coordination::legacy::lock::op::{Acquired, LockEvent, Wait};
@@ -142,7 +143,7 @@ impl Contender {
                 AttemptState::Held { until, .. } if now < until.min(valid_until) => {}
                 // A program that drops a request right after the grant cancels it.
                 AttemptState::Held { .. } if self.random.chance(0.2) => self.cancel(lock, request),
-                AttemptState::Held { token, .. } => self.release(lock, token),
+                AttemptState::Held { token, .. } => self.release(lock, token..=token),
                 AttemptState::Wanted | AttemptState::Cancelled => {}
             }
         }
@@ -153,12 +154,17 @@ impl Contender {
         self.owed.push((lock, LockCommand::Cancel(request)));
     }
 
-    /// Releases the lock, if the user holds it with this token.
-    fn release(&mut self, lock: Lock, held: Index) {
-        let has_token =
-            |stage: &AttemptState| matches!(stage, AttemptState::Held { token, .. } if *token == held);
-        let released = self.attempts.extract_if(.., |(at, _), stage| *at == lock && has_token(stage));
-        self.owed.extend(released.map(|_| (lock, LockCommand::Release(held))));
+    /// Releases the lock, if the user holds it with one of these tokens.
+    fn release(&mut self, lock: Lock, tokens: impl RangeBounds<Index>) {
+        for ((at, request), stage) in self.attempts.clone() {
+            if let AttemptState::Held { token, .. } = stage
+                && at == lock
+                && tokens.contains(&token)
+            {
+                self.attempts.remove(&(at, request));
+                self.owed.push((lock, LockCommand::Release(request, token)));
+            }
+        }
     }
 
     /// A command was submitted. Some requests are dropped at once.
@@ -167,7 +173,7 @@ impl Contender {
             LockCommand::Acquire(_) if self.random.chance(0.05) => self.cancel(lock, sequence),
             LockCommand::Acquire(_) => _ = self.attempts.insert((lock, sequence), AttemptState::Wanted),
             LockCommand::Cancel(request) => _ = self.cancels.insert(sequence, (lock, request)),
-            LockCommand::Release(_) => {}
+            LockCommand::Release(..) => {}
         }
     }
 
@@ -211,7 +217,7 @@ impl Contender {
             }
             LockEvent::Revoked { token } => {
                 context.coverage.count(Situation::LockRevoked, 1);
-                self.release(lock, token);
+                self.release(lock, ..=token);
             }
         }
     }

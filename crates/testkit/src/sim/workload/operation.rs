@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use atomix_collections::legacy::map::MapState;
-use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::legacy::lock::op::{Acquire, Cancel, Release, Wait};
 use atomix_protocol::envelope::{
     DeleteResource, Envelope, OpenReply, OpenResource, Operation as Header, OperationStatus, Sharing,
 };
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence, codec};
-use atomix_resource::{Operation, Resource};
+use atomix_resource::Operation;
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::sim::checks::Invariant;
 use crate::sim::run::random::Random;
+use crate::sim::workload::kinds::Kinds;
 
 /// Path of a resource that the users of all clients share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,8 +39,8 @@ impl SharedResource {
     }
 
     /// The command that opens the resource.
-    pub(crate) fn open(self) -> Command {
-        let kind = if self == SharedResource::Map { MapState::KIND } else { LockState::KIND }.into();
+    pub(crate) fn open(self, kinds: Kinds) -> Command {
+        let kind = if self == SharedResource::Map { kinds.map() } else { kinds.lock() }.into();
         let path = self.path();
         let configuration = Bytes::new();
         let open = Envelope::Open(OpenResource { path, kind, configuration, sharing: Sharing::Shared });
@@ -67,7 +68,11 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn new<O: Operation>(operation: &O) -> Call {
-        Call { number: O::NUMBER, arguments: codec::to_bytes(operation) }
+        Call::numbered(O::NUMBER, operation)
+    }
+
+    pub(crate) fn numbered(number: u16, arguments: &impl Serialize) -> Call {
+        Call { number, arguments: codec::to_bytes(arguments) }
     }
 
     /// A call whose arguments neither a map nor a lock can decode.
@@ -115,6 +120,7 @@ impl Purpose {
     /// Classifies a command that a real handle has submitted.
     pub(crate) fn of_workload(body: &Bytes, instances: &BTreeMap<InstanceId, SharedResource>) -> Purpose {
         let is_lock = |instance| matches!(instances.get(&instance), Some(SharedResource::Lock(_)));
+        // Today's lock has its commands among these numbers too.
         let contends = |number| matches!(number, Acquire::NUMBER | Release::NUMBER | Cancel::NUMBER);
         match Envelope::decode(body) {
             Ok(Envelope::Open(open)) => {
@@ -131,28 +137,18 @@ impl Purpose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LockCommand {
     Acquire(Wait),
-    Release(Index),
+    /// The request, and the token that it has got.
+    Release(Sequence, Index),
     Cancel(Sequence),
-}
-
-impl LockCommand {
-    pub(crate) fn call(self) -> Call {
-        match self {
-            LockCommand::Acquire(wait) => Call::new(&Acquire { wait }),
-            LockCommand::Release(token) => Call::new(&Release { token }),
-            LockCommand::Cancel(contender) => Call::new(&Cancel { contender }),
-        }
-    }
-}
-
-/// Encodes a key of the map.
-pub(crate) fn key_bytes(key: u64) -> Bytes {
-    Bytes::copy_from_slice(&key.to_be_bytes())
 }
 
 /// Decodes a reply. Returns `None` if the operation was refused.
 pub(crate) fn read_reply<O: Operation>(body: &Bytes) -> Option<O::Reply> {
-    let (status, reply) = codec::from_bytes::<(OperationStatus, O::Reply)>(body).ok()?;
+    read_reply_as(body)
+}
+
+pub(crate) fn read_reply_as<T: DeserializeOwned>(body: &Bytes) -> Option<T> {
+    let (status, reply) = codec::from_bytes::<(OperationStatus, T)>(body).ok()?;
     (status == OperationStatus::Ok).then_some(reply)
 }
 

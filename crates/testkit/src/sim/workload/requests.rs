@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use atomix_collections::legacy::map::op;
-use atomix_coordination::legacy::lock::op::Inspect;
+use atomix_collections::table::When;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, LocalTime, Sequence};
-use atomix_resource::Operation;
-use atomix_resource::fencing::Fenced;
 use atomix_session::core::Core;
 use atomix_session::{Clock, NotDone};
 use bytes::Bytes;
@@ -16,7 +13,8 @@ use crate::sim::nodes::client::{Client, ClientContext, ClientSession, PendingQue
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::Settings;
 use crate::sim::workload::contender::{Action, Lock};
-use crate::sim::workload::operation::{Call, Command, LockCommand, Purpose, SharedResource, key_bytes};
+use crate::sim::workload::kinds::MapWrite;
+use crate::sim::workload::operation::{Call, Command, LockCommand, Purpose, SharedResource};
 use crate::sim::workload::watcher::Watcher;
 
 /// Limit of operations in progress. More load than the cluster can handle shows nothing new.
@@ -46,7 +44,7 @@ impl Client {
         let has_map = handles.contains_key(&SharedResource::Map);
         let opens = |place| commands.values().any(|sent| sent.command.purpose == Purpose::Open(place));
         if let Some(place) = wanted.iter().find(|place| !handles.contains_key(place) && !opens(**place)) {
-            self.submit(place.open(), WaitMode::Forever, context);
+            self.submit(place.open(context.settings.kinds()), WaitMode::Forever, context);
         } else if context.faults_on && self.random.chance(context.settings.demand.deletes) {
             let Some(place) = self.random.pick(&wanted) else { return };
             let delete = place.delete(self.random.chance(0.5));
@@ -69,18 +67,19 @@ impl Client {
         let Watcher { random, watches, .. } = &mut self.watcher;
         if watches.len() < 2 && random.chance(if watches.is_empty() { 0.6 } else { 0.05 }) {
             let all = random.chance(0.6);
-            let key = key_bytes(random.below(context.settings.keys));
-            self.watch(if all { op::Scope::All } else { op::Scope::Key(key) }, context);
+            let key = context.settings.kinds().key(random.below(context.settings.keys));
+            self.watch((!all).then_some(key), context);
         } else if random.chance(0.03)
             && let Some(watch) = watches.pop()
         {
-            self.call_map(&op::Unwatch { watch }, context);
+            self.call_map(&context.settings.kinds().unwatch(watch), context);
         }
     }
 
-    /// Registers a watch. Returns `None` if the session refuses it.
-    fn watch(&mut self, scope: op::Scope, context: &mut ClientContext<'_>) -> Option<Sequence> {
-        let command = self.command(SharedResource::Map, Purpose::Watch, &Call::new(&op::Watch { scope }))?;
+    /// Registers a watch of one key, or of all. Returns `None` if the session refuses it.
+    fn watch(&mut self, key: Option<Bytes>, context: &mut ClientContext<'_>) -> Option<Sequence> {
+        let command =
+            self.command(SharedResource::Map, Purpose::Watch, &context.settings.kinds().watch(key))?;
         self.submit(command, WaitMode::Forever, context).inspect(|watch| self.watcher.watches.push(*watch))
     }
 
@@ -88,8 +87,8 @@ impl Client {
     pub(crate) fn register_watches(&mut self, count: usize, context: &mut ClientContext<'_>) {
         if self.role.watches && self.session.handles.contains_key(&SharedResource::Map) {
             for _ in 0..count {
-                let key = key_bytes(self.random.below(context.settings.keys));
-                let Some(_) = self.watch(op::Scope::Key(key), context) else { return };
+                let key = context.settings.kinds().key(self.random.below(context.settings.keys));
+                let Some(_) = self.watch(Some(key), context) else { return };
             }
         }
     }
@@ -97,13 +96,14 @@ impl Client {
     /// Writes to the map, as long as the session has room.
     pub(crate) fn flood(&mut self, count: u64, context: &mut ClientContext<'_>) {
         for _ in 0..count {
-            let put = self.draw_put(context.settings);
-            let Some(_) = self.call_map(&put, context) else { return };
+            let (key, value) = self.draw_put(context.settings);
+            let Some(_) = self.call_map(&context.settings.kinds().put(key, value), context) else { return };
         }
     }
 
     fn contend(&mut self, context: &mut ClientContext<'_>) {
         let Some(valid_until) = self.ask_core(Core::valid_until) else { return };
+        let kinds = context.settings.kinds();
         self.contender.let_go(self.shown.now(), valid_until);
         let locks =
             self.session.handles.values().filter(|handle| handle.place != SharedResource::Map).map(Lock::of);
@@ -112,7 +112,7 @@ impl Client {
                 Action::Command(lock, command) => {
                     let acquires = matches!(command, LockCommand::Acquire(_));
                     let waiting = if acquires { WaitMode::Limited } else { WaitMode::Detached };
-                    let encoded = self.command(lock.place, Purpose::Lock(command), &command.call());
+                    let encoded = self.command(lock.place, Purpose::Lock(command), &kinds.lock_call(command));
                     match encoded.and_then(|encoded| self.submit(encoded, waiting, context)) {
                         Some(sequence) => self.contender.submitted(lock, sequence, command),
                         None if acquires => {}
@@ -121,11 +121,11 @@ impl Client {
                 }
                 Action::Inspect(lock) => {
                     let consistency = self.draw_consistency();
-                    self.ask(lock.place, &Call::new(&Inspect), consistency, None, context);
+                    self.ask(lock.place, &kinds.inspect(), consistency, None, context);
                 }
                 Action::FencedPut(token) => {
-                    let operation = self.draw_put(context.settings);
-                    self.call_map(&Fenced { token, operation }, context);
+                    let (key, value) = self.draw_put(context.settings);
+                    self.call_map(&kinds.fenced_put(token, key, value), context);
                 }
             }
         }
@@ -154,38 +154,40 @@ impl Client {
     }
 
     /// Draws a key and a value. Each value begins with a tag of its own, so that no two are equal.
-    fn draw_put(&mut self, settings: &Settings) -> op::Put {
-        let key = key_bytes(self.random.below(settings.keys));
+    fn draw_put(&mut self, settings: &Settings) -> (Bytes, Bytes) {
+        let key = settings.kinds().key(self.random.below(settings.keys));
         self.tag += 1;
         let mut value = self.tag.to_be_bytes().to_vec();
         value.resize(8 + self.random.below(settings.value_bytes) as usize, 0);
-        op::Put { key, value: value.into() }
+        (key, settings.kinds().value(value.into()))
     }
 
     /// Draws a write. One in forty can't be decoded.
     fn draw_write(&mut self, settings: &Settings) -> Call {
-        let op::Put { key, value } = self.draw_put(settings);
+        let (key, value) = self.draw_put(settings);
         // A version that the entry may have.
         let version = Index(self.session.observed.0.saturating_sub(self.random.below(8)));
-        match self.random.below(40) {
-            0..=15 => Call::new(&op::Put { key, value }),
-            16..=21 => Call::new(&op::PutIfAbsent { key, value }),
-            22..=25 => Call::new(&op::Replace { key, value }),
-            26..=31 => Call::new(&op::ReplaceIf { key, version, value }),
-            32..=35 => Call::new(&op::Remove { key }),
-            36 | 37 => Call::new(&op::RemoveIf { key, version }),
-            38 => Call::new(&op::Clear),
-            _ => Call::undecodable(&mut self.random),
-        }
+        let (value, when) = match self.random.below(40) {
+            0..=15 => (Some(value), When::Always),
+            16..=21 => (Some(value), When::Absent),
+            22..=25 => (Some(value), When::Present),
+            26..=31 => (Some(value), When::Version(version)),
+            32..=35 => (None, When::Always),
+            36 | 37 => (None, When::Version(version)),
+            38 => return settings.kinds().clear(),
+            _ => return Call::undecodable(&mut self.random),
+        };
+        settings.kinds().write(MapWrite { key, value, when })
     }
 
     fn draw_query(&mut self, settings: &Settings) -> Call {
-        let key = key_bytes(self.random.below(settings.keys));
+        let kinds = settings.kinds();
+        let key = kinds.key(self.random.below(settings.keys));
         match self.random.below(10) {
-            0..=5 => Call::new(&op::Get { key }),
-            6 | 7 => Call::new(&op::ContainsKey { key }),
-            8 => Call::new(&op::Len),
-            _ => Call::new(&op::Entries { after: None }),
+            0..=5 => kinds.get(key),
+            6 | 7 => kinds.contains(key),
+            8 => kinds.size(),
+            _ => kinds.entries(),
         }
     }
 
@@ -200,16 +202,8 @@ impl Client {
     }
 
     /// Submits a command of the map without a timeout.
-    pub(crate) fn call_map(
-        &mut self,
-        call: &impl Operation,
-        context: &mut ClientContext<'_>,
-    ) -> Option<Sequence> {
-        self.submit(
-            self.command(SharedResource::Map, Purpose::Other, &Call::new(call))?,
-            WaitMode::Forever,
-            context,
-        )
+    pub(crate) fn call_map(&mut self, call: &Call, context: &mut ClientContext<'_>) -> Option<Sequence> {
+        self.submit(self.command(SharedResource::Map, Purpose::Other, call)?, WaitMode::Forever, context)
     }
 
     /// Submits an encoded command without a timeout. Only the checks read its outcome.

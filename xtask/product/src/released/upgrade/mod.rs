@@ -2,10 +2,11 @@
 //!
 //! Before and after each step, the clients also share each kind of resource that both know. If the release
 //! lacks transactions, the new client tries them, and they work only after the last step. If it has gateways,
-//! callers write through those too.
+//! callers write through those too. The upgrade from the latest release is held and taken back first.
 
 mod etcd;
 mod http;
+mod rollback;
 mod turns;
 mod work;
 
@@ -15,7 +16,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use atomix_cli::cluster::{Cluster, until};
-use rustix::process::Signal;
 
 use self::turns::Turns;
 use super::client::Client;
@@ -38,16 +38,26 @@ const WRITES: usize = 5;
 /// Pause of each writer between its calls. Without it, the writers would take the cores from the turns.
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) async fn check(release: &Release, old: &Path, new: &Path) -> Result<String> {
-    let mut servers = Servers::new(release, Cluster::prepare(old, 3, &OPTIONS)?)?;
-    let checked = upgraded(release, &mut servers, old, new).await;
+/// The binaries of a check.
+pub(super) struct Versions<'a> {
+    pub(super) old: &'a Path,
+    pub(super) new: &'a Path,
+    /// All released binaries. Each must refuse the upgraded data.
+    pub(super) released: Vec<&'a Path>,
+    /// Whether `old` is the latest release, to which a held upgrade can go back.
+    pub(super) is_latest: bool,
+}
+
+pub(super) async fn check(release: &Release, versions: &Versions<'_>) -> Result<String> {
+    let mut servers = Servers::new(release, Cluster::prepare(versions.old, 3, &OPTIONS)?)?;
+    let checked = upgraded(release, &mut servers, versions).await;
     server::stop(servers.cluster, checked).await
 }
 
-async fn upgraded(release: &Release, servers: &mut Servers, old: &Path, new: &Path) -> Result<String> {
+async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<'_>) -> Result<String> {
+    let Versions { old, new, .. } = *versions;
     let (addresses, gateways) = (servers.addresses.clone(), servers.gateways.clone());
     (0..addresses.len()).try_for_each(|server| servers.start(server))?;
-    servers.cluster.set_executable(new);
     let writers = [("old", old), ("new", new)].map(|(name, executable)| Writer {
         name,
         client: Client { executable, servers: &addresses, token_file: None },
@@ -58,7 +68,13 @@ async fn upgraded(release: &Release, servers: &mut Servers, old: &Path, new: &Pa
     let done = Cell::new(false);
     let mut turns = Turns::new(&release.kinds, &gateways, [&old.client, &new.client]);
     let upgrade = async {
-        let restarts = restart_each(release, servers, &writers, &mut turns);
+        let restarts = async {
+            turns.take().await.context("with old servers")?;
+            if versions.is_latest {
+                rollback::take_back(servers, versions, &writers, &mut turns).await.context("rollback")?;
+            }
+            restart_each(release, servers, &writers, &mut turns).await
+        };
         old.client.holding("lock run", &[HELD], restarts).await?;
         done.set(true);
         Ok(())
@@ -79,16 +95,16 @@ async fn upgraded(release: &Release, servers: &mut Servers, old: &Path, new: &Pa
         let later = client.lock(LOCK).await?;
         ensure!(later > token, "the lock's token was {token}, and is {later} for the {name} client");
     }
-    // An operator would have to act on an error in a log.
-    for server in 0..addresses.len() {
-        for line in std::fs::read_to_string(servers.cluster.log(server))?.lines() {
-            ensure!(!line.contains(" ERROR "), "server {} logged an error: {line}", server + 1);
-        }
-    }
+    servers.check_copies_and_logs(versions.new).await?;
+    rollback::check_refusals(servers, versions).await?;
     let writes = acknowledged.len() + over_http + over_etcd;
     let kinds = release.kinds.len();
+    let how =
+        if versions.is_latest { "upgraded with a hold, rolled back and upgraded again" } else { "upgraded" };
+    let refusing = versions.released.len();
     Ok(format!(
-        "its cluster was upgraded under {writes} acknowledged writes, none lost; both clients shared {kinds} kinds"
+        "its cluster was {how} under {writes} acknowledged writes and a held lock, none lost; both clients shared \
+         {kinds} kinds; {refusing} released binaries refuse the upgraded data"
     ))
 }
 
@@ -100,21 +116,23 @@ async fn restart_each(
     writers: &[Writer<'_>],
     turns: &mut Turns<'_>,
 ) -> Result<()> {
-    turns.take().await.context("with old servers")?;
+    let new = &writers[1].client;
+    servers.cluster.set_executable(new.executable);
     for (server, leader) in [(0, 0), (1, 2), (2, 1)] {
         progress(writers).await?;
         if !release.knows(Kind::Transaction) {
-            refuses_transactions(&writers[1].client).await.context(format!("with {server} new servers"))?;
+            refuses_transactions(new).await.context(format!("with {server} new servers"))?;
         }
-        servers.cluster.signal(server, Signal::TERM)?;
-        let code = servers.cluster.ended(server, WAIT).await?;
-        ensure!(code == Some(0), "server {} ended with {code:?}", server + 1);
-        servers.start(server)?;
-        servers.cluster.caught_up(server, WAIT).await?;
-        make_leader(&servers.cluster, leader, &writers[1].client).await?;
+        servers.restart(server).await?;
+        make_leader(&servers.cluster, leader, new).await?;
         turns.take().await.context(format!("with {} new servers", server + 1))?;
     }
-    accepts_transactions(&writers[0].client, &writers[1].client).await?;
+    if servers.holds_upgrades {
+        rollback::expect_state(new, "held").await?;
+        new.run("upgrade finish", &[]).await?;
+    }
+    rollback::expect_state(new, "finished").await?;
+    accepts_transactions(&writers[0].client, new).await?;
     progress(writers).await
 }
 

@@ -49,8 +49,8 @@ impl<'a> Turns<'a> {
     async fn share(&mut self, kind: Kind) -> Result<()> {
         let ([actor, observer], turn) = (self.clients, self.turn);
         let path = &*format!("/kinds/{kind:?}");
-        let item = &*format!("item-{turn}");
-        let all_items: String = (1..=turn).map(|turn| format!("item-{turn}\n")).collect();
+        let item = &*format!("item-{turn:02}");
+        let all_items: String = (1..=turn).map(|turn| format!("item-{turn:02}\n")).collect();
         let change = async |command, arguments: &[&str]| actor.run(command, arguments).await.map(drop);
         match kind {
             Kind::Map => {

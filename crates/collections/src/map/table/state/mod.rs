@@ -11,13 +11,12 @@ use std::marker::PhantomData;
 use std::mem;
 use std::time::Duration;
 
-use atomix_resource::fencing::{Fenceable, Fences, Guarded};
-use atomix_resource::footprint::{KeysRead, KeysWritten};
+use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::Deadlines;
 use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Operation,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
     Participants, QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
 };
 use bytes::Bytes;
@@ -86,60 +85,18 @@ pub struct Table<K: TableKind = Maps> {
 
 impl<K: TableKind> Resource for Table<K> {
     const KIND: &'static str = K::KIND;
-    const COMMANDS_THAT_FREE: &'static [u16] = &[
-        Clear::NUMBER,
-        Clear::FENCED_NUMBER,
-        RemoveRange::NUMBER,
-        RemoveRange::FENCED_NUMBER,
-        Renew::NUMBER,
-        Renew::FENCED_NUMBER,
-        Unwatch::NUMBER,
-        EndTurn::NUMBER,
-    ];
-    const IS_REMOVED_UNWRITTEN: bool = true;
-    const COMMANDS_OF_READERS: &'static [u16] = &[Watch::NUMBER, Unwatch::NUMBER, TimeLeft::NUMBER];
-    const OPERATIONS_IN_TRANSACTIONS: &'static [u16] = &[
-        Write::NUMBER,
-        WriteKeeping::NUMBER,
-        Clear::NUMBER,
-        Get::NUMBER,
-        Contains::NUMBER,
-        Len::NUMBER,
-        Range::NUMBER,
-        Write::FENCED_NUMBER,
-        WriteKeeping::FENCED_NUMBER,
-        Clear::FENCED_NUMBER,
-    ];
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        is_removal: Self::is_removal,
+        keys_read: footprint::keys_read,
+        keys_written: footprint::keys_written,
+        reply_for_receipt: Self::reply_for_receipt,
+        has_written: Some(Self::has_written),
+        ..Hooks::NONE
+    };
     type Operations = TableOperations;
     type Configuration = ();
     type Event = MapEvent;
-
-    fn state_size(&self) -> Option<StateSize> {
-        let bytes = self.entries.stored_bytes(self.expiry.len());
-        Some(StateSize::new(self.entries.len(), bytes).with_requests(self.watchers.len()))
-    }
-
-    fn is_removal(command: u16, body: &Bytes) -> bool {
-        decode_as::<Write>(command, body).is_some_and(|write| write.value.is_none())
-            || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
-    }
-
-    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
-        let without_value = |written: Written| Written {
-            before: written.before.map(|entry| Entry { value: Bytes::new(), ..entry }),
-            ..written
-        };
-        changed_reply::<Write>(command, reply, |reply| reply.map(without_value))
-            .or_else(|| changed_reply::<WriteKeeping>(command, reply, |reply| reply.map(without_value)))
-    }
-
-    fn keys_read(query: u16, body: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
-        footprint::keys_read(query, body, reply)
-    }
-
-    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        footprint::keys_written(command, body)
-    }
 
     fn create((): ()) -> Result<Self, BadConfiguration> {
         Ok(Self::default())
@@ -160,10 +117,6 @@ impl<K: TableKind> Resource for Table<K> {
         }
     }
 
-    fn has_written(&self, _command: u16) -> bool {
-        !self.entries.is_empty() || self.fences != Fences::default()
-    }
-
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &MapEvent::Deleted);
         self.turns.wake_all(cx);
@@ -172,6 +125,32 @@ impl<K: TableKind> Resource for Table<K> {
 
     fn participants(&self, list: &mut Participants) {
         self.watchers.list_in(list);
+    }
+}
+
+/// The hooks.
+impl<K: TableKind> Table<K> {
+    fn state_size(&self) -> StateSize {
+        let bytes = self.entries.stored_bytes(self.expiry.len());
+        StateSize::new(self.entries.len(), bytes).with_requests(self.watchers.len())
+    }
+
+    fn is_removal(command: u16, body: &Bytes) -> bool {
+        decode_as::<Write>(command, body).is_some_and(|write| write.value.is_none())
+            || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
+    }
+
+    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
+        let without_value = |written: Written| Written {
+            before: written.before.map(|entry| Entry { value: Bytes::new(), ..entry }),
+            ..written
+        };
+        changed_reply::<Write>(command, reply, |reply| reply.map(without_value))
+            .or_else(|| changed_reply::<WriteKeeping>(command, reply, |reply| reply.map(without_value)))
+    }
+
+    fn has_written(&self, _command: u16) -> bool {
+        !self.entries.is_empty() || self.fences != Fences::default()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use atomix_collections::table::Table;
 use atomix_collections::{DistributedMap, MapChange, Versioned};
 use atomix_resource::{Handle, ResourceHandle, Sharing};
 use serde::Serialize;
@@ -10,7 +11,8 @@ use serde::de::DeserializeOwned;
 
 use super::{MAP, MapCopy, Pass, User};
 use crate::sim::checks::{Check, Invariant};
-use crate::sim::workload::operation::{SharedResource, key_bytes};
+use crate::sim::workload::kinds::Kinds;
+use crate::sim::workload::operation::SharedResource;
 use crate::sim::workload::raw_bytes::Raw;
 
 /// Number of operations before a client opens the map again.
@@ -76,12 +78,21 @@ impl User {
         self.keep(&map, key, &MapCopy::default()).await
     }
 
-    /// Does the same with a map of the first release. Finally, the copy is compared with the map.
-    pub(super) async fn follow_earlier(&mut self) -> Pass {
-        let map = Handle::open(&self.session, &SharedResource::Map.path(), &(), Sharing::Shared).await?;
-        let key = self.one_key().map(|key| Raw(key_bytes(key)));
-        let copy = self.board.borrow().copy.clone();
-        self.keep(&DistributedMap::from_handle(map), key, &copy).await
+    /// Does the same with the map that all users share. Finally, the copy is compared with the map.
+    pub(super) async fn follow_shared(&mut self) -> Pass {
+        let path = SharedResource::Map.path();
+        if self.settings.kinds() == Kinds::Legacy {
+            let map = Handle::open(&self.session, &path, &(), Sharing::Shared).await?;
+            let key = self.one_key().map(|key| Raw(Kinds::Legacy.key(key)));
+            let copy = self.board.borrow().legacy_copy.clone();
+            return self.keep(&DistributedMap::from_handle(map), key, &copy).await;
+        }
+        // Before today's kind is switched on, the real handle would create a legacy map.
+        let _current = Handle::<Table>::open(&self.session, &path, &(), Sharing::Shared).await?;
+        let map = DistributedMap::open(&self.session, &path).await?;
+        let key = self.one_key();
+        let copy = self.board.borrow().current_copy.clone();
+        self.keep(&map, key, &copy).await
     }
 
     fn one_key(&mut self) -> Option<u64> {

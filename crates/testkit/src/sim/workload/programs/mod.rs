@@ -39,15 +39,18 @@ use atomix_protocol::{Index, SessionId};
 use atomix_resource::fencing::FencingToken;
 use atomix_resource::grant::Loss;
 use atomix_resource::{Registry, ResourceHandle, Session, Sharing, management, open};
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::sim::checks::{Failure, Invariant};
+use crate::sim::faults::divergence::Divergence;
 use crate::sim::run::random::Random;
 use crate::sim::run::settings::{MILLISECOND, Settings, Time};
+use crate::sim::workload::kinds::Kinds;
 use crate::sim::workload::operation::SharedResource;
 use crate::sim::workload::raw_bytes::Raw;
 
-/// Resources of newer kinds. Only workloads use them.
+/// Resources that only workloads use.
 const LOCK: &str = "/sim/current/lock";
 const MAP: &str = "/sim/current/map";
 const ELECTION: &str = "/sim/current/election";
@@ -89,14 +92,31 @@ pub(crate) struct Board {
     pub(crate) ignored: usize,
     /// Shares of resources that the workloads hold.
     pub(crate) shares: Vec<Share>,
-    /// Known content of the first release's map.
-    pub(crate) copy: Rc<MapCopy<Raw, Raw>>,
+    /// Known content of the shared map, if it has the legacy kind.
+    legacy_copy: Rc<MapCopy<Raw, Raw>>,
+    /// The same for today's kind.
+    current_copy: Rc<MapCopy<u64, Bytes>>,
     /// The first violation.
     pub(crate) broken: Option<Failure>,
 }
 
-/// The watched key, if it is only one, and the known content of a map. `None` while no workload watches it.
-type MapCopy<K, V> = RefCell<Option<(Option<K>, BTreeMap<K, Versioned<V>>)>>;
+/// The watched key, if it is only one, and the known content of a map.
+type Watched<K, V> = (Option<K>, BTreeMap<K, Versioned<V>>);
+/// `None` while no workload watches the map.
+type MapCopy<K, V> = RefCell<Option<Watched<K, V>>>;
+
+impl Board {
+    /// Returns the known content of the shared map, as the servers store it.
+    pub(crate) fn encoded_copy(&self) -> Option<Watched<Raw, Raw>> {
+        let Some((watched, entries)) = self.current_copy.borrow().clone() else {
+            return self.legacy_copy.borrow().clone();
+        };
+        let key = |key| Raw(Kinds::Current.key(key));
+        let entry =
+            |Versioned { value, version }| Versioned { value: Raw(Kinds::Current.value(value)), version };
+        Some((watched.map(key), entries.into_iter().map(|(at, held)| (key(at), entry(held))).collect()))
+    }
+}
 
 /// The part of a resource that a client holds.
 #[derive(Clone, Copy, Debug)]
@@ -170,8 +190,8 @@ type Pass = Result<(), Stop>;
 pub struct Program {
     pub(crate) register: fn(Registry) -> Registry,
     pub(crate) start: Arc<dyn Fn(User) -> Task + Send + Sync>,
-    /// Whether servers sometimes apply its commands wrongly.
-    pub(crate) diverges: bool,
+    /// Set if servers sometimes apply its commands wrongly.
+    pub(crate) divergence: Option<Divergence>,
 }
 
 impl Program {
@@ -180,7 +200,7 @@ impl Program {
     ) -> Self {
         let act = Arc::new(act);
         let start = move |user: User| user.act(act.clone());
-        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), diverges: false }
+        Program { register: |registry| registry.with::<H::State>(), start: Arc::new(start), divergence: None }
     }
 }
 
@@ -196,9 +216,9 @@ pub(crate) fn start(settings: &Settings, mut user: impl FnMut() -> User) -> Vec<
         return vec![(program.start)(user())];
     }
     let contend =
-        |lock| user().repeat(async move |user| user.contend_earlier(SharedResource::Lock(lock)).await);
+        |lock| user().repeat(async move |user| user.contend_shared(SharedResource::Lock(lock)).await);
     let mut tasks: Vec<Task> = (0..settings.demand.locks).map(contend).collect();
-    tasks.push(user().repeat(User::follow_earlier));
+    tasks.push(user().repeat(User::follow_shared));
     if settings.demand.current {
         tasks.push(user().repeat(User::contend));
         tasks.push(user().repeat(User::stand));

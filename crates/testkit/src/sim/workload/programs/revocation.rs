@@ -55,8 +55,8 @@ impl User {
             let grace = self.random.below(self.settings.session_timeout.1);
             revocation = revocation.grace(Duration::from_micros(grace));
         }
-        let earlier = SharedResource::Lock(0).path();
-        let mut paths = vec![earlier.as_str()];
+        let shared = SharedResource::Lock(0).path();
+        let mut paths = vec![shared.as_str()];
         if self.settings.demand.current {
             paths.extend([LOCK, READ_WRITE_LOCK, SEMAPHORE, ELECTION, SHARDS]);
         }

@@ -1,0 +1,224 @@
+//! Compares the members' copies of all resources, in the background, and has wrong ones replaced (M14).
+//!
+//! A *pass* covers all resources, in *rounds* of one page each. All members compute the page of a round at the
+//! same entry, so the comparison logs nothing. A repair replaces a member's whole state by the leader's. So it
+//! follows only a complete pass in which the leader has agreed with a majority on each resource.
+
+mod verdict;
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest, Difference};
+use atomix_protocol::handshake::UPGRADES;
+use atomix_protocol::{Index, LinkId, LocalTime, MemberKind, ResourceId, ServerId};
+
+use self::verdict::Verdict;
+use super::Leader;
+use crate::checksums::Checksums;
+use crate::digests::OwnDigests;
+use crate::node::Node;
+use crate::output::{Notice, Output};
+
+/// Longest pause before the first pass of a leader, and before the one that confirms a repair.
+const SHORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between two passes lasts at least this many times as long as the work of one.
+const PASS_PAUSE_FACTOR: u32 = 100;
+/// The same for the pause between two rounds.
+const ROUND_PAUSE_FACTOR: u32 = 10;
+const MIN_ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// How much longer than the leader a member may take for a page. A slower one misses the rest of the pass.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// If a member still differs after a repair, the snapshot itself may be wrong. So the pause before the next
+/// repair doubles each time, up to this one.
+const MAX_REPAIR_PAUSE: Duration = Duration::from_secs(3_600);
+
+/// What a leader keeps of its comparisons.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    /// When the next round begins, or when the present one ends without the missing reports.
+    pub(super) due: Option<LocalTime>,
+    pass: Option<Pass>,
+    /// The members that were repaired and have not agreed since, each with the time of that and the pause after it.
+    repaired: BTreeMap<ServerId, (LocalTime, Duration)>,
+}
+
+#[derive(Debug)]
+struct Pass {
+    begun: LocalTime,
+    /// The members that have taken part in each round, with the leader.
+    members: BTreeSet<ServerId>,
+    /// The resource at which the next or the present round begins.
+    first: ResourceId,
+    /// The entry of the present round, and its reports so far.
+    round: Option<(Index, BTreeMap<ServerId, ChecksumReport>)>,
+    /// The leader's time for its latest page, and for all.
+    work: (Duration, Duration),
+    verdict: Verdict,
+}
+
+impl Comparison {
+    pub(super) fn new(node: &Node) -> Self {
+        let due = node.options.compare_interval.map(|interval| node.now + interval.min(SHORT_INTERVAL));
+        Comparison { due, pass: None, repaired: BTreeMap::new() }
+    }
+}
+
+impl Leader {
+    /// Takes a member's report. Returns whether the present round has waited for it.
+    pub(crate) fn on_checksums(&mut self, from: ServerId, report: ChecksumReport) -> bool {
+        let Some(Pass { members, first, round: Some((index, reports)), .. }) = &mut self.comparison.pass
+        else {
+            return false;
+        };
+        members.contains(&from)
+            && (report.index, report.first) == (*index, *first)
+            && reports.insert(from, report).is_none()
+    }
+
+    /// Begins or ends a round, if that is due.
+    pub(crate) fn compare_copies(
+        &mut self,
+        node: &mut Node,
+        checksums: &mut Checksums,
+        digests: &mut OwnDigests,
+    ) {
+        if let Some(((report, took), own)) = checksums.own.take().zip(node.server())
+            && self.on_checksums(own, report)
+            && let Some(pass) = &mut self.comparison.pass
+        {
+            pass.work = (took, pass.work.1 + took);
+            self.comparison.due = Some(node.now + REPORT_TIMEOUT + took);
+        }
+        let is_due = self.comparison.due.is_some_and(|due| due <= node.now);
+        match &self.comparison.pass {
+            Some(Pass { members, round: Some((_, reports)), .. })
+                if is_due || reports.len() == members.len() =>
+            {
+                self.end_round(node, digests);
+            }
+            _ if is_due => self.begin_round(node, checksums, digests.since),
+            _ => {}
+        }
+    }
+
+    fn begin_round(&mut self, node: &mut Node, checksums: &mut Checksums, since: Index) {
+        let Some(raft) = &node.raft else { return self.end_pass(node, Duration::ZERO) };
+        let own = raft.server();
+        let with_state =
+            raft.configuration().members.iter().filter(|member| member.kind != MemberKind::Reserve);
+        let pass = self.comparison.pass.get_or_insert_with(|| Pass {
+            begun: node.now,
+            members: with_state.map(|member| member.id).collect(),
+            first: ResourceId(0),
+            round: None,
+            work: Default::default(),
+            verdict: Verdict::default(),
+        });
+        pass.members.retain(|member| *member == own || link_to(node, *member).is_some());
+        if pass.members.len() < 2 || !pass.members.contains(&own) {
+            return self.end_pass(node, Duration::ZERO);
+        }
+        // The request reaches each member before any later entry does.
+        let index = raft.last().index;
+        let request = ChecksumRequest { index, first: pass.first, version: env!("CARGO_PKG_VERSION").into() };
+        for link in Vec::from_iter(pass.members.iter().filter_map(|member| link_to(node, *member))) {
+            node.push(Output::Send(link, request.encode()));
+        }
+        pass.round = Some((index, BTreeMap::new()));
+        self.comparison.due = None;
+        checksums.on_request(node, own, request, since);
+    }
+
+    fn end_round(&mut self, node: &mut Node, digests: &mut OwnDigests) {
+        let (Some(pass), Some(raft)) = (&mut self.comparison.pass, &node.raft) else {
+            return self.end_pass(node, Duration::ZERO);
+        };
+        let own = raft.server();
+        let mut reports = pass.round.take().map(|(_, reports)| reports).unwrap_or_default();
+        reports.retain(|_, report| report.page.is_some());
+        pass.members = reports.keys().copied().collect();
+        let (latest, work) = pass.work;
+        if pass.members.len() < 2 || !pass.members.contains(&own) {
+            return self.end_pass(node, work);
+        }
+        let is_majority = |servers: &[ServerId]| raft.is_majority(|server| servers.contains(&server));
+        let next = pass.verdict.add_round(&reports, own, &is_majority);
+        for (member, resource, has_majority) in pass.verdict.take_findings() {
+            let path = node.machine.traced().and_then(|traced| traced.path_of(resource));
+            let path = path.unwrap_or_else(|| format!("resource {}, which the leader lacks", resource.0));
+            let found = Difference { member, path, has_majority, is_current: true, age: Duration::ZERO };
+            if node.differences.record(node.now, found.clone()) {
+                node.notice(Notice::CopyDiffers(found));
+            }
+        }
+        match next {
+            Some(next) if next > pass.first => {
+                pass.first = next;
+                self.comparison.due = Some(node.now + MIN_ROUND_PAUSE.max(latest * ROUND_PAUSE_FACTOR));
+            }
+            Some(_) => self.end_pass(node, work),
+            None => self.conclude(node, digests),
+        }
+    }
+
+    /// Acts on a complete pass.
+    fn conclude(&mut self, node: &mut Node, digests: &mut OwnDigests) {
+        let Some(Pass { begun, members, verdict, work: (_, work), .. }) = self.comparison.pass.take() else {
+            return;
+        };
+        self.end_pass(node, work);
+        node.stats.comparisons += 1;
+        let Some(raft) = &mut node.raft else { return };
+        let own = raft.server();
+        let is_member = |server| raft.configuration().member(server).is_some();
+        node.differences.settle(begun, |member| members.contains(&member) || !is_member(member));
+        let is_right = |server: &ServerId| members.contains(server) && !verdict.wrong.contains_key(server);
+        if verdict.is_undecided {
+            return;
+        }
+        self.comparison.repaired.retain(|member, _| !is_right(member));
+        if !is_right(&own) {
+            let voters = Vec::from_iter(raft.configuration().voters());
+            if voters
+                .iter()
+                .filter(|voter| is_right(voter))
+                .any(|to| raft.transfer(node.now, Some(*to)).is_ok())
+            {
+                node.stats.odd_leaders += 1;
+            }
+            // If each possible leader is right, this server asks the next one for its state. Otherwise it waits
+            // for the pass of that leader.
+            if voters.iter().all(|voter| *voter == own || is_right(voter)) {
+                digests.wrong = true;
+                digests.next = Some(node.now);
+            }
+            return;
+        }
+        for (member, (program, since)) in verdict.wrong {
+            let earlier = self.comparison.repaired.get(&member).copied();
+            if earlier.is_none_or(|(at, pause)| node.now.since(at) >= pause) {
+                let pause =
+                    earlier.map_or(node.options.compare_interval.unwrap_or_default(), |(_, pause)| pause * 2);
+                self.comparison.repaired.insert(member, (node.now, pause.min(MAX_REPAIR_PAUSE)));
+                self.divergence.condemn(member, program, since);
+                digests.next = Some(node.now);
+                let soon = node.now + SHORT_INTERVAL.max(work * ROUND_PAUSE_FACTOR);
+                self.comparison.due = self.comparison.due.min(Some(soon));
+            }
+        }
+    }
+
+    /// Plans the next pass, after one that has taken the leader this much `work`.
+    fn end_pass(&mut self, node: &Node, work: Duration) {
+        let pause = node.options.compare_interval.map(|interval| interval.max(work * PASS_PAUSE_FACTOR));
+        self.comparison.pass = None;
+        self.comparison.due = pause.map(|pause| node.now + pause);
+    }
+}
+
+/// Returns the link on which a member gets this leader's entries, if it understands the request.
+pub(crate) fn link_to(node: &Node, member: ServerId) -> Option<LinkId> {
+    let link = *node.peers.outgoing.get(&member)?;
+    (node.links.link(link)?.feature_level >= UPGRADES).then_some(link)
+}

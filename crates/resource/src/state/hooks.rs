@@ -1,0 +1,71 @@
+//! What only Atomix's own kinds tell the registry and their handles.
+
+use atomix_protocol::{Index, SessionId};
+use bytes::Bytes;
+
+use super::resource::Resource;
+use super::size::StateSize;
+use crate::fencing::FenceRefusal;
+use crate::own_writes::footprint::{KeysRead, KeysWritten};
+
+/// Returns what the reply of a query depends on, from its number, its body and perhaps its reply. `None` stands
+/// for the whole state.
+pub(crate) type KeysReadBy = fn(u16, &Bytes, Option<&[u8]>) -> Option<KeysRead>;
+
+/// Decides about a token. `None` leaves that to [`Resource::held_tokens`].
+type JudgeToken<R> = fn(&R, Index) -> Option<Result<(), FenceRefusal>>;
+
+/// The hooks of a kind. A kind sets those that it needs, and takes the rest from [`Hooks::NONE`].
+#[derive(Debug)]
+pub struct Hooks<R: Resource> {
+    /// Returns the size of the state, at the cost of reading a few counters. Without it, servers measure the
+    /// state.
+    pub state_size: Option<fn(&R) -> StateSize>,
+    /// Returns whether the arguments of a command make it one that only removes data.
+    pub is_removal: fn(u16, &Bytes) -> bool,
+    /// Only clients call this.
+    pub keys_read: KeysReadBy,
+    /// Returns what a command changes. Only clients call this.
+    pub keys_written: fn(u16, &Bytes) -> KeysWritten,
+    /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas keep
+    /// the result, so it never changes after a release.
+    pub reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
+    /// Returns whether the command with this number, which was just applied, has written to a resource that was
+    /// unwritten before. Until then, servers remove the resource when it is unused, and a client that recovers
+    /// creates it again. This is for kinds without a configuration that were released without
+    /// [`Resource::IS_REMOVED_UNUSED`].
+    pub has_written: Option<fn(&R, u16) -> bool>,
+    /// Decides about the token of a [fenced](crate::fencing) command, if tokens are not indexes of entries.
+    pub judge_token: JudgeToken<R>,
+    /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of
+    /// a client does not count. This is for a kind that was released without keeping its configuration while it
+    /// is unused.
+    pub opened_unused: Option<fn(&mut R, R::Configuration)>,
+    /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after
+    /// an expiry.
+    pub session_closes: Option<fn(&mut R, SessionId)>,
+    /// Returns the number of tasks that have failed for good, for `atomix doctor`. It must not panic.
+    pub dead_tasks: fn(&R) -> u64,
+}
+
+impl<R: Resource> Hooks<R> {
+    /// The hooks of a program's own kind.
+    pub const NONE: Self = Hooks {
+        state_size: None,
+        is_removal: |_, _| false,
+        keys_read: |_, _, _| None,
+        keys_written: |command, _| {
+            if R::COMMANDS_OF_READERS.contains(&command) {
+                KeysWritten::Nothing
+            } else {
+                KeysWritten::Unknown
+            }
+        },
+        reply_for_receipt: |_, _| None,
+        has_written: None,
+        judge_token: |_, _| None,
+        opened_unused: None,
+        session_closes: None,
+        dead_tasks: |_| 0,
+    };
+}

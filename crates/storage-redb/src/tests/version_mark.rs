@@ -1,0 +1,37 @@
+//! The version number that makes versions before 0.1.3 refuse a database (M13).
+
+use atomix_protocol::feature::Feature;
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{Entry, Term, mark};
+use atomix_storage::Storage;
+use redb::{Builder, ReadableDatabase};
+
+use super::device::Device;
+use super::{batch, entry, id, identify, snapshot, start};
+use crate::tables::{FORMAT, META};
+
+fn version(device: &Device) -> u8 {
+    let database = Builder::new().create_with_backend(device.backend()).expect("opens");
+    let meta = database.begin_read().expect("begins").open_table(META).expect("opens");
+    meta.get(FORMAT).expect("reads").expect("is there").value()[0]
+}
+
+#[test]
+fn m13_only_the_entry_or_a_snapshot_with_the_mark_raises_the_version() {
+    for (feature, head, expected) in [
+        (Feature::Receipts, b"\x08sessions\x02\x00", 1),
+        (Feature::Mark, b"\x08sessions\x02\x00", 2),
+        (Feature::Receipts, mark::SNAPSHOT_HEAD, 2),
+    ] {
+        let device = Device::default();
+        let (mut storage, ..) = start(&device);
+        storage.write(&identify()).expect("writes");
+        let raise = RaiseLevel { kind: feature.name().into(), level: 1, decided_in: Term(1) };
+        let entry = Entry { payload: SessionEntry::RaiseLevel(raise).encode(), ..entry(1, 0) };
+        storage.write(&batch(vec![entry])).expect("writes");
+        snapshot(&mut storage, id(1, 1), head);
+        drop(storage);
+        assert!(start(&device).1.snapshot.is_some());
+        assert_eq!(version(&device), expected, "{feature:?}");
+    }
+}

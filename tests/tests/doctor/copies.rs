@@ -1,0 +1,138 @@
+//! A map that differs at some members (M14).
+
+use std::time::Duration;
+
+use atomix::admin::{ManageAction, manage_over};
+use atomix::doctor::Severity::{Critical, Warning};
+use atomix::doctor::Subject;
+use atomix::{Consistency, DistributedMap};
+use atomix_tests::ClusterExt as _;
+use tokio::time::sleep;
+
+use super::Test;
+use super::faults::{Condition, FRAGILE};
+use super::servers::{Servers, WAIT, finding, report_of, says};
+
+const INTERVAL: Duration = Duration::from_secs(4);
+
+async fn start() -> Servers {
+    Servers::with(3, |_, builder| builder.compare_interval(INTERVAL)).await
+}
+
+/// Writes a value that these servers store with another first letter, and lets them read it back.
+async fn write_altered(servers: &mut Servers, letters: &[(usize, u8)]) -> Test {
+    let client = servers.client("writer").await;
+    letters.iter().for_each(|(server, letter)| servers.disk(*server).set(Condition::Alters(*letter)));
+    client.map::<u8, String>("/prices").await?.put(&1, FRAGILE).await?;
+    sleep(INTERVAL).await;
+    servers.repair_disks();
+    for (server, _) in letters {
+        servers.stop(*server).await;
+        servers.start_one(*server).await;
+        servers.ready().await;
+    }
+    Ok(())
+}
+
+/// Returns the first letter of the value in each server's own copy.
+async fn letters(servers: &Servers) -> Test<String> {
+    let mut letters = String::new();
+    for server in 0..3 {
+        let builder = servers.cluster.client_builder().read_from(servers.name(server));
+        let client = builder.connect(servers.cluster.addresses()).await?;
+        let map: DistributedMap<u8, String> = client.map("/prices").await?;
+        // The client connects to that server in the background.
+        sleep(INTERVAL / 10).await;
+        let value = map.with_consistency(Consistency::Sequential).get(&1).await?;
+        letters.extend(value.and_then(|value| value.chars().next()));
+    }
+    Ok(letters)
+}
+
+async fn counter(servers: &Servers, name: &str) -> u64 {
+    let report = servers.doctor().examine().await.expect("a report");
+    report.servers.iter().map(|server| server.gauges[name]).sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn m14_a_map_that_differs_at_one_member_is_named_and_repaired() -> Test {
+    for is_leader in [false, true] {
+        let mut servers = start().await;
+        let wrong = servers.follower().await;
+        write_altered(&mut servers, &[(wrong, b'x')]).await?;
+        assert_eq!(letters(&servers).await?.matches('x').count(), 1);
+        let id = servers.cluster.running(wrong).status().server.ok_or("no id")?;
+        if is_leader {
+            let transfer = ManageAction::Transfer(Some(id));
+            manage_over(servers.cluster.transport(), servers.cluster.addresses(), transfer, WAIT).await?;
+            assert_eq!(servers.ready().await, wrong);
+        }
+        let found = finding(&servers.doctor(), Warning, Subject::DifferingCopy).await;
+        let copy = format!("the copy of /prices at server {id} ({})", servers.name(wrong));
+        says(&found, &copy, "test that machine's memory");
+        assert_eq!(letters(&servers).await?, "aaa");
+        assert_eq!(counter(&servers, "differing_copies").await, 0);
+
+        // The altered entry does not come back.
+        servers.stop(wrong).await;
+        servers.start_one(wrong).await;
+        servers.ready().await;
+        assert_eq!(letters(&servers).await?, "aaa");
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn m14_without_a_majority_nothing_is_replaced_and_the_map_goes_on() -> Test {
+    let mut servers = start().await;
+    write_altered(&mut servers, &[(1, b'x'), (2, b'y')]).await?;
+    sleep(20 * INTERVAL).await;
+    let found = finding(&servers.doctor(), Critical, Subject::DifferingCopy).await;
+    says(&found, "no majority agrees", "nothing is replaced");
+    assert_eq!(letters(&servers).await?, "axy");
+    assert_eq!(counter(&servers, "differing_copies").await, 2);
+
+    let map = servers.client("writer").await.map::<u8, String>("/prices").await?;
+    map.put(&1, "corrected").await?;
+    sleep(2 * INTERVAL).await;
+    assert_eq!(counter(&servers, "differing_copies").await, 0);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn m14_the_comparison_reaches_the_last_of_many_resources() -> Test {
+    let mut servers = start().await;
+    let client = servers.cluster.running(0).atomix();
+    let mut writes = Vec::new();
+    // More than one round compares.
+    for number in 0..4_200 {
+        let long = client.long(&format!("/many/{number}")).await?;
+        writes.push((long.set(1), long));
+    }
+    for (write, _long) in writes {
+        write.await?;
+    }
+    let wrong = servers.follower().await;
+    write_altered(&mut servers, &[(wrong, b'x')]).await?;
+    says(&finding(&servers.doctor(), Warning, Subject::DifferingCopy).await, "/prices", "memory");
+    assert_eq!(letters(&servers).await?, "aaa");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn m14_equal_copies_under_writes_and_restarts_give_no_finding() -> Test {
+    let mut servers = start().await;
+    let map = servers.client("writer").await.map::<u32, u32>("/prices").await?;
+    for round in 0..6 {
+        for key in 0..200 {
+            map.with_ttl(INTERVAL).put(&key, &round).await?;
+        }
+        assert!(counter(&servers, "comparisons_total").await > 0);
+        let leader = servers.ready().await;
+        servers.stop(leader).await;
+        servers.start_one(leader).await;
+        assert_eq!(counter(&servers, "differing_copies").await, 0);
+    }
+    report_of(&servers.doctor(), &[]).await;
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! A held upgrade can be taken back (M12). After a finished one, released binaries refuse the data (M13).
+
+use std::fs;
+use std::path::Path;
+use std::process::Output;
+
+use atomix_cli::cluster::until;
+use serde_json::Value;
+
+use super::turns::Turns;
+use super::{MAP, Versions, Writer, make_leader, progress};
+use crate::released::client::Client;
+use crate::released::programs;
+use crate::released::release::WAIT;
+use crate::released::servers::Servers;
+use crate::task::{Context as _, Result};
+
+/// What a released binary prints when it refuses a directory: the name of the file that it does not know.
+const REMEDY: &str = "start-atomix-";
+
+/// Upgrades all servers with a hold, uses the new version, and puts the old one back on all servers.
+pub(super) async fn take_back(
+    servers: &mut Servers,
+    versions: &Versions<'_>,
+    writers: &[Writer<'_>],
+    turns: &mut Turns<'_>,
+) -> Result<()> {
+    let new = &writers[1].client;
+    servers.holds_upgrades = true;
+    deploy(servers, versions.new, writers).await?;
+    expect_state(new, "held").await?;
+    turns.take().await.context("during the hold")?;
+    // The old servers will start from snapshots that the new ones have written.
+    servers.take_snapshots(versions.new).await?;
+    let verified = verify_backup(servers, new, versions.old).await?;
+    ensure!(verified.status.success(), "the release refuses a backup from the hold: {verified:?}");
+    deploy(servers, versions.old, writers).await?;
+    turns.take().await.context("after the rollback")
+}
+
+/// Restarts all servers with an executable. The first one leads the others.
+async fn deploy(servers: &mut Servers, executable: &Path, writers: &[Writer<'_>]) -> Result<()> {
+    servers.cluster.set_executable(executable);
+    for server in 0..servers.cluster.size() {
+        servers.restart(server).await?;
+        make_leader(&servers.cluster, 0, &writers[1].client).await?;
+        progress(writers).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the upgrade has a state, and waits for no server.
+pub(super) async fn expect_state(new: &Client<'_>, state: &str) -> Result<()> {
+    let has_state = async || {
+        let status: Value = serde_json::from_str(&new.run("upgrade status", &["--json"]).await.ok()?).ok()?;
+        (status["state"] == state && status["waiting_for"].as_array()?.is_empty()).then_some(())
+    };
+    Ok(until(&format!("the upgrade to be {state}"), WAIT, has_state).await?)
+}
+
+/// Makes a backup with `client`, and returns what `reader` says about it.
+async fn verify_backup(servers: &Servers, client: &Client<'_>, reader: &Path) -> Result<Output> {
+    let file = servers.cluster.directory(0).with_file_name("atomix.backup");
+    client.outcome("backup", &[&file.display().to_string()]).await?;
+    ensure!(file.exists(), "no backup was made");
+    let verified = programs::call(reader).args(["backup", "verify"]).arg(&file).output().await?;
+    fs::remove_file(file)?;
+    Ok(verified)
+}
+
+/// Starts a server of the upgraded cluster with each released binary. Afterwards its data must still be whole.
+pub(super) async fn check_refusals(servers: &mut Servers, versions: &Versions<'_>) -> Result<()> {
+    let addresses = servers.addresses.clone();
+    let new = Client { executable: versions.new, servers: &addresses, token_file: None };
+    if versions.is_latest {
+        servers.take_snapshots(versions.new).await?;
+        let verified = verify_backup(servers, &new, versions.old).await?;
+        ensure!(!verified.status.success(), "the release accepts a backup of the upgraded cluster");
+    }
+    let entries = new.run("map list", &[MAP]).await?;
+    servers.stop_all().await?;
+    for (server, released) in (0..servers.cluster.size()).cycle().zip(&versions.released) {
+        fs::remove_file(servers.cluster.log(server))?;
+        servers.cluster.set_executable(released);
+        servers.start(server)?;
+        let code = servers.cluster.ended(server, WAIT).await.context(released.display())?;
+        let log = fs::read_to_string(servers.cluster.log(server))?;
+        let is_refusal =
+            code.is_some_and(|code| code != 0) && log.contains(REMEDY) && !log.contains("panicked");
+        ensure!(is_refusal, "{} ended with {code:?}: {log}", released.display());
+    }
+    servers.cluster.set_executable(versions.new);
+    servers.start_all().await?;
+    ensure!(new.run("map list", &[MAP]).await? == entries, "a released binary has changed the data");
+    Ok(())
+}
