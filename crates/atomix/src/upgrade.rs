@@ -32,8 +32,8 @@ use crate::{Atomix, Error, IntoAddresses, ResourceError};
 /// Sends a request to the leader without a session, and waits for the answer for at most `timeout`.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no leader has answered in time. The request may have been carried out, and is safe
-/// to retry. [`Error::Denied`] if the client lacks the right `manage` at `/`.
+/// [`Error::Unreachable`] if no leader was reached in time. [`ResourceError::Unknown`] if the request may have
+/// been carried out; it is safe to retry. [`Error::Denied`] if the client lacks the right `manage` at `/`.
 /// [`ResourceError::NotUnderstood`] if the leader has a version before 0.1.3, which knows no holds.
 pub async fn request_over<A>(
     transport: Arc<dyn Transport>,

@@ -32,6 +32,9 @@ pub enum ClientError {
     /// The cluster does not serve this client.
     #[error(transparent)]
     Denied(Denial),
+    /// A leader has got the request, but no answer has come in time. The string is the latest failure.
+    #[error("the leader may have carried the request out, but has not answered: {}", brief(.0))]
+    Unanswered(String),
 }
 
 impl HasEffect for ClientError {
@@ -40,7 +43,7 @@ impl HasEffect for ClientError {
             ClientError::Settings(_)
             | ClientError::Unreachable { .. }
             | ClientError::DifferentClusters(_) => Effect::NotDone,
-            ClientError::SessionEnded => Effect::Unknown,
+            ClientError::SessionEnded | ClientError::Unanswered(_) => Effect::Unknown,
             ClientError::Denied(denial) => denial.effect(),
         }
     }

@@ -1,6 +1,7 @@
 //! Asks the leader to hold or finish an upgrade.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atomix_protocol::Address;
@@ -17,29 +18,45 @@ use crate::status::status_on;
 /// session. Returns `None` if the leader has a version before 0.1.3, which knows no holds.
 ///
 /// # Errors
-/// [`ClientError::Unreachable`] if no leader has answered in time. The request may have been carried out, and
-/// is safe to retry. Otherwise as [`manage()`](crate::manage()).
+/// [`ClientError::Unanswered`] if a leader has got a request that changes something, and no answer has come in
+/// time. Otherwise as [`manage()`](crate::manage()).
 pub async fn upgrade(
     transport: Arc<dyn Transport>,
     addresses: &[Address],
     action: UpgradeAction,
     time_limit: Duration,
 ) -> Result<Option<UpgradeStatus>, ClientError> {
-    search(transport, addresses, None, action, time_limit).await
+    let is_sent = &AtomicBool::new(false);
+    match search(transport, addresses, None, UpgradeRequest { action, is_sent }, time_limit).await {
+        Err(ClientError::Unreachable { reason, .. })
+            if action != UpgradeAction::Status && is_sent.load(Ordering::Relaxed) =>
+        {
+            Err(ClientError::Unanswered(reason))
+        }
+        result => result,
+    }
 }
 
-impl Request for UpgradeAction {
+/// It is safe to retry, so the search goes on after a lost answer.
+struct UpgradeRequest<'a> {
+    action: UpgradeAction,
+    /// Whether a leader has got the request. Even if it then steps down, its entries may be committed.
+    is_sent: &'a AtomicBool,
+}
+
+impl Request for UpgradeRequest<'_> {
     type Outcome = Option<UpgradeStatus>;
 
     async fn send(&self, dialogue: &mut Dialogue, hello: &Hello) -> Result<Answer<Self::Outcome>, Failure> {
-        if hello.feature_level >= UPGRADES {
-            return dialogue.ask_leader(self.encode(), |frame| UpgradeStatus::decode(frame).map(Some)).await;
-        }
         let status = status_on(dialogue).await?;
-        if status.role == "leader" {
+        if status.role != "leader" {
+            let leader = status.members.into_iter().find(|member| Some(member.id) == status.leader);
+            return Ok(Answer::NotLeader(leader.map(|leader| leader.client_address)));
+        }
+        if hello.feature_level < UPGRADES {
             return Ok(Answer::Outcome(None));
         }
-        let leader = status.members.into_iter().find(|member| Some(member.id) == status.leader);
-        Ok(Answer::NotLeader(leader.map(|leader| leader.client_address)))
+        self.is_sent.store(true, Ordering::Relaxed);
+        dialogue.ask_leader(self.action.encode(), |frame| UpgradeStatus::decode(frame).map(Some)).await
     }
 }

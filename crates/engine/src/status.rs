@@ -1,6 +1,7 @@
 //! The status of this server, with a notice for operators if something keeps it from its role.
 
 use atomix_protocol::access::Limit;
+use atomix_protocol::feature::needed_release;
 use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
@@ -64,6 +65,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
 
 /// Returns the counters and gauges that [`Counters`] lacks. The name of a counter ends with `_total`.
 pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
+    let needed = needed_release(|feature| node.table.levels().of(feature) > 0);
     let own = [
         ("connections", node.links.len()),
         ("relayed_connections_total", node.stats.relays),
@@ -73,7 +75,8 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
         ("comparisons_total", node.stats.comparisons),
         ("differing_copies", node.differences.current()),
-        ("version_number", version_number()),
+        ("version_number", version_number(env!("CARGO_PKG_VERSION"))),
+        ("needed_version_number", version_number(needed.map_or("0.1.0", |release| release.version))),
     ];
     let limits = Limit::ALL.iter().map(|limit| {
         let refusals = node.accounts.refusals.get(limit).copied().unwrap_or(0);
@@ -83,11 +86,9 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
     own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()
 }
 
-/// Returns the version of Atomix with three digits for each part, as in 1003 for 0.1.3.
-fn version_number() -> u64 {
-    let parts =
-        [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"), env!("CARGO_PKG_VERSION_PATCH")];
-    parts.iter().fold(0, |number, part| number * 1_000 + part.parse().unwrap_or(0))
+/// Returns a version of Atomix with three digits for each part, as in 1003 for 0.1.3.
+fn version_number(version: &str) -> u64 {
+    version.split(['.', '-', '+']).take(3).fold(0, |number, part| number * 1_000 + part.parse().unwrap_or(0))
 }
 
 /// Returns the counters of consensus together with those of this crate.

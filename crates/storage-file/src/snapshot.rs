@@ -171,6 +171,12 @@ impl Snapshots {
         self.list.lock().published.first().map(|(last, _)| *last)
     }
 
+    /// Returns the first bytes of the newest snapshot that verifies.
+    pub(crate) fn newest_head(&self) -> Vec<u8> {
+        let pieces = self.usable().and_then(|last| self.list.lock().pieces(last));
+        pieces.map(|pieces| pieces.head.clone()).unwrap_or_default()
+    }
+
     /// Returns the first bytes of the finished snapshot. Empty unless it has this description.
     pub(crate) fn head_of(&self, meta: &SnapshotMeta) -> Vec<u8> {
         let list = self.list.lock();

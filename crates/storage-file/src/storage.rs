@@ -89,7 +89,11 @@ impl FileStorage {
 
     fn recover_all(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError> {
         let disk = &mut *self.disk;
-        let mut survey = Survey::of(disk, entry)?;
+        let mut version_mark = VersionMark::default();
+        let mut survey = Survey::of(disk, &mut |found| {
+            version_mark.note(&found);
+            entry(found);
+        })?;
         if let Some(refusal) = survey.refusal() {
             return Err(refusal);
         }
@@ -103,8 +107,10 @@ impl FileStorage {
         let damage = survey.damage();
         let start = survey.usable_snapshot();
         let conflicting = survey.is_conflicting();
-        let version_mark = VersionMark { exists: survey.listing.has_version_mark };
-        let Survey { snapshots, facts, scanned, .. } = survey;
+        let Survey { snapshots, facts, scanned, listing, .. } = survey;
+        scanned.kept.iter().for_each(|kept| version_mark.note(kept));
+        let is_damaged = !damage.is_empty() || manifests.current().repair_until.is_some();
+        version_mark.resume(disk, listing.has_version_mark, &snapshots.newest_head(), is_damaged)?;
         let mut open = OpenFiles { manifests, log, snapshots, version_mark, compactable: Index::ZERO };
         if conflicting {
             let truncation = WriteBatch { truncate_after: Some(start), ..WriteBatch::default() };
@@ -183,6 +189,8 @@ impl OpenFiles {
         if has_log {
             let identity = self.manifests.current().identity;
             self.log.write(disk, identity, batch)?;
+            let snapshot = self.snapshots.usable().map_or(Index::ZERO, |last| last.index);
+            self.version_mark.after_batch(disk, batch, snapshot)?;
             self.note_newest(disk)?;
         }
         if batch.abstention == Some(None) {

@@ -7,7 +7,7 @@ use atomix_protocol::{Entry, mark};
 use atomix_storage::{Storage, StorageError};
 
 use crate::support::workload::{
-    SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, run, term,
+    SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, replace, run, term,
 };
 use crate::support::{CrashDisk, Fate, Image, open};
 
@@ -79,4 +79,39 @@ fn m13_a_full_disk_refuses_the_entry_until_the_file_fits() {
     write_entry(&mut storage).unwrap();
     drop(storage);
     assert!(open(&disk, SEGMENT).unwrap().entries.iter().any(mark::is_entry) && is_refused(&disk.image()));
+}
+
+#[test]
+fn m13_the_file_goes_with_an_entry_that_a_later_leader_replaces() {
+    let by_entry = [replace(id(term(1), index(3)), entries(2, 4..=4, 20))];
+    let last = id(term(2), index(6));
+    let by_snapshot = [Step::Publish(last), replace(last, Vec::new())];
+    for steps in [&by_entry[..], &by_snapshot] {
+        let marked = after(unmarked(), &[raise(Feature::Mark, 4), append(entries(1, 5..=5, 20))]).image();
+        let later = after(marked.clone(), &[replace(id(term(1), index(4)), entries(2, 5..=5, 20))]);
+        assert!(is_refused(&later.image()), "the entry is still there");
+
+        let disk = after(marked, steps);
+        assert!(!is_refused(&disk.image()));
+        for prefix in 0..=disk.operations().len() {
+            for fate in [Fate::Kept, Fate::Dropped] {
+                let crashed = CrashDisk::new(disk.crash(prefix, |_| fate));
+                let was_refused = is_refused(&crashed.image());
+                let has_mark = open(&crashed, SEGMENT).unwrap().entries.iter().any(mark::is_entry);
+                assert!(was_refused || !has_mark, "after {prefix} operations");
+                assert_eq!(is_refused(&crashed.image()), has_mark, "after {prefix} operations, and a start");
+            }
+        }
+    }
+}
+
+#[test]
+fn m13_a_start_puts_back_a_file_that_was_moved_away() {
+    for write in [write_entry, install_snapshot] {
+        let disk = CrashDisk::new(unmarked());
+        write(&mut open(&disk, SEGMENT).unwrap().storage).unwrap();
+        let mut image = disk.image();
+        image.remove(&image.named("keep-this-file")[0]);
+        assert!(is_refused(&after(image, &[]).image()));
+    }
 }

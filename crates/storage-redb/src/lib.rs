@@ -58,6 +58,7 @@ mod storage;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod version_mark;
 
 pub use options::RedbOptions;
 pub use storage::RedbStorage;

@@ -10,9 +10,8 @@ use redb::{ReadableTable, WriteTransaction};
 
 use crate::database::{Problem, Shared};
 use crate::reader::{read_pieces, stored};
-use crate::tables::{
-    MARKED_VERSION, PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, put_version, seal,
-};
+use crate::tables::{PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, seal};
+use crate::version_mark;
 
 /// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
 /// damaged.
@@ -69,7 +68,7 @@ pub(crate) fn publish(
             .get((generation, 0))?
             .is_some_and(|first| mark::is_in_snapshot(first.value()))
         {
-            put_version(transaction, MARKED_VERSION)?;
+            version_mark::make_final(transaction)?;
         }
         let index = last.index.0;
         let term = last.term.0;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Entry, EntryId, GroupId, Index, WriteBatch, mark};
+use atomix_protocol::{Entry, EntryId, GroupId, Index, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Space, Storage, StorageError, StorageReader};
 use parking_lot::Mutex;
 use redb::{ReadableTable, Table, WriteTransaction};
@@ -17,9 +17,10 @@ use crate::reader::RedbReader;
 use crate::recovery::{self, Found};
 use crate::snapshot::{self, RedbSnapshotWriter, SnapshotList};
 use crate::tables::{
-    BASE, CONFIGURATION, HARD_STATE, IDENTITY, LOG, MARKED_VERSION, META, REPAIR_UNTIL, decode, decode_entry,
-    encode_entry, put, put_version,
+    BASE, CONFIGURATION, HARD_STATE, IDENTITY, LOG, META, REPAIR_UNTIL, decode, decode_entry, encode_entry,
+    put,
 };
+use crate::version_mark;
 
 /// Entries that compaction removes in one transaction. A write waits for at most one such transaction.
 const COMPACTED_AT_ONCE: u64 = 16_384;
@@ -162,9 +163,6 @@ fn write_batch(
     has_uncertain_batch: bool,
 ) -> Result<(), Problem> {
     write_fields(transaction, batch)?;
-    if mark::is_in_batch(batch) {
-        put_version(transaction, MARKED_VERSION)?;
-    }
     let mut log = transaction.open_table(LOG)?;
     if has_uncertain_batch {
         log.retain_in(last.index.0 + 1.., |_, _| false)?;
@@ -172,6 +170,7 @@ fn write_batch(
     if let Some(id) = batch.truncate_after {
         truncate_after(transaction, &mut log, id)?;
     }
+    version_mark::follow_log(transaction, &log, batch, has_uncertain_batch)?;
     let mut value = Vec::new();
     for entry in &batch.entries {
         encode_entry(entry, &mut value);

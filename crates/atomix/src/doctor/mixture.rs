@@ -56,7 +56,7 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
             Some(format!("the servers run different programs; `{kind}` is {}", differences(evidence, level)?))
         })?
     };
-    let remedy = "finish the upgrade, one server at a time; the cluster refuses new operations until then";
+    let remedy = "finish the upgrade, one server at a time, reserves too; `atomix upgrade status` shows what stays off until then";
     Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
 }
 
@@ -67,8 +67,8 @@ fn hold(evidence: &Evidence) -> Option<Finding> {
 
 fn hold_of_age(age: Duration) -> Finding {
     let severity = if age < FORGOTTEN { Severity::Advice } else { Severity::Warning };
-    let problem = format!("an upgrade has been held for {}; what a new release adds stays off", time(age));
-    let remedy = "if the release has proved itself, run `atomix upgrade finish`; `atomix upgrade status` shows what waits";
+    let problem = format!("upgrades have been held for {}; what a new release adds stays off", time(age));
+    let remedy = "when a new release runs and has proved itself, run `atomix upgrade finish`; `atomix upgrade status` shows what waits";
     Finding::new(severity, Subject::HeldUpgrade, &problem, remedy)
 }
 

@@ -80,8 +80,12 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
 
 /// Returns the version among a server's named counters. Servers before 0.1.3 tell none.
 fn version(counters: &[(String, u64)]) -> Option<String> {
-    let (_, number) = counters.iter().find(|(name, _)| name == "version_number")?;
-    Some(format!("{}.{}.{}", number / 1_000_000, number / 1_000 % 1_000, number % 1_000))
+    counters.iter().find(|(name, _)| name == "version_number").map(|(_, number)| version_in_words(*number))
+}
+
+/// Returns the version for a number such as 1003.
+pub(crate) fn version_in_words(number: u64) -> String {
+    format!("{}.{}.{}", number / 1_000_000, number / 1_000 % 1_000, number % 1_000)
 }
 
 /// Returns a line with the counters of refusals that are not zero.

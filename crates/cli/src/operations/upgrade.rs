@@ -22,12 +22,17 @@ pub(crate) async fn run(args: Upgrade) -> Result {
         Upgrade::Finish(look) => (UpgradeAction::Finish, look),
     };
     let transport = cluster.identity.transport()?;
-    let status = request_over(transport, &cluster.cluster, action, cluster.timeout).await.map_err(explain)?;
+    let asked = request_over(transport, &cluster.cluster, action, cluster.timeout);
+    let mut status = asked.await.map_err(explain)?;
     if action == UpgradeAction::Finish && status.switched_on.is_empty() && !status.waiting_for.is_empty() {
         bail!(
             "not done: the upgrade waits for {}; start each of them with the new release, or remove it",
             list(&status.waiting_for)
         );
+    }
+    // A member that is down holds nothing up.
+    if state(&status) == "finished" {
+        status.waiting_for.clear();
     }
     if json {
         say!("{}", json_line(&as_json(&status)));
@@ -42,6 +47,9 @@ fn explain(error: Error) -> Failure {
         Error::Resource(ResourceError::NotUnderstood { .. }) => failure!(
             "not done: the leader has a version before 0.1.3, which knows no holds; to hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
         ),
+        error if error.is_unknown() => {
+            failure!(OutcomeUnknown, "{error}; before you roll back, see `atomix upgrade status`")
+        }
         error => denial::of_manager(error),
     }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
     let problem = match session::with(cluster, async |atomix| Ok(atomix.resume(path).await?)).await? {
         Resumed::Resumed => return Ok(()),
         Resumed::SameCode => {
-            "has stopped, and not all servers have a later revision of its code: upgrade them"
+            "has stopped, and not all servers have a later revision of its code: upgrade them, and finish the upgrade if it is held"
         }
         Resumed::StoppedAgain => "has stopped again; the error of its next operation names the reason",
         _ => "is no resource that has stopped",

@@ -26,6 +26,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     let new = newcomer(&args.server, &operator).await?;
     let view = operator.led_view().await?;
     fits(&args.server, &new, &view)?;
+    operator.check_version(&args.server, &view).await?;
     let with_log = if args.learner { MemberKind::Learner } else { MemberKind::Voter };
     let kind = if args.reserve { MemberKind::Reserve } else { with_log };
     let mut configuration = view.configuration;

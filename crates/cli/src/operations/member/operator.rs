@@ -8,7 +8,10 @@ use atomix::admin::{
     Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, NewMember, Plan, TransferRefused,
     manage_cluster_over, manage_over,
 };
-use atomix::{ClusterId, Error, Index, ServerId, Status, Term, Transport, newcomer_status_through};
+use atomix::{
+    ClusterId, Error, Index, ServerId, Status, Term, Transport, cluster_counters_over,
+    newcomer_status_through,
+};
 use tokio::time::{sleep, timeout};
 
 use super::naming::id_of;
@@ -17,6 +20,9 @@ use crate::args::Cluster;
 use crate::client::credentials;
 use crate::exit::{Exit, Failure, Result, bail, denial, failure};
 use crate::operations::status;
+
+/// Number of the last version whose counters tell no version.
+const V0_1_2: u64 = 1_002;
 
 /// Time before a request is repeated that was refused for a moment.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -87,6 +93,30 @@ impl Operator {
         let Err(failure) = with_token else { return with_token };
         let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
         status::query_one(&without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
+    }
+
+    /// Refuses a new server whose version lacks a feature in use. From 0.1.3 on, such a server stops by itself.
+    /// If a server does not answer, the later steps report that.
+    pub(super) async fn check_version(&self, address: &str, view: &View) -> Result {
+        let counter = async |transport: Arc<dyn Transport>, address: &str, wanted: &str| {
+            let counters =
+                timeout(STATUS_TIMEOUT, cluster_counters_over(transport, address)).await.ok()?.ok()?;
+            Some(counters.into_iter().find(|(name, _)| name == wanted).map_or(V0_1_2, |(_, number)| number))
+        };
+        let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
+        let numbers = tokio::join!(
+            counter(without_token, address, "version_number"),
+            counter(self.with_relays.clone(), view.status.client_address.as_str(), "needed_version_number"),
+        );
+        if let (Some(version), Some(needed)) = numbers
+            && version < needed
+        {
+            let needed = status::version_in_words(needed);
+            bail!(
+                "the cluster uses features of Atomix {needed}; start {address} with that version or a later one"
+            );
+        }
+        Ok(())
     }
 
     /// Returns whether there is time for another attempt.

@@ -24,6 +24,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
     for address in &args.add {
         let new = newcomer(address, &operator).await?;
         fits(address, &new, &view)?;
+        operator.check_version(address, &view).await?;
         change.add.push(new_member(&new, kind, 0));
         change.remove.extend(predecessors(&view.configuration.members, &new));
     }

@@ -4,6 +4,7 @@
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
+use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::election::Resignation;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::relay::RelayFrame;
@@ -94,6 +95,8 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
     let is_valid = Frame::decode(&damaged).is_ok()
         || Resignation::decode(&damaged).is_some()
         || RelayFrame::decode(&damaged).is_some()
+        || ChecksumRequest::decode(&damaged).is_some()
+        || ChecksumReport::decode(&damaged).is_some()
         || is_about_client(&damaged);
     (!is_valid).then_some(damaged)
 }

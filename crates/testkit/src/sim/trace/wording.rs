@@ -7,6 +7,7 @@ use atomix_engine::{Notice, Output};
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
+use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::election::Resignation;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
@@ -136,6 +137,8 @@ fn frame(bytes: &Bytes) -> String {
         Err(_) if let Some(count) = QueryCount::decode(bytes) => brief(&count),
         Err(_) if let Some(resignation) = Resignation::decode(bytes) => brief(&resignation),
         Err(_) if let Some(frame) = RelayFrame::decode(bytes) => brief(&frame),
+        Err(_) if let Some(request) = ChecksumRequest::decode(bytes) => brief(&request),
+        Err(_) if let Some(report) = ChecksumReport::decode(bytes) => brief(&report),
         Err(_) => format!("a damaged frame of {} bytes", bytes.len()),
     }
 }

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Output, Stdio};
 
-use atomix_cli::cluster::until;
+use atomix_cli::cluster::{free_addresses, until};
 use serde_json::Value;
 
 use super::turns::Turns;
@@ -68,6 +68,20 @@ async fn verify_backup(servers: &Servers, client: &Client<'_>, reader: &Path) ->
     Ok(verified)
 }
 
+/// A server of the release becomes no member of the upgraded cluster, even if an operator adds it.
+async fn check_joiner(servers: &Servers, new: &Client<'_>, old: &Path) -> Result<()> {
+    let address = &free_addresses(1)?[0];
+    let mut joiner = programs::call(old);
+    joiner.args(["serve", "--listen", address, "--join", &servers.addresses.join(","), "--data-dir"]);
+    joiner.arg(servers.cluster.directory(0).with_file_name("joiner")).stderr(Stdio::null());
+    let _joiner = joiner.kill_on_drop(true).spawn()?;
+    let added = new.outcome("member add", &[address]).await?;
+    let has_reason = String::from_utf8_lossy(&added.stderr).contains("the cluster uses features of Atomix");
+    let members = new.run("member list", &[]).await?;
+    ensure!(has_reason && !members.contains(address), "an old server was added: {added:?}");
+    Ok(())
+}
+
 /// Starts a server of the upgraded cluster with each released binary. Afterwards its data must still be whole.
 pub(super) async fn check_refusals(servers: &mut Servers, versions: &Versions<'_>) -> Result<()> {
     let addresses = servers.addresses.clone();
@@ -76,6 +90,7 @@ pub(super) async fn check_refusals(servers: &mut Servers, versions: &Versions<'_
         servers.take_snapshots(versions.new).await?;
         let verified = verify_backup(servers, &new, versions.old).await?;
         ensure!(!verified.status.success(), "the release accepts a backup of the upgraded cluster");
+        check_joiner(servers, &new, versions.old).await?;
     }
     let entries = new.run("map list", &[MAP]).await?;
     servers.stop_all().await?;
