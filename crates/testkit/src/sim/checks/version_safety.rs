@@ -8,7 +8,6 @@ use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::{ClusterTime, Entry, MemberKind, mark};
 
 use crate::sim::checks::{Check, Invariant};
-use crate::sim::devices::disk::SimDisk;
 use crate::sim::devices::network::Node;
 use crate::sim::history::History;
 use crate::sim::history::session_model::session_entry;
@@ -22,10 +21,9 @@ pub(crate) fn raise_in(entry: &Entry) -> Option<RaiseLevel> {
 }
 
 /// If a start finds the mark in the log or in the snapshot, earlier releases refuse the directory.
-pub(crate) fn check_mark(disk: &SimDisk, found: &DiskContent) -> Check {
+pub(crate) fn check_mark(files: &[String], found: &DiskContent) -> Check {
     let is_needed = found.entries.iter().any(mark::is_entry)
         || found.snapshot.as_deref().is_some_and(mark::is_in_snapshot);
-    let files = disk.lock().file_names();
     let is_refused = files.iter().any(|name| name.ends_with(".snap") && !name.starts_with("snapshot-"));
     check!(Invariant::VersionSafety, is_refused || !is_needed, "has the mark, but only the files {files:?}")
 }

@@ -152,6 +152,8 @@ impl World {
 
         let segment_bytes = self.settings.segment_bytes;
         let failed = |why: &dyn std::fmt::Display| format!("can't start: {why}");
+        // An earlier release would find these, because only today's recovery puts a missing mark back.
+        let files = self.servers[server].disk.lock().file_names();
         let (threads, found, job) = match Threads::open(&self.servers[server].disk, segment_bytes) {
             Ok(opened) => opened,
             Err(error) if self.forgets(server, &error) => return Ok(()),
@@ -183,7 +185,7 @@ impl World {
 
         self.trace_change(Actor::Server(server), |_| wording::start(&found));
         self.checkers.on_start(&mut self.history, server, &found).at_server(server)?;
-        check_mark(&self.servers[server].disk, &found).at_server(server)?;
+        check_mark(&files, &found).at_server(server)?;
 
         let damage = found.recovered.damage.clone();
         let version = self.servers[server].version;
