@@ -81,7 +81,7 @@ async fn is_for_its_owner_alone_whatever_the_umask() {
         }
         until("a snapshot", WAIT, async || {
             let names = fs::read_dir(&directory).ok()?.map(|item| item.expect("an item").file_name());
-            names.into_iter().any(|name| name.to_string_lossy().ends_with(".snap")).then_some(())
+            names.into_iter().any(|name| name.to_string_lossy().starts_with("snapshot-")).then_some(())
         })
         .await
         .expect("a snapshot");

@@ -260,7 +260,7 @@ fn size_of(directory: &Path) -> std::io::Result<u64> {
 /// Returns the length of the newest snapshot in a data directory.
 fn size_of_snapshot(directory: &Path) -> std::io::Result<u64> {
     // The name begins with the index.
-    let snapshot = files(directory)?.into_iter().rfind(|(name, _)| name.ends_with(".snap"));
+    let snapshot = files(directory)?.into_iter().rfind(|(name, _)| name.starts_with("snapshot-"));
     Ok(snapshot.map_or(0, |(_, (bytes, _))| bytes))
 }
 

@@ -24,7 +24,7 @@ pub(super) struct SnapshotFile {
 /// If a file has another name than a snapshot.
 pub(super) fn read(image: &Files) -> Result<Vec<SnapshotFile>, String> {
     let mut snapshots = Vec::new();
-    for (name, bytes) in image.iter().filter(|(name, _)| name.ends_with(".snap")) {
+    for (name, bytes) in image.iter().filter(|(name, _)| name.starts_with("snapshot-")) {
         let numbers = name.strip_prefix("snapshot-").and_then(|rest| rest.strip_suffix(".snap"));
         let numbers = numbers.and_then(|rest| rest.split_once('-'));
         let hex = |text| u64::from_str_radix(text, 16).ok();
