@@ -6,14 +6,13 @@ use atomix_engine::Input as EngineInput;
 use atomix_protocol::client::Consistency::Linearizable;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::election::Resignation;
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Index, LinkId, LocalTime};
 use atomix_raft::Role;
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::devices::network::Node;
-use crate::sim::faults::frame_damage::is_about_client;
+use crate::sim::faults::frame_damage::is_later_frame;
 use crate::sim::history::History;
 use crate::sim::nodes::server::{Input, Server};
 use crate::sim::run::settings::{Settings, Time};
@@ -78,7 +77,7 @@ impl FollowerFreshness {
             let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
             match Frame::decode(frame) {
                 _ if ended.contains(link) || server.relays_on(*link) => {}
-                Err(_) if is_about_client(frame) || Resignation::decode(frame).is_some() => {}
+                Err(_) if is_later_frame(frame) => {}
                 Err(_) => _ = ended.insert(*link),
                 Ok(Frame::Peer(PeerMessage::AppendEntries(append))) => {
                     record.last.at = Some(local);

@@ -92,18 +92,18 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    let is_valid = Frame::decode(&damaged).is_ok()
-        || Resignation::decode(&damaged).is_some()
-        || RelayFrame::decode(&damaged).is_some()
-        || ChecksumRequest::decode(&damaged).is_some()
-        || ChecksumReport::decode(&damaged).is_some()
-        || is_about_client(&damaged);
+    let is_valid =
+        Frame::decode(&damaged).is_ok() || RelayFrame::decode(&damaged).is_some() || is_later_frame(&damaged);
     (!is_valid).then_some(damaged)
 }
 
-/// Whether this is an intact frame that describes a client or its traffic. [`Frame`] has no variant for these.
-pub(crate) fn is_about_client(frame: &Bytes) -> bool {
-    Introduction::decode(frame).is_some() || QueryCount::decode(frame).is_some()
+/// Whether this is an intact frame for which [`Frame`] has no variant, and after which its link goes on as before.
+pub(crate) fn is_later_frame(frame: &Bytes) -> bool {
+    Introduction::decode(frame).is_some()
+        || QueryCount::decode(frame).is_some()
+        || Resignation::decode(frame).is_some()
+        || ChecksumRequest::decode(frame).is_some()
+        || ChecksumReport::decode(frame).is_some()
 }
 
 #[cfg(test)]
