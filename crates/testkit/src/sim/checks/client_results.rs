@@ -176,9 +176,11 @@ impl Client {
                     self.session.handles.insert(place, Handle { place, instance, resource });
                 }
             }
-            // Servers of an earlier version can refuse a release or a cancel. Then the lock is free only when
-            // the session ends.
-            (Purpose::WorkloadLock(_), _) if unsupported => {
+            // Servers of an earlier version can refuse a release or a cancel. So does the leader, if a majority
+            // has returned to such a version. Then the lock is free only when the session ends.
+            (Purpose::WorkloadLock(_), _)
+                if unsupported || matches!(result, Err(SessionError::NotDone(NotDone::UnknownKind))) =>
+            {
                 if let Some(application) = &mut self.application {
                     application.contenders.clear();
                 }
