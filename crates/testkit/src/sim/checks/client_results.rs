@@ -1,10 +1,11 @@
 //! Checks of the replies, answers and events that a client receives.
 
 use atomix_collections::legacy::map::op::{Entries, MapEvent, Watch};
-use atomix_coordination::legacy::lock::op::LockEvent;
+use atomix_coordination::legacy::lock::op::{Cancel, LockEvent, Release};
 use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::{Index, Sequence, codec};
+use atomix_resource::Operation as _;
 use atomix_session::core::{Core, Output};
 use atomix_session::{NotDone, Outcome, SessionEnd, SessionError, SessionState};
 use bytes::Bytes;
@@ -165,6 +166,7 @@ impl Client {
         let not_done = matches!(result, Err(SessionError::NotDone(_)));
         let refused = |status| reply.is_some_and(|reply| is_refusal(reply, status));
         let unsupported = refused(OperationStatus::UnknownOperation);
+        let is_lacked = matches!(result, Err(SessionError::NotDone(NotDone::UnknownKind)));
         let is_no_watch = |reply| !matches!(read_reply::<Watch>(reply), Some(Ok(_)));
         match (sent.command.purpose, sent.command.to) {
             (_, Some(handle)) if refused(OperationStatus::Deleted) => self.forget_handle(handle),
@@ -178,8 +180,8 @@ impl Client {
             }
             // Servers of an earlier version can refuse a release or a cancel. So does the leader, if a majority
             // has returned to such a version. Then the lock is free only when the session ends.
-            (Purpose::WorkloadLock(_), _)
-                if unsupported || matches!(result, Err(SessionError::NotDone(NotDone::UnknownKind))) =>
+            (Purpose::WorkloadLock(number), _)
+                if unsupported || (is_lacked && matches!(number, Release::NUMBER | Cancel::NUMBER)) =>
             {
                 if let Some(application) = &mut self.application {
                     application.contenders.clear();
