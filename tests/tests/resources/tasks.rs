@@ -19,8 +19,8 @@ const QUEUE: &str = "/tasks";
 const WORKERS: usize = 8;
 /// How many tasks a worker does at the same time, and how many are submitted at the same time.
 const OUTSTANDING: usize = 16;
-/// How long a task takes.
-const WORK: Duration = Duration::from_millis(20);
+/// How long a task takes. The work must outlast many kills, or else these hit only idle workers.
+const WORK: Duration = Duration::from_millis(300);
 /// Between two kills.
 const PACE: Duration = Duration::from_millis(400);
 
