@@ -29,8 +29,8 @@ pub trait Disk: Send {
         None
     }
 
-    /// Creates a file of `length` zeros, and replaces an existing one. The zeros are really written, so that
-    /// later syncs need no new space. Content and name are durable only after `sync` and `sync_dir`.
+    /// Creates a file of `length` zeros, and replaces an existing one. The file has its space, so that later
+    /// syncs need no more. The log waits for this call, so it should not write many zeros itself. Content and name are durable only after `sync` and `sync_dir`.
     ///
     /// # Errors
     /// The error of the operating system.

@@ -4,6 +4,7 @@ mod freeing;
 mod opening;
 mod uncached;
 mod unfinished;
+mod zeros;
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -12,7 +13,6 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use atomix_storage::StorageError;
@@ -22,14 +22,11 @@ use rustix::io::Errno;
 use self::freeing::Freeing;
 use self::opening::{create, locked, refuse_nested_restore, restrict_to_owner, unusable};
 pub use self::unfinished::UnfinishedDirectory;
+use self::zeros::Zeros;
 use crate::disk::failed;
 use crate::names::{LOCK, Listing};
 use crate::{Disk, names};
 
-/// Zeros are written in pieces of this length.
-const ZEROS: &[u8] = &[0; 256 << 10];
-/// Zeros between two syncs, so that a file created in the background does not delay the syncs of the log.
-const ZEROS_PER_SYNC: u64 = 4 << 20;
 /// Most files that are kept open.
 const OPEN_FILES: usize = 64;
 /// Pause before the next attempt to open a file when no descriptor was available.
@@ -44,10 +41,7 @@ const PARTS: usize = 1024;
 #[derive(Debug)]
 pub struct FolderDisk {
     folder: Arc<Folder>,
-    /// The file that is being created in the background.
-    prepared: Option<Prepared>,
-    /// Error of an earlier file in the background that was never requested. The next request returns it.
-    failed: Option<io::Error>,
+    zeros: Zeros,
     freeing: Freeing,
     may_be_a_copy: bool,
     /// Last time at which a segment and the directory were found at their paths.
@@ -70,14 +64,6 @@ struct Folder {
     open: Mutex<BTreeMap<String, Arc<File>>>,
     /// Whether a copy of the manifest must exist, unless another process has removed it.
     has_manifest: AtomicBool,
-}
-
-#[derive(Debug)]
-struct Prepared {
-    name: String,
-    length: u64,
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<io::Result<()>>,
 }
 
 impl FolderDisk {
@@ -176,8 +162,7 @@ impl FolderDisk {
     fn new(folder: Arc<Folder>, may_be_a_copy: bool) -> FolderDisk {
         FolderDisk {
             folder,
-            prepared: None,
-            failed: None,
+            zeros: Zeros::default(),
             freeing: Freeing::default(),
             may_be_a_copy,
             last_check: None,
@@ -215,41 +200,6 @@ impl FolderDisk {
         }
         self.last_check = is_segment.then(Instant::now);
         Ok(())
-    }
-
-    /// Waits for the file of this name if it is being created in the background. Returns whether it is
-    /// complete and has the right length.
-    ///
-    /// # Errors
-    /// An error of the background thread, now or earlier. Such an error is final.
-    fn take_prepared(&mut self, name: &str, length: u64) -> io::Result<bool> {
-        if let Some(error) = self.failed.take() {
-            return Err(error);
-        }
-        let Some(prepared) = self.prepared.take_if(|prepared| prepared.name == name) else {
-            return Ok(false);
-        };
-        let right = prepared.length == length;
-        // Another process may have removed the file, which has no data yet.
-        Ok(prepared.end()? && right && self.folder.path.join(name).exists())
-    }
-}
-
-impl Prepared {
-    /// Waits for the thread. Returns whether the file is complete. It is incomplete if there was no room, or
-    /// if the disk was closed.
-    ///
-    /// # Errors
-    /// All other errors of the operating system. A failed sync is never repeated in the hope that it
-    /// succeeds.
-    fn end(self) -> io::Result<bool> {
-        use io::ErrorKind::{Interrupted, QuotaExceeded, StorageFull};
-        match self.thread.join() {
-            Ok(Ok(())) => Ok(true),
-            Ok(Err(error)) if matches!(error.kind(), Interrupted | QuotaExceeded | StorageFull) => Ok(false),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(io::Error::other("the thread that created the file panicked")),
-        }
     }
 }
 
@@ -324,25 +274,6 @@ impl Folder {
         Ok(file)
     }
 
-    /// Creates a file of zeros that are written to the disk.
-    fn zeros(&self, name: &str, length: u64, stop: &AtomicBool) -> io::Result<()> {
-        self.create(name, |file| {
-            let mut at = 0;
-            while at < length {
-                if stop.load(Ordering::Relaxed) {
-                    return Err(io::ErrorKind::Interrupted.into());
-                }
-                let piece = usize::try_from(length - at).unwrap_or(usize::MAX).min(ZEROS.len());
-                file.write_all_at(&ZEROS[..piece], at)?;
-                at += piece as u64;
-                if at % ZEROS_PER_SYNC == 0 {
-                    file.sync_data()?;
-                }
-            }
-            if length > 0 { file.sync_all() } else { Ok(()) }
-        })
-    }
-
     /// Creates a file and fills it. After an error the file is removed, because its space may be what was
     /// missing.
     fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
@@ -387,50 +318,15 @@ impl Disk for FolderDisk {
     }
 
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()> {
-        if self.take_prepared(name, length)? {
-            Ok(())
-        } else {
-            self.folder.zeros(name, length, &AtomicBool::new(false))
-        }
+        self.zeros.allocate(&self.folder, name, length)
     }
 
     fn set_aside(&mut self, name: &str, length: u64) -> io::Result<()> {
-        use rustix::fs::{FallocateFlags, fallocate};
-        if let Some(error) = self.failed.take() {
-            return Err(error);
-        }
-        let set_aside = |file: &File| Ok(fallocate(file, FallocateFlags::empty(), 0, length)?);
-        match self.folder.create(name, set_aside) {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => self.allocate(name, length),
-            result => result,
-        }
+        self.zeros.set_aside(&self.folder, name, length)
     }
 
     fn prepare(&mut self, name: &str, length: u64) {
-        // Only one file is created at a time. A finished file that was not requested meanwhile is no longer
-        // needed.
-        if self.folder.read_only
-            || self.prepared.as_ref().is_some_and(|made| made.name == name || !made.thread.is_finished())
-        {
-            return;
-        }
-        if let Some(prepared) = self.prepared.take() {
-            let name = prepared.name.clone();
-            if let Err(error) = prepared.end() {
-                let text = format!("can't create {name} in the background: {error}");
-                self.failed = Some(io::Error::new(error.kind(), text));
-                return;
-            }
-        }
-        let folder = self.folder.clone();
-        let file = name.to_owned();
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = stop.clone();
-        let run = move || folder.zeros(&file, length, &stopped);
-        // Without a thread, the file is created when it is needed.
-        if let Ok(thread) = std::thread::Builder::new().name("atomix-prepare".into()).spawn(run) {
-            self.prepared = Some(Prepared { name: name.to_owned(), length, stop, thread });
-        }
+        self.zeros.prepare(&self.folder, name, length);
     }
 
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -505,16 +401,6 @@ impl Drop for Folder {
         // the directory locked until that process runs its program.
         for file in self.lock.iter().chain([&self.handle]) {
             let _ = file.unlock();
-        }
-    }
-}
-
-impl Drop for FolderDisk {
-    /// Waits for the background thread, so that the next process finds a directory that no longer changes.
-    fn drop(&mut self) {
-        if let Some(prepared) = self.prepared.take() {
-            prepared.stop.store(true, Ordering::Relaxed);
-            drop(prepared.thread.join());
         }
     }
 }
