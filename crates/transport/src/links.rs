@@ -23,6 +23,8 @@ use crate::{Connection, DelegatedWrites, Listener, Transport, TransportError};
 
 /// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
 const ACCEPTED: usize = 128;
+/// With a low limit of links, fewer may wait: each has a file descriptor, also one that will be dropped.
+const LINKS_PER_ACCEPTED: usize = 32;
 /// Factor by which waiting bytes may exceed their limit for a while.
 const BURST_FACTOR: usize = 4;
 /// Longest time for which they may do so.
@@ -215,7 +217,7 @@ impl Links {
     pub fn serve(&mut self, mut listener: Box<dyn Listener>) {
         self.certificate_expiry = listener.certificate_expiry();
         let notifier = self.ordinary.notifier.clone();
-        let room = Arc::new(Semaphore::new(ACCEPTED));
+        let room = Arc::new(Semaphore::new((self.limits.links / LINKS_PER_ACCEPTED).clamp(1, ACCEPTED)));
         self.listening = Some(Task::spawn(async move {
             while let Ok(connection) = listener.accept().await {
                 let Ok(permit) = room.clone().acquire_owned().await else { return };
