@@ -239,6 +239,10 @@ impl Transport for WithRelays {
         self.inner.addresses(written)
     }
 
+    fn suits_any_runtime(&self) -> bool {
+        self.inner.suits_any_runtime()
+    }
+
     fn frame_bytes(&self) -> usize {
         self.inner.frame_bytes()
     }

@@ -55,6 +55,10 @@ impl Transport for TokenSlot {
         self.inner.is_shared(address).await
     }
 
+    fn suits_any_runtime(&self) -> bool {
+        self.inner.suits_any_runtime()
+    }
+
     fn frame_bytes(&self) -> usize {
         self.inner.frame_bytes()
     }

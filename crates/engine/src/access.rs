@@ -239,12 +239,14 @@ pub(crate) fn admits_joiner(
 
 /// Takes the token that precedes a handshake.
 pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
-    let Some(link) = node.links.link_mut(id) else { return };
+    let Some(link) = node.links.link(id) else { return };
     if link.origin.token.is_some() || token.expose().len() > AccessToken::LONGEST {
         return node.refuse(id, RefusalReason::WrongRole, "the token is too long, or there are two");
     }
-    let name = node.machine.access().and_then(|access| access.client_of(&token)).map(Into::into);
-    link.origin.token = Some((token, name));
+    let name = node.access().and_then(|access| access.client_of(&token)).map(Into::into);
+    if let Some(link) = node.links.link_mut(id) {
+        link.origin.token = Some((token, name));
+    }
 }
 
 /// Sends a client the reason why it is not served, and closes its link.

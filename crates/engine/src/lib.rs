@@ -5,8 +5,9 @@
 //! outputs: the one in `atomix-server`, and the simulator in `atomix-testkit`. All decisions about Raft and
 //! sessions are in here.
 //!
-//! [`Engine`] passes each input to the parts that it concerns, and applies committed entries. Each part does
-//! one job, and owns the state for it:
+//! [`Engine`] passes each input to the parts that it concerns. It applies no entry and answers no query itself:
+//! it lends the replicated state to a [`Call`], which the driver runs. Each part does one job, and owns the
+//! state for it:
 //!
 //! | part | job |
 //! |---|---|
@@ -14,6 +15,7 @@
 //! | `forming` | forming a cluster, joining one, and checking that the directory belongs to it |
 //! | `members` | changes of the configuration, of the leader, and of members' addresses |
 //! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
+//! | `calls` | whose entry or query gets the replicated state next, and calls that are slow or hang |
 //! | `reads` | queries, and links that only read |
 //! | `readiness` | whether this member has caught up, and has its vote |
 //! | `disk_watch`, `elections` | whether the disk is slow or hangs, and why recent terms began |
@@ -41,6 +43,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
+mod calls;
 mod checksums;
 mod connections;
 mod digests;
@@ -75,6 +78,7 @@ mod storage;
 
 pub use atomix_raft::{ChunkOutcome, Role};
 pub use atomix_session::Intervention;
+pub use calls::{Call, Returned};
 pub use disk_watch::DiskChange;
 pub use engine::Engine;
 pub use input::Input;

@@ -52,6 +52,12 @@ fn within(node: &mut Node, id: LinkId, limit: Limit, amount: u64) -> Result<(), 
     checked.inspect_err(|limit| access::report_denial(node, id, Denial::Limit(*limit)))
 }
 
+/// Returns whether a client may add to a budget that all clients share. `own` is what it has already, and
+/// `total` what all would have with its request. A client never has more than it leaves to the others.
+pub(crate) fn has_share(own: usize, total: usize, budget: usize) -> bool {
+    total + own <= budget
+}
+
 /// Returns whether the server has no room for one more link.
 pub(crate) fn is_full(node: &mut Node) -> bool {
     node.accounts.check(Limit::AllConnections, node.links.len() >= most_links(node)).is_err()

@@ -69,6 +69,10 @@ pub struct Options {
     pub probe_interval: Option<Duration>,
     /// How fast the server looks for damage in its files. `None` for no scrub.
     pub scrub: Option<ScrubPace>,
+    /// Bytes of events after which a leader leaves those of further sessions to its next turn.
+    pub event_bytes_per_turn: usize,
+    /// Time after which a call of a resource counts as hung.
+    pub resource_timeout: Duration,
     /// Pause between two comparisons of all copies while this server leads. `None` for no comparisons.
     pub compare_interval: Option<Duration>,
     /// How long the leader holds each upgrade. `None` if this server asks for no hold.
@@ -113,6 +117,8 @@ impl Options {
             releases_compactable: false,
             probe_interval: None,
             scrub: None,
+            event_bytes_per_turn: 2 << 20,
+            resource_timeout: limits::RESOURCE_TIMEOUT,
             compare_interval: None,
             limits: BTreeMap::new(),
             superusers: Vec::new(),

@@ -7,6 +7,7 @@ use atomix_protocol::comparison::{Difference, Page};
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::slow_call::SlowCall;
 use atomix_protocol::{
     Address, ClusterId, EntryId, Index, LinkId, LocalTime, ServerId, SessionId, Term, WriteBatch,
 };
@@ -339,6 +340,10 @@ pub enum Notice {
     },
     /// Only the reserve of the disk is left, or there is room again.
     Full(bool),
+    /// A call of a resource takes long, or has returned after a long time.
+    SlowCall(Box<SlowCall>),
+    /// A call of a resource has not returned in time. This server gives up the lead, and is not ready.
+    HungCall(Box<SlowCall>),
     /// The disk hangs or is slow, or has recovered from that.
     Disk(crate::DiskChange),
     /// The disk has failed, and this server no longer takes part in the cluster.

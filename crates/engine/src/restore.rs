@@ -13,10 +13,10 @@ pub struct StateLoader(pub(crate) Box<dyn StateMachine>);
 /// The state that was read, or why it could not be.
 pub struct LoadedState(pub(crate) Result<(Box<SessionTable>, Box<dyn StateMachine>), RestoreError>);
 
-/// A state that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
+/// A state or a part of it that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
 /// client waits.
 #[expect(dead_code, reason = "held only to be dropped")]
-pub struct RetiredState(pub(crate) Box<SessionTable>, pub(crate) Box<dyn StateMachine>);
+pub struct RetiredState(pub(crate) Box<dyn Send>);
 
 impl StateLoader {
     /// Reads the whole of a verified snapshot. Takes long if it is large.

@@ -21,6 +21,7 @@ pub(crate) fn on_request(node: &mut Node, id: LinkId) {
     setup.version = env!("CARGO_PKG_VERSION").into();
     setup.levels = node.levels.own.clone();
     setup.differences = node.differences.list(node.now);
+    setup.slow_calls = node.call_watch.list(node.now);
     // A reserve and a server that is no member have no rules, so they can't tell a manager from other clients.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
     if own.is_some_and(|own| own.kind != MemberKind::Reserve) {

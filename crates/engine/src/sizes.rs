@@ -78,7 +78,7 @@ fn is_urgent(node: &Node) -> bool {
 
 /// Returns the size of the applied state. Zero for a state machine that can't tell.
 pub(crate) fn state_bytes(node: &Node) -> u64 {
-    node.machine.sizes().map_or(0, Sizes::state_bytes)
+    node.state_bytes().unwrap_or(0)
 }
 
 /// Returns the size of the state if all commands that it does not show yet add their bytes.
@@ -113,9 +113,8 @@ pub(crate) fn check_quota(node: &mut Node, id: LinkId) -> Result<(), NotLogged> 
 /// Returns the gauges of the state and of the disk, as far as they are known.
 pub(crate) fn gauges(node: &Node) -> Vec<(String, u64)> {
     let mut gauges = Vec::new();
-    if let Some(sizes) = node.machine.sizes() {
-        gauges
-            .extend([("state_bytes", sizes.state_bytes()), ("state_quota_bytes", quota(node).unwrap_or(0))]);
+    if let Some(bytes) = node.state_bytes() {
+        gauges.extend([("state_bytes", bytes), ("state_quota_bytes", quota(node).unwrap_or(0))]);
     }
     if let Some(space) = node.disk.space {
         gauges.extend([

@@ -12,6 +12,10 @@ pub struct Stats {
     pub answered_from_table: u64,
     /// Queries answered.
     pub queries_answered: u64,
+    /// Calls of resources that have taken a second or more.
+    pub slow_calls: u64,
+    /// Commands that have waited before the log, for the end of a call or for their session's turn.
+    pub commands_queued: u64,
     /// Own snapshots published.
     pub snapshots_taken: u64,
     /// Received snapshots in use.

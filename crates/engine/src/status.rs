@@ -27,7 +27,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
         notice: notice_in_words(node, forming),
         members: configuration.map_or_else(Vec::new, |configuration| configuration.members.clone()),
         configuration_index: configuration.map_or(Index::ZERO, |configuration| configuration.index),
-        sessions: node.table.len() as u64,
+        sessions: node.open_sessions() as u64,
         client_address: node.options.client_address.clone(),
         joint: configuration.is_some_and(|configuration| configuration.outgoing_voters.is_some()),
         committed_configuration: node.roster.committed_index(),
@@ -65,7 +65,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
 
 /// Returns the counters and gauges that [`Counters`] lacks. The name of a counter ends with `_total`.
 pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
-    let needed = needed_release(|feature| node.table.levels().of(feature) > 0);
+    let needed = needed_release(|feature| node.levels.agreed(feature) > 0);
     let own = [
         ("connections", node.links.len()),
         ("relayed_connections_total", node.stats.relays),
@@ -73,6 +73,8 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("commands_refused_total", node.stats.not_logged),
         ("upgrade_held", node.levels.hold.is_some().into()),
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
+        ("slow_calls_total", node.stats.slow_calls),
+        ("call_running_ms", crate::sessions::millis(node.call_watch.running())),
         ("comparisons_total", node.stats.comparisons),
         ("differing_copies", node.differences.current()),
         ("version_number", version_number(env!("CARGO_PKG_VERSION"))),
@@ -141,6 +143,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
         (Membership::Failed(failed), _) => failed.status.notice.clone(),
         (Membership::Member { .. }, _) => {
             let notices = [
+                node.call_watch.notice(),
                 disk::notice(node),
                 node.disk.repair.notice(),
                 notice_of_address(node),

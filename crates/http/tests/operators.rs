@@ -2,6 +2,7 @@
 
 use atomix::{AccessToken, Atomix, Cluster, Loss, Right, new_token};
 use atomix_http::{Controls, Gateway};
+use atomix_transport::MemoryNetwork;
 use serde_json::{Value, json};
 
 use crate::support::{Http, World, serve};
@@ -83,10 +84,10 @@ async fn the_status_follows_each_fault_of_the_leader() {
 
 #[tokio::test]
 async fn a_server_that_has_stopped_by_itself_is_not_called_running() {
-    let mut cluster = Cluster::dev(3).await.unwrap();
+    let mut cluster = Cluster::dev(3).transport(std::sync::Arc::new(MemoryNetwork::new())).await.unwrap();
     let server = cluster.replica(2).unwrap().status().server.unwrap().0;
     cluster.stop(2).await.unwrap();
-    // The server ends with the runtime on which it was started.
+    // With this transport, the server ends with the runtime on which it was started.
     let restarting = tokio::task::spawn_blocking(move || {
         tokio::runtime::Runtime::new().unwrap().block_on(cluster.restart(2)).unwrap();
         cluster

@@ -36,6 +36,7 @@ use crate::definition::Definition;
 /// |---|---|
 /// | `#[command(1)]` | on every server, for a call that may change the state |
 /// | `#[command(1, repeatable)]` | the same; one transaction may have this command several times |
+/// | `#[command(1, checks_first)]` | the same; it changes nothing if it returns an `Err`, so a transaction need not undo it |
 /// | `#[command(1, for_readers)]` | the same; the command needs only the right to read, as one that begins a watch |
 /// | `#[command(1, frees)]` | the same; the command only removes data or releases something, so it passes above the quota and on a full disk |
 /// | `#[query(2)]` | on one server, for a call that only reads |

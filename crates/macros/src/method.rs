@@ -238,7 +238,7 @@ pub(crate) fn written_number(marker: &Attribute) -> Option<u16> {
 fn parse_flags(marker: &Attribute, is_command: bool) -> Result<Vec<Ident>> {
     let (_, rest) = split_marker(marker)?;
     let unknown = |written: &dyn ToTokens| {
-        let problem = "only `for_readers`, `frees` and `repeatable` may follow the number, as in `#[command(1, frees)]`";
+        let problem = "only `for_readers`, `frees`, `repeatable` and `checks_first` may follow the number, as in `#[command(1, frees)]`";
         Error::new_spanned(written, problem)
     };
     let flags =
@@ -248,6 +248,7 @@ fn parse_flags(marker: &Attribute, is_command: bool) -> Result<Vec<Ident>> {
             "for_readers" => "a query needs only the right to read",
             "frees" => "a query passes at the quota",
             "repeatable" => "a transaction may have any number of queries",
+            "checks_first" => "a query changes nothing anyway",
             _ => return Err(unknown(flag)),
         };
         if !is_command {

@@ -95,7 +95,7 @@ fn mistakes_in_the_numbers() {
     refuses(
         "#[command(1, often)] fn a(&mut self) {}",
         "often",
-        "only `for_readers`, `frees` and `repeatable`",
+        "only `for_readers`, `frees`, `repeatable` and `checks_first`",
     );
     refuses(
         "#[command(1, repeatable)] fn a(&mut self) {} #[query] fn b(&self) {}",

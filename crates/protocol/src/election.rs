@@ -26,6 +26,8 @@ pub enum ElectionCause {
     FailedDisk = 6,
     /// The election before had no winner.
     NoWinner = 7,
+    /// The code of a resource did not return at the leader.
+    HungResource = 8,
 }
 
 impl ElectionCause {
@@ -37,6 +39,7 @@ impl ElectionCause {
         (ElectionCause::FullDisk, "full_disk"),
         (ElectionCause::FailedDisk, "failed_disk"),
         (ElectionCause::NoWinner, "no_winner"),
+        (ElectionCause::HungResource, "hung_resource"),
     ];
 
     fn from_number(number: u8) -> Self {

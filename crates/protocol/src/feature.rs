@@ -109,6 +109,8 @@ features! {
     Leaderships: "(leaderships)", V0_1_1, Sessions;
     /// Commands with an idempotency key.
     Receipts: "(receipts)", V0_1_2, Registry;
+    /// Each client has a share of the room for receipts.
+    ReceiptShares: "(0.1.3 receipt shares)", V0_1_3, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

@@ -77,6 +77,8 @@ pub mod relay;
 pub mod session;
 pub mod setup;
 pub mod sizes;
+#[doc(hidden)]
+pub mod slow_call;
 pub mod status;
 pub mod stop;
 #[doc(hidden)]

@@ -129,3 +129,5 @@ pub const SNAPSHOT_LOG_BYTES: u64 = 64 << 20;
 pub const PORT: u16 = 8_700;
 /// Longest time that a read waits until the server has applied the index or command that it names.
 pub const READ_WAIT: Duration = Duration::from_secs(5);
+/// Time after which a server regards a call of a resource as hung.
+pub const RESOURCE_TIMEOUT: Duration = Duration::from_secs(10);

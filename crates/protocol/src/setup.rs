@@ -11,6 +11,7 @@ use crate::codec;
 use crate::comparison::Difference;
 use crate::ids::GroupId;
 use crate::kinds::{SETUP, SETUP_REQUEST};
+use crate::slow_call::SlowCall;
 
 /// Version and settings of a server. A client needs the right `manage` at `/` to request them, and no session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,10 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub differences: Vec<Difference>,
+    /// The slowest recent calls of resources. Servers before 0.1.3 send none.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub slow_calls: Vec<SlowCall>,
 }
 
 impl Setup {
@@ -45,10 +50,10 @@ impl Setup {
     /// Encodes the frame of the answer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        if self.differences.is_empty() {
+        if self.differences.is_empty() && self.slow_calls.is_empty() {
             codec::frame(SETUP, GroupId::DEFAULT, self, &[])
         } else {
-            codec::frame(SETUP, GroupId::DEFAULT, &(self, &self.differences), &[])
+            codec::frame(SETUP, GroupId::DEFAULT, &(self, &self.differences, &self.slow_calls), &[])
         }
     }
 
@@ -56,8 +61,9 @@ impl Setup {
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (setup, rest) = codec::later_frame(SETUP, frame)?;
-        let differences = codec::take_from_bytes(&rest).map(|(found, _)| found).unwrap_or_default();
-        Some(Setup { differences, ..setup })
+        let (differences, slow_calls) =
+            codec::take_from_bytes(&rest).map(|(found, _)| found).unwrap_or_default();
+        Some(Setup { differences, slow_calls, ..setup })
     }
 }
 
@@ -74,6 +80,7 @@ mod tests {
             levels: [("map".into(), 7)].into(),
             settings: [("a".into(), "b".into())].into(),
             differences: Vec::new(),
+            slow_calls: Vec::new(),
         };
         assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
         assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
@@ -83,7 +90,10 @@ mod tests {
         let grown = Bytes::from([&setup.encode()[..], b"later"].concat());
         assert_eq!(Setup::decode(&grown), Some(setup.clone()));
         let differing = Setup { differences: alloc::vec![Difference::default()], ..setup.clone() };
-        assert_eq!(differing.encode()[9..], [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(differing.encode()[9..], [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0, 0]].concat());
+        let slow = Setup { slow_calls: alloc::vec![SlowCall::default()], ..setup.clone() };
+        assert_eq!(slow.encode()[9..], [&setup.encode()[9..], &[0, 1, 0, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(Setup::decode(&slow.encode()), Some(slow));
         assert_eq!(Setup::decode(&differing.encode()), Some(differing));
     }
 }

@@ -80,6 +80,8 @@ impl Status {
     pub const DISK_IS_SLOW: &str = "the disk is slow";
     /// First words of the part of [`Status::notice`] that reports damage that a running server has found.
     pub const FILES_DAMAGED: &str = "files are damaged";
+    /// Beginning of the notice of a server at which the code of a resource does not return.
+    pub const RESOURCE_HANGS: &str = "a resource hangs";
 
     /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
     /// a leader, has caught up with it, and has a disk that responds and has room. If it is to vote, it
@@ -93,7 +95,15 @@ impl Status {
     #[must_use]
     pub fn is_serving(&self) -> bool {
         let can_store = !self.full && !self.disk_hangs();
-        self.leader.is_some() && can_store && self.role != "removed" && !self.reports(Self::CATCHING_UP)
+        let keeps_up = !self.reports(Self::CATCHING_UP) && !self.resource_hangs();
+        self.leader.is_some() && can_store && self.role != "removed" && keeps_up
+    }
+
+    /// Returns whether the code of a resource has not returned in time. The server then applies and answers
+    /// nothing, and does not lead.
+    #[must_use]
+    pub fn resource_hangs(&self) -> bool {
+        self.reports(Self::RESOURCE_HANGS)
     }
 
     /// Returns whether the server's disk has left a write unanswered for several seconds.

@@ -35,6 +35,14 @@ impl Server {
         }
     }
 
+    /// Returns the bytes of the entries that the caller has got, and has not applied yet.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        if self.snapshots.applied.index == self.handed {
+            return 0;
+        }
+        self.log.bytes_behind(self.snapshots.applied.index) - self.log.bytes_behind(self.handed)
+    }
+
     /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are
     /// within the bound. Then compacts the log through `compactable`.
     pub(crate) fn release_memory(&mut self, compactable: Index) {
@@ -97,6 +105,12 @@ impl Raft {
             server.snapshots.record_applied(entry);
         }
         self.server.release_memory(self.compactable_index());
+    }
+
+    /// Sets whether the state machine hangs. Meanwhile this server does not campaign. If it leads, it hands
+    /// over, and steps down if no successor takes over. It still votes and stores entries.
+    pub fn set_machine_hangs(&mut self, hangs: bool) {
+        self.server.machine_hangs = hangs;
     }
 
     /// Sets whether this server waits for the leader's state because its own is wrong.

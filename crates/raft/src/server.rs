@@ -63,6 +63,8 @@ pub(crate) struct Server {
     pub(crate) repair_until: Option<Index>,
     /// Whether the disk has free space beyond its reserve.
     pub(crate) room: bool,
+    /// Whether the state machine hangs, so that this server must not lead.
+    pub(crate) machine_hangs: bool,
     /// Earliest time at which this server, as a leader with a full disk, hands over again. Holds across
     /// terms.
     pub(crate) yield_full_at: LocalTime,
@@ -167,6 +169,7 @@ impl Server {
             durability,
             repair_until: abstention,
             room: true,
+            machine_hangs: false,
             yield_full_at: now,
             commit_index: base.index,
             handed: base.index,
@@ -225,12 +228,13 @@ impl Server {
     }
 
     /// Whether this server may become leader: it votes, its log is whole, no snapshot is replacing its state,
-    /// and its disk responds.
+    /// and its disk and its state machine respond.
     pub(crate) fn is_eligible(&self, now: LocalTime) -> bool {
         self.counts_as_voter()
             && !self.is_repairing()
             && !self.snapshots.is_replacing()
             && !self.is_disk_stalled(now)
+            && !self.machine_hangs
     }
 
     /// Whether this server votes, or did until a configuration that may not be committed.

@@ -53,11 +53,11 @@ fn instances_of_deleted_resources_are_removed_with_their_session() {
     loopback.settle();
     assert!(!loopback.is_cleaning());
     let fresh = Loopback::new(registry());
-    let (_, _) = (fresh.session(), fresh.session());
+    let _sessions = (fresh.session(), fresh.session());
     ready(delete(&bob, "/last", false)).unwrap();
     // The snapshot is about as small as that of an empty registry.
     let left = loopback.snapshot_and_restore(registry());
-    assert!(left.len() < 300, "{} bytes", left.len());
+    assert!(left.len() < fresh.snapshot_and_restore(registry()).len() + 100, "{} bytes", left.len());
 }
 
 #[test]

@@ -90,6 +90,9 @@ impl LocalReads {
             let Ok(request) = self.requests.try_recv() else { break };
             self.add(request);
         }
+        if engine.is_lent() {
+            return;
+        }
         let (applied, _) = engine.table().applied();
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= applied) {
             first.remove().run(applied, engine.machine());

@@ -7,7 +7,7 @@ use atomix_engine::{DiskChange, Notice, Role};
 use atomix_protocol::LocalTime;
 use atomix_protocol::access::Denial;
 use atomix_protocol::durable::REACH_UNKNOWN;
-use atomix_protocol::status::Status;
+use atomix_protocol::slow_call::SlowCall;
 use atomix_protocol::text::brief;
 use tracing::{debug, error, info, warn};
 
@@ -28,9 +28,7 @@ pub(crate) struct NoticeLog {
 }
 
 impl NoticeLog {
-    pub(crate) fn write(&mut self, now: LocalTime, status: &Status, notice: &Notice) {
-        let server = status.server.map_or(0, |id| id.0);
-        let term = status.term.0;
+    pub(crate) fn write(&mut self, now: LocalTime, (server, term): (u64, u64), notice: &Notice) {
         let Notice::Denied { client, host, denial, missing } = notice else {
             return log(server, term, notice);
         };
@@ -73,6 +71,8 @@ fn log(server: u64, term: u64, notice: &Notice) {
             log_difference(server, term, notice)
         }
         Notice::Stopped { path, reason } => warn!(server, term, path, "{}", brief(reason)),
+        Notice::SlowCall(call) => log_call(server, term, call, false),
+        Notice::HungCall(call) => log_call(server, term, call, true),
         Notice::Odd => {
             warn!(
                 server,
@@ -157,6 +157,34 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
             )
         }
         other => log_disk(server, term, other),
+    }
+}
+
+fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
+    let SlowCall { path, operation, session, client, duration, age } = call;
+    let session = session.map(|session| session.0);
+    if hangs {
+        error!(
+            server,
+            term,
+            path,
+            operation,
+            session,
+            client,
+            "a resource has not returned for {duration:.1?}, so this server gives up the lead and is not ready: \
+             fix its code, and restart the server"
+        );
+    } else {
+        let verb = if age.is_some() { "has taken" } else { "has been running for" };
+        warn!(
+            server,
+            term,
+            path,
+            operation,
+            session,
+            client,
+            "a slow call of a resource {verb} {duration:.1?}, and other requests wait for it"
+        );
     }
 }
 

@@ -130,7 +130,7 @@ pub(crate) async fn run_once<T: Send + 'static>(
     }
 }
 
-fn no_thread(error: std::io::Error) -> ServerError {
+pub(crate) fn no_thread(error: std::io::Error) -> ServerError {
     ServerError::System(format!("can't start a thread: {error}"))
 }
 

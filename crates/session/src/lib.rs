@@ -35,6 +35,8 @@ pub use server::interventions::Intervention;
 pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels, TRANSACTIONS};
 pub use server::participants::{Participants, Participation, ResourceParticipants, Since};
 pub use server::sizes::{Growth, Measured, Measurement, Sizes};
+#[doc(hidden)]
+pub use server::stand_in::StandIn;
 pub use server::state_machine::{
     Context, Publication, Published, QueryContext, RestoreError, Savepoint, Slice, SnapshotSource,
     StateMachine,

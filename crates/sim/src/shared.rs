@@ -113,6 +113,7 @@ pub(crate) struct Machine {
     pub(crate) missed: watch::Sender<Duration>,
     pub(crate) disk: SimDisk,
     pub(crate) slow_disk_until: Time,
+    pub(crate) slow_resources_until: Time,
     pub(crate) drift_until: Time,
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Id of the machine's server in the cluster, once it has one.
@@ -178,6 +179,7 @@ impl State {
             missed: watch::Sender::default(),
             disk: SimDisk::default(),
             slow_disk_until: 0,
+            slow_resources_until: 0,
             drift_until: 0,
             pending_crash: None,
             server: None,

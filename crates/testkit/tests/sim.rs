@@ -187,7 +187,7 @@ fn m6_servers_with_wrong_copies_are_found_and_get_right_ones() {
 /// `ATOMIX_SEEDS=A..B` runs others.
 #[test]
 fn m14_wrong_copies_of_a_built_in_kind_are_replaced_and_nothing_stops() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..20".into());
+    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "60..90".into());
     let (first, end) = seeds.split_once("..").expect("A..B");
     let repairs =
         sim::check_built_in_divergence(first.parse().expect("a number")..end.parse().expect("a number"));

@@ -91,6 +91,10 @@ impl Transport for TcpTransport {
         self.options.frame_bytes
     }
 
+    fn suits_any_runtime(&self) -> bool {
+        true
+    }
+
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let unreachable = |reason: String| TransportError::Unreachable { address: address.into(), reason };
         let stream = match address.parse::<SocketAddr>() {

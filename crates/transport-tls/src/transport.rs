@@ -169,6 +169,10 @@ impl Transport for TlsTransport {
         self.inner.addresses(written)
     }
 
+    fn suits_any_runtime(&self) -> bool {
+        self.inner.suits_any_runtime()
+    }
+
     /// In the variant, both ends must show a certificate of the cluster, of any role. Host names are not
     /// checked.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {

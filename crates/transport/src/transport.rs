@@ -47,6 +47,15 @@ pub trait Transport: Send + Sync + 'static {
         4 << 20
     }
 
+    /// Returns whether [`Transport::connect`] and [`Transport::listen`] work on any tokio runtime, and in real
+    /// time. A server then runs on threads of its own, where nothing that the program does on its runtime
+    /// delays it. By default `false`: the server runs on the runtime that starts it.
+    ///
+    /// A transport that wraps another one should pass on that one's answer.
+    fn suits_any_runtime(&self) -> bool {
+        false
+    }
+
     /// Returns the transport for direct connections between clients (the message bus), if it differs from
     /// this one.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {

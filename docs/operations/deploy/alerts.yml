@@ -40,6 +40,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has a disk that completes no write. Check the device, and keep the other servers running."
+      - alert: AtomixResourceHangs
+        expr: atomix_resource_hangs == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has a resource whose code does not return. Run `atomix doctor`."
       - alert: AtomixDiskFull
         expr: atomix_disk_full == 1
         labels: {severity: critical}

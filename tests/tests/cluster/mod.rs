@@ -8,4 +8,5 @@ mod new_kinds;
 mod older_data;
 mod restart;
 mod rollbacks;
+mod threads;
 mod two_releases;

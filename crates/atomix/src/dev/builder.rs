@@ -144,7 +144,7 @@ impl ClusterBuilder {
     async fn start(self) -> Result<Cluster, Error> {
         let stored = self.data_dir.as_deref().map(stored_ports).transpose()?.unwrap_or_default();
         let wanted = self.ports(&stored)?;
-        let is_paused = PausedHost::is_needed();
+        let is_paused = atomix_server::is_clock_paused();
         // A data directory keeps its ports for later clusters, which may use TCP.
         let ports = if is_paused && self.data_dir.is_none() {
             in_memory(wanted)

@@ -139,6 +139,14 @@ impl Host for ServerSide {
         let work = BehindGate { inner: work, door: self.door(), _user: Some(self.users.subscribe()) };
         self.host.spawn(name, Box::new(work))
     }
+
+    fn spawn_thread(&self, name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        self.host.spawn_thread(name, work)
+    }
+
+    fn simulated_call_time(&self) -> Duration {
+        self.host.simulated_call_time()
+    }
 }
 
 #[async_trait]
@@ -164,6 +172,10 @@ impl Transport for ServerSide {
 
     fn frame_bytes(&self) -> usize {
         self.network.0.frame_bytes().min(FRAME_BYTES)
+    }
+
+    fn suits_any_runtime(&self) -> bool {
+        self.network.0.suits_any_runtime()
     }
 
     /// A bus of the server's own client listens for as long as the program keeps it. So [`Gate::released`]

@@ -198,8 +198,11 @@ impl Cluster {
         self.check(server)?;
         if let Some(Instance { replica, gate }) = self.servers[server].running.take() {
             gate.set(Condition::Killed);
+            let mut statuses = replica.statuses();
             drop(replica);
             gate.released().await;
+            // The channel closes after the last status.
+            while statuses.changed().await.is_ok() {}
         }
         Ok(())
     }

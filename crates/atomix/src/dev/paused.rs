@@ -20,17 +20,6 @@ pub(super) struct PausedHost {
 }
 
 impl PausedHost {
-    /// Whether the clock of the present runtime is paused. Tokio does not tell, so this compares it with the
-    /// system's clock.
-    pub(super) fn is_needed() -> bool {
-        let before = Instant::now();
-        let end = System.now() + Duration::from_micros(10);
-        while System.now() < end {
-            std::hint::spin_loop();
-        }
-        Instant::now() == before
-    }
-
     pub(super) fn new() -> Self {
         PausedHost { runtime: Handle::current(), boot: Instant::now() }
     }

@@ -23,7 +23,7 @@ const SILENCE: Cause = Cause {
 };
 
 /// The causes that a server has noticed by itself.
-const NOTICED: [Cause; 5] = [
+const NOTICED: [Cause; 6] = [
     Cause {
         name: "no_winner",
         words: "the election before had no winner",
@@ -48,6 +48,11 @@ const NOTICED: [Cause; 5] = [
         name: "failed_disk",
         words: "the leader's disk failed",
         remedy: "the servers' logs name the errors; repair or replace those disks",
+    },
+    Cause {
+        name: "hung_resource",
+        words: "the code of a resource did not return at the leader",
+        remedy: "the servers' logs name the resource and the operation; fix that code, or raise `resource_timeout`",
     },
 ];
 

@@ -112,6 +112,10 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     };
     let leader = evidence.leader().and_then(|leader| leader.status.as_ref().ok());
     let follows_log = member.kind != MemberKind::Reserve && status.role != "failed";
+    // A finding of its own names the resource, unless the doctor lacks the right for that.
+    if status.resource_hangs() && server.setup.is_some() {
+        return;
+    }
     let lags = status.leader.is_none() || notice.contains(Status::CATCHING_UP);
     if let Some(leader) = leader.filter(|_| follows_log && lags) {
         let behind = leader.commit_index.0.saturating_sub(status.applied_index.min(status.durable_index).0);

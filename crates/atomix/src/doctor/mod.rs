@@ -13,6 +13,7 @@
 //! The examination changes nothing. It also works without a leader, as far as the servers answer. With rules,
 //! it needs the right `manage` at `/`. What it could not examine is a finding too.
 
+mod calls;
 mod clients;
 mod copies;
 mod disks;
@@ -157,6 +158,7 @@ impl Doctor {
         let mut findings = Vec::new();
         members::examine(&evidence, &mut findings);
         disks::examine(&evidence, &mut findings);
+        calls::examine(&evidence, &mut findings);
         findings.extend(elections::examine(&evidence));
         mixture::examine(&evidence, &self.thresholds, &mut findings);
         copies::examine(&evidence, &mut findings);

@@ -148,6 +148,10 @@ pub enum Subject {
     HeldUpgrade,
     /// A member's copy of a resource differs from the others, or has done so lately.
     DifferingCopy,
+    /// A command, a query or a timer of a resource has taken a second or more.
+    SlowCall,
+    /// The code of a resource does not return.
+    HungResource,
 }
 
 impl fmt::Display for Subject {
@@ -174,6 +178,8 @@ impl fmt::Display for Subject {
             Subject::NotExamined => "not-examined",
             Subject::HeldUpgrade => "held-upgrade",
             Subject::DifferingCopy => "differing-copy",
+            Subject::SlowCall => "slow-call",
+            Subject::HungResource => "hung-resource",
         })
     }
 }

@@ -99,6 +99,10 @@ mod listening {
         fn frame_bytes(&self) -> usize {
             self.inner.frame_bytes()
         }
+
+        fn suits_any_runtime(&self) -> bool {
+            self.inner.suits_any_runtime()
+        }
     }
 
     struct DoorListener {

@@ -143,6 +143,16 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Sets the time after which a command, a query or a timer of a resource counts as hung. The default is
+    /// 10 s. A shorter call delays other requests, but costs no election and no session.
+    ///
+    /// A server with a hung call gives up the lead, and is not ready until the call returns. The client of a hung
+    /// query gets an error.
+    pub fn resource_timeout(mut self, timeout: Duration) -> Self {
+        self.server.resource_timeout = timeout;
+        self
+    }
+
     /// Sets the longest command or query that this server accepts and its own client sends, from 1 MiB, the
     /// default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other clients need
     /// [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).

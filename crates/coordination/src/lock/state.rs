@@ -7,6 +7,7 @@ use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
     serve_grants,
 };
+use atomix_resource::{Index, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Share, Shares};
@@ -43,6 +44,12 @@ impl Lock {
     fn state_size(&self) -> StateSize {
         self.0.size()
     }
+
+    /// Returns the exclusive holder and its token. No other request is held beside that one.
+    fn holder(&self) -> Option<(SessionId, Index)> {
+        let holder = self.0.held().next().filter(|(.., share)| **share == ALL);
+        holder.map(|(request, token, _)| (request.session, token))
+    }
 }
 
 impl Apply<Acquire> for Lock {
@@ -68,15 +75,15 @@ impl Apply<Leave> for Lock {
 
 impl Answer<Inspect> for Lock {
     fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
-        let holder = self.0.held().find(|(.., share)| **share == ALL);
-        let holder = holder.map(|(request, token, _)| (request.session, token));
-        Inspection { holder, waiting: self.0.queue().len() as u64 }
+        Inspection { holder: self.holder(), waiting: self.0.queue().len() as u64 }
     }
 }
 
 impl Answer<Shares> for Lock {
     fn answer(&self, _: &QueryContext, _: Shares) -> u32 {
-        self.0.held().filter(|(.., share)| **share == 1).count() as u32
+        // A deletion revokes all grants at once, and no new ones follow.
+        let is_shared = self.0.held().next().is_some_and(|(.., share)| *share == 1);
+        if is_shared { ALL - self.0.capacity().free() } else { 0 }
     }
 }
 

@@ -1,19 +1,14 @@
 //! Outputs of consensus: each goes to the part that it concerns.
 
-use atomix_protocol::client::EndReason;
-use atomix_protocol::{Entry, ServerId, Term};
+use atomix_protocol::{ServerId, Term};
 use atomix_raft::Role;
-use atomix_session::table::Effect;
 
 use super::Engine;
+use crate::calls::turns::Source;
 use crate::connections::{self, identity};
 use crate::elections;
 use crate::leader::Leader;
 use crate::output::{Notice, Output};
-
-/// Entries that no follower lacks may fill this share of the log's memory. By default that is as much as can
-/// be in flight to a follower. So a new leader sends them without a read from its disk.
-const KEPT_SHARE: u64 = 8;
 
 impl Engine {
     /// Lets consensus and the other parts react to each other until consensus has no more outputs.
@@ -37,9 +32,21 @@ impl Engine {
                     return;
                 }
             }
-            self.reads.serve_all(&mut self.node, self.leader.as_mut());
-            self.snapshots.begin(&mut self.node, self.leader.as_mut());
+            self.follow_state();
         }
+    }
+
+    /// Continues what waits until the state reaches an entry.
+    pub(super) fn follow_state(&mut self) {
+        if self.node.is_lent() {
+            return;
+        }
+        while let Some((id, attach)) = self.reads.next_attachment(&mut self.node) {
+            self.attach(id, attach);
+            self.follow_up();
+        }
+        self.reads.serve_all(&mut self.node, self.leader.as_mut());
+        self.snapshots.begin(&mut self.node, self.leader.as_mut());
     }
 
     fn carry_out(&mut self, output: atomix_raft::Output) {
@@ -51,15 +58,16 @@ impl Engine {
                 node.disk_watch.on_write(node.now);
                 node.push(Output::Write(token, batch));
             }
-            Asked::Committed { entries } => self.apply(&entries),
+            Asked::Committed { entries } => {
+                if let Some((leader, last)) = self.leader.as_mut().zip(entries.last()) {
+                    leader.on_committed(node.now, last.id.index);
+                }
+                self.calls.backlog.extend(entries);
+                self.calls.turns.enter(&mut node.links, Source::Log);
+            }
             Asked::ReadsReady { reads, index, lease } => {
                 self.reads.confirm(node, &reads, index, lease);
-                for read in reads {
-                    if let Some((id, attach)) = self.reads.attach_confirmed(&mut self.node, read, index) {
-                        self.attach(id, attach);
-                        self.follow_up();
-                    }
-                }
+                self.reads.confirm_attachments(&reads, index);
             }
             Asked::ReadsFailed { reads } => {
                 self.reads.fail(node, &reads);
@@ -89,63 +97,9 @@ impl Engine {
         }
     }
 
-    /// Applies committed entries in order. Every server does, but only a leader has clients to answer.
-    fn apply(&mut self, entries: &[Entry]) {
-        for entry in entries {
-            if self.node.stop_if_lacking(entry) {
-                return;
-            }
-            let mut effects = self.node.table.apply(entry, self.node.machine.as_mut());
-            // A command raises no level.
-            if !matches!(effects.last(), Some(Effect::Reply { .. })) && self.node.stop_if_outdated() {
-                return;
-            }
-            if !self.node.table.interventions().is_empty() {
-                crate::interventions::report(&mut self.node, entry.id.index);
-            }
-            // A writer need not wait until many watchers are served. Its reply still follows its own events.
-            if let [events @ .., Effect::Reply { atomic: false, .. }] = &effects[..]
-                && events.len() > 1
-                && events.iter().all(|effect| matches!(effect, Effect::Published { atomic: false, .. }))
-            {
-                effects.rotate_right(1);
-            }
-            for effect in effects {
-                self.on_effect(effect);
-            }
-            self.checksums.on_applied(&mut self.node, self.digests.since);
-        }
-        let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
-        if let Some(raft) = &mut self.node.raft {
-            raft.applied(last);
-            raft.release_replicated(self.node.options.raft.log_memory_bytes / KEPT_SHARE);
-        }
-        if let Some(leader) = &mut self.leader {
-            leader.applied(&mut self.node, last);
-        }
-        self.follow_rules();
-        self.digests.collect(&mut self.node);
-    }
-
-    fn on_effect(&mut self, effect: Effect) {
-        match effect {
-            Effect::Reply { kept: false, .. } => self.node.stats.commands_applied += 1,
-            Effect::Ended { session, reason: EndReason::Expired, new: true } => {
-                self.node.stats.sessions_expired += 1;
-                let client = self.node.table.client(session).unwrap_or_default();
-                self.node.notice(Notice::Expired(session, Box::new(client)));
-            }
-            _ => {}
-        }
-        if let Some(leader) = &mut self.leader {
-            leader.on_effect(&mut self.node, effect);
-            self.follow_up();
-        }
-    }
-
     /// Closes the links that the applied rules of access no longer allow.
-    fn follow_rules(&mut self) {
-        if self.connections.take_new_rules(&self.node) {
+    pub(super) fn follow_rules(&mut self) {
+        if !self.node.is_lent() && self.connections.take_new_rules(&self.node) {
             self.check_clients();
             if let Some(leader) = &mut self.leader {
                 leader.lower_timeouts(&mut self.node);
@@ -154,7 +108,11 @@ impl Engine {
         self.follow_up();
     }
 
-    fn check_clients(&mut self) {
+    pub(super) fn check_clients(&mut self) {
+        if self.node.is_lent() {
+            self.postponed.checks_clients = true;
+            return;
+        }
         connections::check_clients(&mut self.node, |id| self.members.waiting_on(id) > 0);
         self.follow_up();
     }
@@ -171,13 +129,16 @@ impl Engine {
         self.step_down();
         // A new leader needs all hashes, also those that an earlier leader has.
         self.digests.tell_again(self.node.now);
-        if role == Role::Leader {
+        if role == Role::Leader && self.node.is_lent() {
+            self.elected = Some(term);
+        } else if role == Role::Leader {
             self.leader = Some(Leader::elected(&mut self.node, term));
         }
     }
 
     /// Ends this server's leadership, if it had one.
     pub(super) fn step_down(&mut self) {
+        self.elected = None;
         if let Some(leader) = self.leader.take() {
             leader.step_down(&mut self.node, |node, id| self.reads.redirect_link(node, id));
         }

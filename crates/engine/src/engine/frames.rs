@@ -15,9 +15,11 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::Engine;
+use super::postponing::waits_for_state;
 use crate::connections::{handshake, identity, probing, relay};
 use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
+use crate::input::Input;
 use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
@@ -32,22 +34,29 @@ impl Engine {
         let node = &mut self.node;
         let Some(link) = node.links.link_mut(id) else { return };
         link.unanswered = 0;
-        if matches!(link.stage, LinkStage::Greeting) {
-            return self.connections.on_first_frame(node, &mut self.forming, id, bytes);
-        }
-        if let LinkStage::Relay(stage) = link.stage {
-            return self.connections.relays.on_frame(node, id, stage, bytes);
-        }
-        let frame = match Frame::decode(bytes) {
-            Ok(frame) => frame,
-            Err(error) => {
-                if !self.on_later_frame(id, bytes) {
-                    self.node.reject(id, format!("a frame that can't be read: {error}"));
-                }
-                return;
-            }
+        let (is_greeting, relay) = match link.stage {
+            LinkStage::Greeting => (true, None),
+            LinkStage::Relay(stage) => (false, Some(stage)),
+            _ => (false, None),
         };
-        if matches!(link.stage, LinkStage::Peer(_)) && refuses_peer(node, id) {
+        if node.is_lent() && waits_for_state(node, id, bytes) {
+            self.postpone_frame(id, bytes);
+        } else if is_greeting {
+            self.connections.on_first_frame(node, &mut self.forming, id, bytes);
+        } else if let Some(stage) = relay {
+            self.connections.relays.on_frame(node, id, stage, bytes);
+        } else {
+            match Frame::decode(bytes) {
+                Ok(frame) => self.on_released_frame(id, frame),
+                Err(_) if self.on_later_frame(id, bytes) => {}
+                Err(error) => self.node.reject(id, format!("a frame that can't be read: {error}")),
+            }
+        }
+    }
+
+    fn on_released_frame(&mut self, id: LinkId, frame: Frame) {
+        let node = &mut self.node;
+        if node.links.peer(id).is_some() && refuses_peer(node, id) {
             return;
         }
         let Some(link) = node.links.link(id) else { return };
@@ -63,7 +72,7 @@ impl Engine {
             // The client has taken the results before the ping, so more of them may leave.
             (LinkStage::Client(_), Frame::Pong(count)) => {
                 node.confirm_results(id, count);
-                self.reads.serve_link(node, self.leader.as_mut(), id);
+                self.reads.serve_link(id);
             }
             (_, Frame::Pong(token)) => self.connections.on_pong(node, id, token),
             (LinkStage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
@@ -167,10 +176,11 @@ impl Engine {
             (ClientRequest::Acknowledge { event }, Some((leader, session))) => {
                 leader.acknowledge(node, session, event, None)
             }
-            (ClientRequest::Close, Some((leader, session))) => {
-                leader.close_session(node, id, session);
-                self.reads.serve_closing(node, leader);
+            // The end of the session would cut off the queries that wait.
+            (ClientRequest::Close, Some(_)) if node.is_lent() || self.reads.delays_close(node, id) => {
+                node.park(id, ClientRequest::Close)
             }
+            (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
             (ClientRequest::Query(header, query), _) if let Some(session) = session.or(reads_as) => {
                 self.reads.query(node, self.leader.as_mut(), Read { link: id, session, header, query });
             }
@@ -186,7 +196,7 @@ impl Engine {
                 node.turn_away(id, "no session is attached to this link");
             }
             (ClientRequest::Open(open), _) => match &mut self.leader {
-                Some(leader) if node.is_established() => leader.open(node, id, open),
+                Some(leader) if node.is_established() && !node.is_lent() => leader.open(node, id, open),
                 _ => park_or_redirect(node, id, ClientRequest::Open(open)),
             },
             (ClientRequest::Attach(attach), _) if attach.read_only => {
@@ -212,10 +222,27 @@ impl Engine {
         }
     }
 
+    /// A program that exits sends its last commands and its `Close`, and does not wait for them to be logged.
+    pub(super) fn on_closed(&mut self, id: LinkId) {
+        let node = &mut self.node;
+        let closing =
+            node.links.client(id).filter(|client| matches!(client.parked, Some(ClientRequest::Close)));
+        if let Some((leader, session)) = self.leader.as_mut().zip(closing.and_then(|client| client.session)) {
+            if node.is_lent() {
+                return self.postponed.push(Input::Closed(id));
+            }
+            leader.close_session(node, id, session);
+        }
+        node.on_closed(id);
+    }
+
     pub(super) fn attach(&mut self, id: LinkId, attach: Attach) {
         let node = &mut self.node;
+        if node.is_lent() && self.leader.is_some() {
+            self.postponed.note_attempt(&attach);
+        }
         match &mut self.leader {
-            Some(leader) if node.is_established() => {
+            Some(leader) if node.is_established() && !node.is_lent() => {
                 if sessions::is_ahead(node, id) {
                     self.reads.confirm_before_attaching(node, id, attach);
                 } else {
@@ -278,7 +305,7 @@ impl Engine {
             }
         }
         while let Some(read) = self.leader.as_mut().and_then(|leader| leader.take_released_read()) {
-            self.reads.serve_read(&mut self.node, self.leader.as_mut(), read);
+            self.reads.release(read);
         }
     }
 
@@ -303,8 +330,8 @@ impl Engine {
     }
 }
 
-/// Sends a client to the leader. If this server leads, but is not established yet, the request waits instead.
-/// That takes one round, and a redirected client needs longer.
+/// Sends a client to the leader. If this server leads, but is not established yet or has lent its state, the
+/// request waits instead.
 fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     if node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
         node.park(id, request);

@@ -51,7 +51,7 @@ impl Engine {
         self.node.raft.as_ref()
     }
 
-    /// Returns the session table, for checkers.
+    /// Returns the session table, for checkers. Panics while the state [is lent](Engine::is_lent).
     #[must_use]
     pub fn table(&self) -> &Table {
         &self.node.table
@@ -64,10 +64,10 @@ impl Engine {
         self.leader.as_ref().map(Leader::deliveries)
     }
 
-    /// Returns the state machine, for checkers and tests.
+    /// Returns the state machine, for checkers and tests. Panics while the state is lent.
     #[must_use]
     pub fn machine(&self) -> &dyn StateMachine {
-        self.node.machine.as_ref()
+        &*self.node.machine
     }
 
     /// Returns whether the handshake of a link has shown a member at its other end.

@@ -1,14 +1,18 @@
 //! The server as a state machine. It holds the parts, and passes each input and each output of consensus to
 //! the part for it.
 
+mod calls;
 mod consensus;
 mod frames;
 mod inspect;
+mod postponing;
 mod turn;
 
-use atomix_protocol::{Index, LinkId, LocalTime};
+use atomix_protocol::{Index, LinkId, LocalTime, Term};
 use atomix_session::{RestoreError, StateMachine};
 
+use self::calls::Calls;
+use self::postponing::Postponed;
 use crate::checksums::Checksums;
 use crate::connections::{Connections, probing};
 use crate::digests::OwnDigests;
@@ -17,7 +21,7 @@ use crate::input::Input;
 use crate::leader::Leader;
 use crate::members::Members;
 use crate::node::Node;
-
+use crate::node::lending::Outline;
 use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
@@ -35,6 +39,10 @@ pub struct Engine {
     members: Members,
     /// Set while this server leads, as far as consensus has reported.
     leader: Option<Leader>,
+    /// The term in which this server was elected during a call. Its `Leader` needs the state.
+    elected: Option<Term>,
+    calls: Calls,
+    postponed: Postponed,
     reads: Reads,
     snapshots: Snapshots,
     measuring: Measuring,
@@ -57,7 +65,7 @@ impl Engine {
     ) -> Result<Self, RestoreError> {
         let mut node = Node::new(options, &recovered, machine, now);
         if let Some((meta, bytes)) = &recovered.snapshot {
-            node.table.restore(bytes, node.machine.as_mut())?;
+            node.table.restore(bytes, &mut *node.machine)?;
             node.levels.follow(node.table.levels()).map_err(RestoreError)?;
             node.stats.restored_index = meta.last.index;
         }
@@ -71,6 +79,9 @@ impl Engine {
             forming,
             members: Members::default(),
             leader: None,
+            elected: None,
+            calls: Calls::default(),
+            postponed: Postponed::default(),
             reads: Reads::default(),
             snapshots,
             measuring: Measuring::default(),
@@ -90,12 +101,29 @@ impl Engine {
     /// `now` must be read after the input arrived. The silence of a session is measured from it, and must not
     /// begin before its client sent the input.
     pub fn step(&mut self, now: LocalTime, input: Input) {
-        use atomix_raft::Input as Consensus;
-        let node = &mut self.node;
-        if node.stopped {
+        if !self.advance(now) {
             return;
         }
-        node.now = node.now.max(now);
+        if self.node.is_lent() && postponing::needs_state(&input) {
+            return self.postponed.push(input);
+        }
+        self.dispatch(input);
+        self.follow_up();
+    }
+
+    /// Moves the time on. Returns `false` if this server has stopped.
+    fn advance(&mut self, now: LocalTime) -> bool {
+        if !self.node.stopped {
+            self.node.now = self.node.now.max(now);
+            self.postponed.has_turned |= self.node.is_lent();
+            self.report_applied();
+        }
+        !self.node.stopped
+    }
+
+    fn dispatch(&mut self, input: Input) {
+        use atomix_raft::Input as Consensus;
+        let node = &mut self.node;
         disk_watch::on_input(node, &input);
         match input {
             Input::Probed(_) => {}
@@ -104,7 +132,7 @@ impl Engine {
             Input::Accepted(link) => probing::on_accepted(node, link),
             Input::Identified(link, origin) => limits::on_identified(node, link, origin),
             Input::Frame(link, frame) => self.on_frame(link, &frame),
-            Input::Closed(link) => node.on_closed(link),
+            Input::Closed(link) => self.on_closed(link),
             Input::Written(token) if node.raft.is_some() => disk::on_log_written(node, token),
             Input::Written(_) => self.forming.on_own_write(node),
             Input::Fetched { to, from, entries } => node.consensus(Consensus::Fetched { to, from, entries }),
@@ -152,16 +180,16 @@ impl Engine {
                 }
             }
         }
-        self.follow_up();
     }
 
-    /// Ends a batch of inputs, and returns the outputs in order.
+    /// Ends a batch of inputs or of calls, and returns the outputs in order.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
-        if !self.node.stopped {
-            self.node.now = self.node.now.max(now);
+        if self.advance(now) {
+            self.calls.slice = core::time::Duration::ZERO;
             self.on_time();
             self.settle();
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
+            self.leader.iter_mut().for_each(Leader::end_turn);
         }
         core::mem::take(&mut self.node.outputs)
     }
@@ -179,13 +207,22 @@ impl Engine {
             node.peers.next_dial(),
             self.forming.next_deadline(),
             self.members.next_deadline(node),
-            self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
             self.reads.next_deadline(),
+            disk_watch::next_deadline(node),
+            if node.is_lent() { Some(node.call_watch.next_look()) } else { self.next_deadline_of_state() },
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns when [`Engine::on_time_with_state`] or the leader has something to do.
+    fn next_deadline_of_state(&self) -> Option<LocalTime> {
+        let node = &self.node;
+        let deadlines = [
+            self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
             self.digests.next,
             self.leader.as_ref().and(self.checksums.own.as_ref()).map(|_| node.now),
             self.snapshots.next_deadline(node),
             self.measuring.next_deadline(node),
-            disk_watch::next_deadline(node),
             repair::next_deadline(node),
             scrub::next_deadline(node),
         ];
@@ -206,6 +243,16 @@ impl Engine {
         self.members.report_address(node);
         probing::dial_due(node);
         disk_watch::on_time(node);
+        if node.is_lent() {
+            self.watch_call();
+        } else {
+            self.on_time_with_state();
+        }
+        self.forming.end_cluster_check(&mut self.node);
+    }
+
+    fn on_time_with_state(&mut self) {
+        let node = &mut self.node;
         self.measuring.on_time(node);
         repair::on_time(node);
         self.snapshots.on_time(node, self.leader.as_mut());
@@ -221,11 +268,13 @@ impl Engine {
                 None => self.digests.send_report(node),
             }
         }
-        self.forming.end_cluster_check(node);
     }
 
     /// The state is now that of a received snapshot.
     fn on_state_replaced(&mut self, index: Index) {
+        // The snapshot covers all entries that were committed here.
+        self.calls.backlog.clear();
+        self.node.outline = Outline::default();
         self.digests.on_state_replaced(&self.node, index);
         self.checksums.on_applied(&mut self.node, index);
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
@@ -259,6 +308,7 @@ impl Engine {
         elections::on_disk_failed(&mut self.node);
         disk::on_failed(&mut self.node, status, why);
         self.snapshots = Snapshots::default();
+        self.calls.backlog.clear();
         self.step_down();
         self.members.dismiss_operators(&mut self.node);
         self.forming.stop_joining();

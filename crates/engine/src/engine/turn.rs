@@ -7,17 +7,17 @@ use crate::input::Input;
 use crate::output::Output;
 
 impl Engine {
-    /// Takes inputs until `next` has no more, and returns the outputs in order. `next` may ask the engine for
-    /// link ids.
+    /// Begins a turn: takes inputs until `next` has no more. `next` may ask the engine for link ids. The driver
+    /// then runs the [calls](Engine::next_call), and ends the turn with [`Engine::drain`].
     ///
     /// The clock is read after each call of `next`, never before it. The silence of a session is measured
     /// from that time. It must not begin before its client sent the input, even if the machine was suspended
     /// in between.
-    pub fn turn(
+    pub fn take_inputs(
         &mut self,
         clock: &dyn Fn() -> LocalTime,
         next: &mut dyn FnMut(&mut Engine) -> Option<Vec<Input>>,
-    ) -> Vec<Output> {
+    ) {
         while let Some(inputs) = next(self) {
             let now = clock();
             for input in inputs {
@@ -28,7 +28,9 @@ impl Engine {
         if self.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.step(now, Input::Tick);
         }
-        self.drain(now)
+        if self.advance(now) {
+            self.settle();
+        }
     }
 
     /// Reads the clock for an answer that only a lease allows, at the moment when the answer is about to

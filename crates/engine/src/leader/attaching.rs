@@ -134,6 +134,7 @@ impl Leader {
             }
         }
         sessions::tell_history(node, id);
+        self.drop_queue(session);
         self.duties.undescribed.entry(session).or_default();
         let attachment = self.attachments.entry(session).or_default();
         attachment.logged = attachment.logged.max(info.last_sequence);
@@ -153,11 +154,14 @@ impl Leader {
         if attachment.link == Some(id) {
             attachment.link = None;
             self.deliveries.detached(session);
+            self.drop_queue(session);
         }
     }
 
     /// Logs the end of a session, as its client requests.
     pub(crate) fn close_session(&mut self, node: &mut Node, id: LinkId, session: SessionId) {
+        // A command takes effect even if its caller does not wait for it.
+        self.log_queue(node, session, true);
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         if attachment.closing {
             return;
@@ -173,6 +177,7 @@ impl Leader {
     /// Reports the end of a session to its client.
     pub(super) fn on_ended(&mut self, node: &mut Node, session: SessionId, reason: EndReason) {
         self.duties.undescribed.remove(&session);
+        self.drop_queue(session);
         let Some(id) = self.attachments.remove(&session).and_then(|attachment| attachment.link) else {
             return;
         };

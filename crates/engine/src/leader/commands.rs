@@ -11,12 +11,13 @@ use atomix_session::{Action, Growth};
 use bytes::Bytes;
 
 use super::Leader;
+use super::queueing::Command;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 use crate::{access, disk, limits, sizes};
 
 impl Leader {
-    /// Logs a command, or answers a retry with the kept reply.
+    /// Takes a command of a client.
     pub(crate) fn command(&mut self, node: &mut Node, id: LinkId, session: SessionId, payload: Bytes) {
         let (header, body) = match SessionEntry::decode(&payload) {
             Ok(SessionEntry::Command(header, body)) if header.session == session => (header, Some(body)),
@@ -26,6 +27,13 @@ impl Leader {
             }
         };
         self.acknowledge(node, session, header.acknowledged_event, Some(header.lowest_unanswered));
+        self.log_or_queue(node, id, Command { header, body, payload });
+    }
+
+    /// Logs a command, or answers a retry with the kept reply.
+    pub(super) fn log_or_answer(&mut self, node: &mut Node, id: LinkId, command: Command) {
+        let Command { header, body, payload } = command;
+        let session = header.session;
         // An earlier leader may have confined the command that the client repeats.
         if let Some(attachment) = self.attachments.get_mut(&session)
             && header.sequence <= attachment.logged
@@ -269,10 +277,7 @@ fn lacks_level(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLo
     }
     let has_no_level = matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.levels().of(&open.kind) == 0);
     let is_fatal = node.levels.is_mixed()
-        && node
-            .levels
-            .used_by(node.machine.as_ref(), session, command)
-            .any(|used| stops_majority(node, &used));
+        && node.levels.used_by(&*node.machine, session, command).any(|used| stops_majority(node, &used));
     (has_no_level || is_fatal).then_some(NotLogged::Level)
 }
 

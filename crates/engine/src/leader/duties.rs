@@ -46,6 +46,15 @@ impl Leader {
 
     /// Proposes the entries that are due. After a refusal the next attempt follows one heartbeat later.
     pub(crate) fn lead(&mut self, node: &mut Node) {
+        if node.is_lent() {
+            // The time of a call is no stall: contacts still count.
+            if node.is_established() {
+                self.liveness.read_clock(node.now);
+            }
+            return;
+        }
+        self.log_queued(node);
+        self.push_unsent(node);
         // No contact counts before the no-op is applied, which takes long on slow disks. For sessions, that
         // time passes like a stall of this process.
         if node.is_established() {

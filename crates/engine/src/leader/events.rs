@@ -81,10 +81,39 @@ impl Leader {
     fn push_events(&mut self, node: &mut Node, session: SessionId, at_least: Index) {
         let Some(id) = self.link_of(session) else { return };
         for parcel in self.deliveries.send(&node.table, session, at_least) {
+            self.event_bytes += parcel.bodies.len();
             node.stats.events_sent += 1;
             node.stats.events_resent += u64::from(parcel.again);
             node.respond(id, ClientResponse::Event(parcel.header, parcel.bodies));
         }
+    }
+
+    /// Sends the events that earlier turns have left: those of one session, and more as far as this turn has room.
+    pub(super) fn push_unsent(&mut self, node: &mut Node) {
+        while let Some(session) = self.unsent.pop_front() {
+            if let Some(attachment) = self.attachments.get_mut(&session) {
+                attachment.has_unsent = false;
+            }
+            self.push_events(node, session, Index::ZERO);
+            if self.event_bytes >= node.options.event_bytes_per_turn {
+                break;
+            }
+        }
+        self.has_unsent_atomic &= !self.unsent.is_empty();
+    }
+
+    /// Returns whether the next call must wait until events have left. No events leave during a call, and the
+    /// keep-alives of a session wait for its atomic ones.
+    pub(crate) fn delays_calls(&self) -> bool {
+        self.has_unsent_atomic
+    }
+
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.event_bytes = 0;
     }
 
     /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the
@@ -104,8 +133,37 @@ impl Leader {
         event: Index,
         lowest_unanswered: Option<Sequence>,
     ) {
-        if self.deliveries.acknowledged(&node.table, session, event, lowest_unanswered) {
+        if node.is_lent() {
+            self.postpone_acknowledgement(node, session, event, lowest_unanswered);
+        } else if self.deliveries.acknowledged(&node.table, session, event, lowest_unanswered) {
             self.on_acknowledged(node, session, event);
+        }
+    }
+
+    /// Keeps an acknowledgement until the present call has returned. The session's keep-alives must not wait
+    /// that long, so they count again if it owes nothing more.
+    fn postpone_acknowledgement(
+        &mut self,
+        node: &Node,
+        session: SessionId,
+        event: Index,
+        lowest_unanswered: Option<Sequence>,
+    ) {
+        let noted = self.acknowledgements.entry(session).or_default();
+        *noted = (noted.0.max(event), noted.1.max(lowest_unanswered));
+        let attachment =
+            self.attachments.get_mut(&session).filter(|_| !self.duties.giving_up.contains(&session));
+        if attachment.and_then(|attachment| attachment.owed.take_if(|owed| *owed <= event)).is_some() {
+            self.liveness.await_events(node.now, session, None, Index::ZERO);
+        }
+    }
+
+    /// Takes the acknowledgements that have arrived during a call.
+    pub(crate) fn take_acknowledgements(&mut self, node: &mut Node) {
+        for (session, (event, lowest_unanswered)) in core::mem::take(&mut self.acknowledgements) {
+            self.acknowledge(node, session, event, lowest_unanswered);
+            // The table may show that the client has named an event that it can't have.
+            self.await_events(node, session);
         }
     }
 
@@ -117,12 +175,22 @@ impl Leader {
 
     /// Tells the record of contacts which atomic events a session owes. Its keep-alives wait for these.
     pub(super) fn await_events(&mut self, node: &Node, session: SessionId) {
-        let takes_events = node.table.session(session).is_some_and(|info| !info.given_up);
-        if takes_events && !self.duties.giving_up.contains(&session) {
-            let first = self.deliveries.first_atomic(&node.table, session);
-            self.liveness.await_events(node.now, session, first, node.table.applied().0);
-        } else {
-            self.liveness.withhold(node.now, session);
+        let info = node.table.session(session).filter(|info| !info.given_up);
+        let Some(info) = info.filter(|_| !self.duties.giving_up.contains(&session)) else {
+            return self.withhold(node, session);
+        };
+        let first = self.deliveries.first_atomic(&node.table, session);
+        self.liveness.await_events(node.now, session, first, node.table.applied().0);
+        if let Some(attachment) = self.attachments.get_mut(&session) {
+            attachment.owed = first.map(|_| info.event_index);
+        }
+    }
+
+    /// Stops counting the contacts of a session, whatever it acknowledges.
+    fn withhold(&mut self, node: &Node, session: SessionId) {
+        self.liveness.withhold(node.now, session);
+        if let Some(attachment) = self.attachments.get_mut(&session) {
+            attachment.owed = None;
         }
     }
 
@@ -132,7 +200,15 @@ impl Leader {
             self.await_events(node, session);
             self.await_readers(node);
         }
-        self.push_events(node, session, Index::ZERO);
+        // One entry can have hundreds of megabytes for its watchers. Heartbeats must not wait for all of them.
+        if self.event_bytes < node.options.event_bytes_per_turn {
+            self.push_events(node, session, Index::ZERO);
+        } else if let Some(attachment) = self.attachments.get_mut(&session) {
+            self.has_unsent_atomic |= atomic;
+            if !core::mem::replace(&mut attachment.has_unsent, true) {
+                self.unsent.push_back(session);
+            }
+        }
         // Timers must not publish events faster than this client takes them.
         if self.duties.time_entry.is_some() {
             let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
@@ -151,7 +227,7 @@ impl Leader {
     pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
         node.stats.overflows += u64::from(node.machine.expulsion(session).is_none());
         self.duties.giving_up.remove(&session);
-        self.liveness.withhold(node.now, session);
+        self.withhold(node, session);
         if let Some(id) = self.link_of(session)
             && !expulsions::tell(node, id, session)
         {

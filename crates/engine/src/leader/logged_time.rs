@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use atomix_protocol::{LocalTime, SessionId};
+use atomix_protocol::LocalTime;
 
 use super::Leader;
 use crate::disk;
@@ -29,7 +29,7 @@ pub(super) struct Readers {
 
 /// Returns how far the last applied entry lies behind the cluster time that this server knows.
 pub(crate) fn age(node: &Node) -> Duration {
-    let (_, logged) = node.table.applied();
+    let (_, logged) = node.applied();
     node.raft.as_ref().map_or(Duration::ZERO, |raft| raft.cluster_time(node.now).since(logged))
 }
 
@@ -56,12 +56,6 @@ impl Leader {
             return false;
         }
         node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_room(node)
-    }
-
-    /// Returns whether a session's end is in the log. Its reads can't wait, because the next applied entry may
-    /// end them.
-    pub(crate) fn is_closing(&self, session: SessionId) -> bool {
-        self.attachments.get(&session).is_some_and(|attachment| attachment.closing)
     }
 
     /// Returns when the readers need the next entry. It must not use up the reserve of a full disk.

@@ -13,6 +13,7 @@ mod held;
 mod levels;
 pub(crate) mod logged_time;
 mod pace;
+mod queueing;
 mod readers;
 mod remedies;
 mod upgrades;
@@ -33,6 +34,7 @@ use atomix_session::table::Backlog;
 use self::comparison::Comparison;
 use self::divergence::DivergenceDetector;
 use self::held::HeldReplies;
+use self::queueing::{CommandQueue, Queueing};
 use self::readers::AwaitedEvents;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
@@ -51,10 +53,18 @@ pub(crate) struct Leader {
     dropped: bool,
     /// What the entries that are not applied yet use of their clients' limits, in the order of the log.
     charges: VecDeque<(Index, Arc<str>, Amounts)>,
+    queueing: Queueing,
+    /// Acknowledgements that have arrived during the present call: of events, and of replies.
+    acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
     /// When each session was last heard.
     liveness: Liveness,
     /// Events sent to sessions, and those acknowledged.
     deliveries: Deliveries,
+    /// Bytes of the events that this turn has sent.
+    event_bytes: usize,
+    /// Sessions whose new events wait for the next turn.
+    unsent: VecDeque<SessionId>,
+    has_unsent_atomic: bool,
     held: HeldReplies,
     awaited: AwaitedEvents,
     /// Queries that have waited for acknowledgements, and can be answered now.
@@ -112,6 +122,12 @@ struct Attachment {
     opens_to_read: bool,
     /// Unanswered commands whose entries are confined to the rights of the client.
     confined: BTreeSet<Sequence>,
+    /// Commands that wait before the log.
+    queue: CommandQueue,
+    /// The session's last event, if its contacts count again as soon as it has acknowledged that one.
+    owed: Option<Index>,
+    /// Whether the session is in [`Leader::unsent`].
+    has_unsent: bool,
 }
 
 impl Leader {
@@ -129,8 +145,13 @@ impl Leader {
             opening: BTreeMap::new(),
             dropped: false,
             charges: VecDeque::new(),
+            queueing: Queueing::default(),
+            acknowledgements: BTreeMap::new(),
             liveness,
             deliveries: Deliveries::new(outbox),
+            event_bytes: 0,
+            unsent: VecDeque::new(),
+            has_unsent_atomic: false,
             held: HeldReplies::default(),
             awaited: AwaitedEvents::inherited(&node.table, node.now),
             released_reads: VecDeque::new(),
@@ -154,7 +175,8 @@ impl Leader {
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();
         let response = node.not_leader();
         for (session, attachment) in self.attachments {
-            let applied = node.table.session(session).map_or(attachment.logged, |info| info.last_sequence);
+            let info = if node.is_lent() { None } else { node.table.session(session) };
+            let applied = info.map_or(attachment.logged, |info| info.last_sequence);
             waited |= attachment.logged > applied || attachment.closing;
             let Some(id) = attachment.link else { continue };
             if let Some(client) = node.links.client_mut(id) {
@@ -185,7 +207,7 @@ impl Leader {
     }
 
     /// Returns the link on which a session's replies leave.
-    fn link_of(&self, session: SessionId) -> Option<LinkId> {
+    pub(crate) fn link_of(&self, session: SessionId) -> Option<LinkId> {
         self.attachments.get(&session)?.link
     }
 

@@ -38,14 +38,14 @@ pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
 ///
 /// Only the applied mark counts. An uncommitted one may have to give way to the log of such a member.
 pub(crate) fn check_member(node: &Node, handshake_level: u32) -> Result<(), String> {
-    if handshake_level >= UPGRADES || node.table.levels().of(Feature::Mark.name()) == 0 {
+    if handshake_level >= UPGRADES || node.levels.agreed(Feature::Mark.name()) == 0 {
         return Ok(());
     }
     check_version(node, handshake_level)
 }
 
 fn check_version(node: &Node, handshake_level: u32) -> Result<(), String> {
-    match needed_release(|feature| node.table.levels().of(feature) > 0) {
+    match needed_release(|feature| node.levels.agreed(feature) > 0) {
         Some(needed) if handshake_level < needed.handshake_level => Err(format!(
             "the cluster uses features of Atomix {}; start this server with that version or a later one",
             needed.version
@@ -59,7 +59,7 @@ fn check_kinds(node: &Node, known: &BTreeMap<String, u16>) -> Result<(), String>
     node.levels.own.keys().filter(is_kind).try_for_each(|kind| {
         let revision = revision_of(kind);
         match known.get(&revision) {
-            Some(known) => check_revision(kind, node.table.levels().of(&revision), *known),
+            Some(known) => check_revision(kind, node.levels.agreed(&revision), *known),
             None if !known.contains_key(kind) && node.machine.uses(kind) => check_operation(kind, 1, 0),
             None => Ok(()),
         }

@@ -23,7 +23,7 @@ fn kind_of(address: &str) -> String {
 pub(crate) fn is_retired(node: &Node, name: &str) -> bool {
     match (name.parse(), node.configuration()) {
         (Ok(id), Some(known)) => id < known.next_server_id && known.member(ServerId(id)).is_none(),
-        _ => node.table.levels().of(&kind_of(name)) % 2 == 1,
+        _ => node.levels.agreed(&kind_of(name)) % 2 == 1,
     }
 }
 
@@ -71,7 +71,7 @@ fn uses_certificates(node: &Node) -> bool {
 /// Logs whether an address has left, unless the applied level shows that already.
 fn record(node: &mut Node, address: &Address, has_left: bool) -> Result<(), ChangeRefused> {
     let kind = kind_of(address.as_str());
-    let level = node.table.levels().of(&kind);
+    let level = node.levels.agreed(&kind);
     let is_retired = level % 2 == 1;
     if is_retired == has_left {
         return Ok(());

@@ -148,6 +148,16 @@ impl Levels {
             .try_for_each(|(kind, name)| check_revision(kind, agreed.of(name), self.known(name)))
     }
 
+    /// Returns the applied level of a kind or a feature.
+    pub(crate) fn agreed(&self, name: &str) -> u16 {
+        self.agreed.of(name)
+    }
+
+    /// Returns whether this program has kinds of its own, whose code may take any time.
+    pub(crate) fn has_own_kinds(&self) -> bool {
+        !self.revisions.is_empty()
+    }
+
     /// Returns the level of this server's program.
     pub(crate) fn known(&self, name: &str) -> u16 {
         let is_unannounced = || self.unannounced.iter().any(|feature| feature.name() == name);

@@ -12,6 +12,7 @@ use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, Server
 
 use super::pacing::Pacing;
 use super::traffic::Traffic;
+use crate::calls::turns::Share;
 use crate::origin::Origin;
 
 /// Time between two probes of a dialled link.
@@ -155,6 +156,8 @@ pub(crate) struct ClientLink {
     pub(crate) reads: usize,
     /// Memory that these reads take.
     pub(crate) read_bytes: usize,
+    /// The time that these reads have had.
+    pub(crate) share: Share,
     /// Results that the client has not taken yet.
     pub(crate) pacing: Pacing,
     /// What the client reports of itself. `None` if its version does not send that.

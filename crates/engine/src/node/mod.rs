@@ -7,6 +7,7 @@ pub(crate) mod accounts;
 mod addresses;
 mod differences;
 pub(crate) mod holds;
+pub(crate) mod lending;
 pub(crate) mod levels;
 pub(crate) mod links;
 pub(crate) mod membership;
@@ -28,10 +29,12 @@ use bytes::Bytes;
 
 use self::accounts::Accounts;
 use self::differences::Differences;
+use self::lending::{Lendable, Outline};
 use self::levels::Levels;
 use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
+use crate::calls::watch::CallWatch;
 use crate::disk_watch::DiskWatch;
 use crate::elections::Elections;
 use crate::options::Options;
@@ -53,9 +56,11 @@ pub(crate) struct Node {
     /// The term in which this server leads. Invariant: `Some` iff the engine has a `Leader`.
     pub(crate) leads_in: Option<Term>,
     /// The replicated sessions.
-    pub(crate) table: Table,
+    pub(crate) table: Lendable<Table>,
     /// The replicated resources.
-    pub(crate) machine: Box<dyn StateMachine>,
+    pub(crate) machine: Lendable<dyn StateMachine>,
+    pub(crate) outline: Outline,
+    pub(crate) call_watch: CallWatch,
     pub(crate) levels: Levels,
     pub(crate) differences: Differences,
     pub(crate) disk: Disk,
@@ -85,9 +90,14 @@ impl Node {
             roster: Roster::default(),
             raft: None,
             leads_in: None,
-            table: Table::new(Limits { sessions: options.sessions, window: options.window }),
+            table: Lendable::new(Box::new(Table::new(Limits {
+                sessions: options.sessions,
+                window: options.window,
+            }))),
             levels: Levels::new(machine.kinds(), machine.further_levels()),
-            machine,
+            machine: Lendable::new(machine),
+            outline: Outline::default(),
+            call_watch: CallWatch::default(),
             differences: Differences::default(),
             disk: Disk::new(recovered, now),
             disk_watch: DiskWatch::new(now),
@@ -158,7 +168,7 @@ impl Node {
     /// Stops this server if the next entry uses a kind or an operation that its program lacks (M2). Returns
     /// whether it has stopped.
     pub(crate) fn stop_if_lacking(&mut self, entry: &Entry) -> bool {
-        let Err(reason) = self.levels.check_entry(self.machine.as_ref(), entry) else { return false };
+        let Err(reason) = self.levels.check_entry(&*self.machine, entry) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
     }
@@ -216,7 +226,7 @@ impl Node {
 
     /// Returns the rules, if the applied state has any.
     pub(crate) fn rules(&self) -> Option<&dyn Access> {
-        self.machine.access().filter(|access| access.has_rules())
+        self.access().filter(|access| access.has_rules())
     }
 
     /// Returns whether this server leads, as far as consensus has reported.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use atomix_protocol::client::{ClientRequest, ClientResponse, Servers};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason};
+use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{GroupId, LinkId, MemberKind, ServerId};
+use atomix_protocol::{GroupId, LinkId, MemberKind, ServerId, SessionId};
 
 use super::Node;
 use super::accounts::Amounts;
@@ -82,12 +83,26 @@ impl Node {
     /// Closes a link whose other end violated the protocol.
     pub(crate) fn reject(&mut self, id: LinkId, mut detail: String) {
         let session = self.links.client(id).and_then(|client| client.session.or(client.reads_as));
-        if let Some(client) = session.and_then(|session| self.table.client(session)) {
+        if let Some(client) = session.and_then(|session| self.client_of(session, Some(id))) {
             detail = format!("{detail}; the link has session {} of {client}", client.session);
         }
         self.stats.frames_refused += 1;
         self.notice(Notice::Refused { link: id, detail });
         self.close(id);
+    }
+
+    /// Returns the client of a session. While the state is lent, only the session's link tells.
+    pub(crate) fn client_of(&self, session: SessionId, link: Option<LinkId>) -> Option<ClientInfo> {
+        if !self.is_lent() {
+            return self.table.client(session);
+        }
+        let origin = &self.links.link(link?)?.origin;
+        let mut client = ClientInfo::default();
+        client.session = session;
+        client.name = origin.name().map(Into::into);
+        client.address = Some(origin.host.trim_start_matches('@').into());
+        client.reported = self.links.client(link?)?.introduction.as_deref().cloned();
+        Some(client)
     }
 
     /// Closes a link from this end.

@@ -1,26 +1,20 @@
 //! Serving reads: which server may answer a query, and when.
 
+pub(crate) mod answering;
 pub(crate) mod readers;
 pub(crate) mod waiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use atomix_protocol::client::{
-    AnswerHeader, Attach, ClientResponse, Consistency, EndReason, Leadership, NotAnswered,
-};
-use atomix_protocol::codec::Frame;
-use atomix_protocol::oversize::ReplyTooLarge;
-use atomix_protocol::question::{Delivered, FindKind};
-use atomix_protocol::{GroupId, Index, LinkId, LocalTime};
-use atomix_session::{Action, QueryContext};
-use bytes::Bytes;
+use atomix_protocol::client::{Attach, ClientResponse, Consistency, Leadership, NotAnswered};
+use atomix_protocol::question::Delivered;
+use atomix_protocol::{Index, LinkId, LocalTime};
 
 use self::waiting::{READ_OVERHEAD, Read, WaitingRead, WaitingReads};
 use crate::leader::{Leader, logged_time};
+use crate::limits;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::output::Output;
-use crate::{access, limits, overview};
 
 /// Most waiting reads of one link.
 const READS: usize = 4_096;
@@ -39,6 +33,8 @@ pub(crate) struct Reads {
     /// Attachments of clients that have seen entries which this leader lacks. Each waits for the read that
     /// confirms the leadership.
     attachments: BTreeMap<u64, (LinkId, Attach)>,
+    /// Those that are confirmed, each with the index that must be applied before the decision.
+    confirmed: VecDeque<(Index, LinkId, Attach)>,
     /// The latest leadership that was reported to clients that read here.
     reported: Option<Leadership>,
 }
@@ -53,7 +49,7 @@ impl Reads {
         }
         let bytes = query.len() + READ_OVERHEAD;
         if client.reads >= READS
-            || self.waiting.bytes + bytes > READ_BYTES
+            || !limits::has_share(client.read_bytes, self.waiting.bytes + bytes, READ_BYTES)
             || limits::check_bytes(node, link, bytes).is_err()
         {
             return refuse(node, link, header.ticket, NotAnswered::Busy);
@@ -108,7 +104,7 @@ impl Reads {
     /// Marks reads as confirmed. Either a heartbeat round has begun after they came, or the lease allows them
     /// for now. Otherwise the client accepts a state as fresh as this server's.
     pub(crate) fn confirm(&mut self, node: &mut Node, reads: &[u64], index: Index, lease: bool) {
-        let (applied, _) = node.table.applied();
+        let (applied, _) = node.applied();
         for read in reads {
             let needed = self.waiting.confirm(*read, index, lease);
             node.stats.reads_waited += u64::from(needed.is_some_and(|needed| needed > applied));
@@ -148,128 +144,60 @@ impl Reads {
         }
     }
 
-    /// Answers all reads that the state as it is now can answer.
-    pub(crate) fn serve_all(&mut self, node: &mut Node, mut leader: Option<&mut Leader>) {
+    /// Gives a turn to all reads that the state as it is now can answer.
+    pub(crate) fn serve_all(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+        if node.is_lent() {
+            return;
+        }
         self.tell_readers(node);
         let (index, _) = node.table.applied();
         self.waiting.take_reached(index);
-        if !self.waiting.by_time.is_empty()
-            && !leader.as_mut().is_some_and(|leader| leader.delays_reads(node))
-        {
-            self.waiting.by_sequence.append(&mut self.waiting.by_time);
+        if !self.waiting.by_time.is_empty() && !leader.is_some_and(|leader| leader.delays_reads(node)) {
+            self.waiting.take_timed();
         }
-        // Serving a read may change the set, or leave the read in it.
         let mut cursor = 0;
         while let Some(read) = self.waiting.by_sequence.range(cursor..).next().copied() {
             cursor = read + 1;
-            self.serve_read(node, leader.as_deref_mut(), read);
-        }
-    }
-
-    /// Answers the reads that have waited until the client at a link had taken earlier results.
-    pub(crate) fn serve_link(&mut self, node: &mut Node, leader: Option<&mut Leader>, link: LinkId) {
-        self.waiting.take_up(link);
-        self.serve_all(node, leader);
-    }
-
-    /// Answers the reads that wait for a fresh time, if their session is closing.
-    pub(crate) fn serve_closing(&mut self, node: &mut Node, leader: &mut Leader) {
-        if !self.waiting.by_time.is_empty() {
-            self.waiting.by_sequence.append(&mut self.waiting.by_time);
-            self.serve_all(node, Some(leader));
-        }
-    }
-
-    /// Answers a query whose index is applied, unless it has to wait for something else.
-    pub(crate) fn serve_read(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: u64) {
-        let Some(waiting) = self.waiting.get_mut(read) else { return };
-        let Read { link, session, header, .. } = waiting.read;
-        let Some(info) = node.table.session(session) else {
-            self.take_read(node, read);
-            return node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
-        };
-        if info.last_sequence < header.after_sequence {
-            // The query must see a command of its session that is not applied yet.
-            node.stats.reads_waited += u64::from(!waiting.waits_for_sequence);
-            waiting.waits_for_sequence = true;
-            return;
-        }
-        if node.is_congested(link) {
-            return self.waiting.set_aside(link, read);
-        }
-        let lease_until = node.raft.as_ref().and_then(atomix_raft::Raft::lease_until);
-        let not_after = lease_until.filter(|until| waiting.lease && node.now <= *until);
-        if waiting.lease && not_after.is_none() {
-            // The read waited for longer than the lease lasts.
-            node.stats.reads_too_late += 1;
-            self.waiting.unconfirm(read);
-            return self.confirm_by_round(node, read);
-        }
-        // The rules are those of the state that the answer shows.
-        let query = waiting.read.query.clone();
-        if access::authorize(node, link, Action::Query(session, &query)).is_err() {
-            self.take_read(node, read);
-            let reason =
-                if node.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
-            return refuse(node, link, header.ticket, reason);
-        }
-        let (index, time) = node.table.applied();
-        let body = match Delivered::decode(&query) {
-            Some(Delivered { index }) => {
-                // Only a leader knows what clients have acknowledged.
-                let Some(leader) = leader else { return self.fail(node, &[read]) };
-                if let Some(held) = leader.hold(&node.table, index) {
-                    // Queries that have timed out are dropped, so that retries don't make the list grow.
-                    held.reads.retain(|other| self.waiting.is_waiting(*other) && *other != read);
-                    held.reads.push(read);
-                    self.waiting.by_sequence.remove(&read);
-                    return;
-                }
-                Delivered::answer()
-            }
-            None if let Some(query) = overview::Query::decode(&query) => {
-                let Some(leader) = leader else { return self.fail(node, &[read]) };
-                query.answer(node, leader, link, session)
-            }
-            None if let Some(FindKind { kind }) = FindKind::decode(&query) => {
-                FindKind::answer(node.levels.state_of(&kind))
-            }
-            None if leader.is_some_and(|leader| leader.delays_reads(node) && !leader.is_closing(session)) => {
+            let lacks_command = self.waiting.get_mut(read).is_some_and(|WaitingRead { read, .. }| {
+                let info = node.table.session(read.session);
+                info.is_some_and(|info| info.last_sequence < read.header.after_sequence)
+            });
+            if !lacks_command {
                 self.waiting.by_sequence.remove(&read);
-                self.waiting.by_time.insert(read);
-                return;
+                self.waiting.make_ready(read);
             }
-            None => {
-                let cx = QueryContext { index, time, session, levels: node.table.levels() };
-                ReplyTooLarge::limit(node.machine.query(&cx, &query), node.options.reply_bytes)
-            }
-        };
-        let header = AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event };
-        self.send_answer(node, read, header, body, not_after);
+        }
     }
 
-    /// Ends a read with its answer. An answer that relies on the lease must leave by `not_after`.
-    fn send_answer(
-        &mut self,
-        node: &mut Node,
-        read: u64,
-        header: AnswerHeader,
-        body: Bytes,
-        not_after: Option<LocalTime>,
-    ) {
-        let Some(read) = self.take_read(node, read) else { return };
-        let (link, bytes) = (read.link, body.len());
-        let answer = ClientResponse::Answer(header, body);
-        node.stats.queries_answered += 1;
-        match not_after {
-            Some(not_after) => {
-                node.stats.reads_by_lease += 1;
-                let frame = Frame::Response(answer).encode(GroupId::DEFAULT);
-                node.push(Output::Answer { link, frame, not_after, read });
-            }
-            None => node.respond(link, answer),
-        }
-        node.count_result(link, bytes);
+    /// Gives a turn to the reads that have waited until the client at a link had taken earlier results.
+    pub(crate) fn serve_link(&mut self, link: LinkId) {
+        self.waiting.take_up(link);
+    }
+
+    /// Gives a turn to a read that has waited for acknowledgements.
+    pub(crate) fn release(&mut self, read: u64) {
+        self.waiting.make_ready(read);
+    }
+
+    /// Passes on the links whose reads have begun to wait for their turn.
+    pub(crate) fn take_ready(&mut self, enter: impl FnMut(LinkId)) {
+        self.waiting.newly_ready.drain(..).for_each(enter);
+    }
+
+    /// Returns whether [`Reads::take_ready`] has links.
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.waiting.newly_ready.is_empty()
+    }
+
+    /// Returns whether a link has reads that the end of its session must wait for. A question about deliveries
+    /// does not count, because it may wait for that very session.
+    pub(crate) fn delays_close(&self, node: &Node, link: LinkId) -> bool {
+        node.links.client(link).is_some_and(|client| client.reads > 0)
+            && self.waiting.any(|read| read.link == link && Delivered::decode(&read.query).is_none())
+    }
+
+    pub(crate) fn next_ready(&mut self, link: LinkId) -> Option<u64> {
+        self.waiting.pop_ready(link)
     }
 
     /// Forgets the reads of a closed link.

@@ -26,25 +26,29 @@ impl Reads {
         }
     }
 
-    /// Decides on a client that is ahead. A quorum has confirmed that this server led when the client
-    /// attached, so it has every entry of its cluster that the client can have seen. Returns the request, if
-    /// the client may attach now.
-    pub(crate) fn attach_confirmed(
-        &mut self,
-        node: &mut Node,
-        read: u64,
-        index: Index,
-    ) -> Option<(LinkId, Attach)> {
-        let (id, attach) = self.attachments.remove(&read)?;
-        // A client that has disconnected may be attached on another link.
-        node.links.client(id)?;
-        // The table shows the client's history only once the confirmed index is applied.
-        if node.table.applied().0 < index {
-            self.confirm_before_attaching(node, id, attach);
-        } else if sessions::is_ahead(node, id) {
-            node.respond(id, ClientResponse::Ended { session: attach.session, reason: EndReason::Restored });
-        } else {
-            return Some((id, attach));
+    /// Notes that a quorum has confirmed reads. So this server led when the clients among them attached, and
+    /// has every entry of its cluster that they can have seen.
+    pub(crate) fn confirm_attachments(&mut self, reads: &[u64], index: Index) {
+        if !self.attachments.is_empty() {
+            let confirmed = reads.iter().filter_map(|read| self.attachments.remove(read));
+            self.confirmed.extend(confirmed.map(|(id, attach)| (index, id, attach)));
+        }
+    }
+
+    /// Decides on the clients that were ahead. Returns the request of the next one that may attach now.
+    pub(crate) fn next_attachment(&mut self, node: &mut Node) -> Option<(LinkId, Attach)> {
+        // The table shows a client's history only once the confirmed index is applied.
+        let (applied, _) = node.table.applied();
+        while let Some((_, id, attach)) = self.confirmed.pop_front_if(|(index, ..)| *index <= applied) {
+            if sessions::is_ahead(node, id) {
+                node.respond(
+                    id,
+                    ClientResponse::Ended { session: attach.session, reason: EndReason::Restored },
+                );
+            } else if node.links.client(id).is_some() {
+                // Otherwise the client has disconnected, and may be attached on another link.
+                return Some((id, attach));
+            }
         }
         None
     }
@@ -82,7 +86,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     }
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
-    if node.table.applied().0 < seen.index.max(Index(session.0)) {
+    if node.is_lent() || node.table.applied().0 < seen.index.max(Index(session.0)) {
         // A parked request comes here again and again, and must keep its first deadline.
         if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));

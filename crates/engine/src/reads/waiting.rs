@@ -1,5 +1,5 @@
-//! Reads that wait: for a confirmation of the leadership, for an index, for a command of their session, or
-//! for a fresh time.
+//! Reads that wait: for a confirmation of the leadership, for an index, for a command of their session, for a
+//! fresh time, or for their turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +27,6 @@ pub(crate) struct WaitingRead {
     pub(crate) deadline: LocalTime,
     /// The index that must be applied before the answer, once it is known.
     index: Option<Index>,
-    /// Whether the index is applied, but not the command that the query has to follow.
-    pub(crate) waits_for_sequence: bool,
     /// Whether only the lease confirmed it.
     pub(crate) lease: bool,
 }
@@ -48,6 +46,10 @@ pub(crate) struct WaitingReads {
     pub(crate) by_time: BTreeSet<u64>,
     /// Reads that wait until their client has taken earlier results.
     by_link: BTreeSet<(LinkId, u64)>,
+    /// Reads that wait only for their turn.
+    ready: BTreeSet<(LinkId, u64)>,
+    /// Links that have got such reads since the turns last learned of them.
+    pub(crate) newly_ready: Vec<LinkId>,
 }
 
 impl WaitingRead {
@@ -65,7 +67,7 @@ impl WaitingReads {
 
     pub(crate) fn add(&mut self, read: Read, deadline: LocalTime) -> u64 {
         let number = self.next_number();
-        let waiting = WaitingRead { read, deadline, index: None, waits_for_sequence: false, lease: false };
+        let waiting = WaitingRead { read, deadline, index: None, lease: false };
         self.bytes += waiting.size();
         self.waiting.insert(number, waiting);
         number
@@ -82,25 +84,50 @@ impl WaitingReads {
         Some(index)
     }
 
-    /// Moves the reads whose index is applied to `by_sequence`. An index that a hostile client makes up costs
+    /// Moves the reads whose index is applied to `ready`. An index that a hostile client makes up costs
     /// only the wait.
     pub(crate) fn take_reached(&mut self, applied: Index) {
         while let Some((_, read)) = self.by_index.first().copied().filter(|(index, _)| *index <= applied) {
             self.by_index.pop_first();
-            self.by_sequence.insert(read);
+            self.make_ready(read);
+        }
+    }
+
+    pub(crate) fn make_ready(&mut self, read: u64) {
+        let Some(link) = self.waiting.get(&read).map(|waiting| waiting.read.link) else { return };
+        self.ready.insert((link, read));
+        if self.newly_ready.last() != Some(&link) {
+            self.newly_ready.push(link);
+        }
+    }
+
+    /// Takes the oldest read of a link that waits for its turn.
+    pub(crate) fn pop_ready(&mut self, link: LinkId) -> Option<u64> {
+        self.ready.extract_if((link, 0)..=(link, u64::MAX), |_| true).next().map(|(_, read)| read)
+    }
+
+    pub(crate) fn any(&self, is_wanted: impl Fn(&Read) -> bool) -> bool {
+        self.waiting.values().any(|waiting| is_wanted(&waiting.read))
+    }
+
+    /// Moves the reads that wait for a fresh time to `ready`.
+    pub(crate) fn take_timed(&mut self) {
+        while let Some(read) = self.by_time.pop_first() {
+            self.make_ready(read);
         }
     }
 
     /// Sets a read aside until [`WaitingReads::take_up`] of its link.
     pub(crate) fn set_aside(&mut self, link: LinkId, read: u64) {
-        self.by_sequence.remove(&read);
         self.by_link.insert((link, read));
     }
 
-    /// Moves the reads that were set aside for a link back to `by_sequence`.
+    /// Moves the reads that were set aside for a link back to `ready`.
     pub(crate) fn take_up(&mut self, link: LinkId) {
         let reads = self.by_link.extract_if((link, 0)..=(link, u64::MAX), |_| true);
-        self.by_sequence.extend(reads.map(|(_, read)| read));
+        for (_, read) in Vec::from_iter(reads) {
+            self.make_ready(read);
+        }
     }
 
     /// Withdraws the confirmation of a read. It has to be confirmed again.
@@ -109,6 +136,7 @@ impl WaitingReads {
         self.by_time.remove(&read);
         let Some(waiting) = self.waiting.get_mut(&read) else { return };
         self.by_link.remove(&(waiting.read.link, read));
+        self.ready.remove(&(waiting.read.link, read));
         if let Some(index) = waiting.index.take() {
             self.by_index.remove(&(index, read));
         }

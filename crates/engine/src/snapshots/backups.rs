@@ -50,7 +50,7 @@ impl Backups {
         }
         self.is_encoding = true;
         self.in_memory = None;
-        let output = Output::EncodeBackup(raft.snapshot_point(), node.table.snapshot(node.machine.as_ref()));
+        let output = Output::EncodeBackup(raft.snapshot_point(), node.table.snapshot(&*node.machine));
         node.push(output);
     }
 

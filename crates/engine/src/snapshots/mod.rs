@@ -8,6 +8,7 @@ use core::time::Duration;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{EntryId, Index, LocalTime};
 use atomix_session::RestoreError;
+use atomix_session::table::Table;
 use bytes::Bytes;
 
 use self::backups::Backups;
@@ -101,6 +102,9 @@ impl Snapshots {
     /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due
     /// sooner, and the size of the state does not count, since only a shorter log makes room.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+        if node.is_lent() {
+            return;
+        }
         self.reclaiming.observe(node);
         let has_panic = has_panic_in_log(node);
         let Some(raft) = &node.raft else { return };
@@ -154,12 +158,16 @@ impl Snapshots {
         self.work = Work::Taking(meta.last);
         self.reclaiming.on_begun(node);
         node.disk.repair.on_snapshot_begun();
-        let source = node.table.snapshot(node.machine.as_ref());
+        let source = node.table.snapshot(&*node.machine);
         node.push(Output::TakeSnapshot(meta, source));
     }
 
-    /// Returns whether a snapshot is due after a panic, or to replace damaged files.
+    /// Returns whether a snapshot is due after a panic, or to replace damaged files. During a call, only its
+    /// end can tell.
     pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
+        if node.is_lent() {
+            return !node.call_watch.hangs();
+        }
         (has_panic_in_log(node) || node.disk.repair.is_pending()) && self.can_be_written() && !node.disk.full
     }
 
@@ -268,7 +276,7 @@ impl Snapshots {
     /// Restores the state machine from a received snapshot, in place, because it can't be created a second
     /// time. Returns whether the state is replaced.
     pub(crate) fn on_loaded(&mut self, node: &mut Node, last: EntryId, bytes: &Bytes) -> bool {
-        self.replace_state(node, last, |node| node.table.restore(bytes, node.machine.as_mut()))
+        self.replace_state(node, last, |node| node.table.restore(bytes, &mut *node.machine))
     }
 
     /// Takes the state that was read from a received snapshot. Returns whether it has replaced the present
@@ -276,9 +284,9 @@ impl Snapshots {
     pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: LoadedState) -> bool {
         self.replace_state(node, last, |node| {
             let (sessions, machine) = restored.0?;
-            let old_sessions = node.table.replace(*sessions);
-            let old_machine = core::mem::replace(&mut node.machine, machine);
-            node.push(Output::Retire(RetiredState(Box::new(old_sessions), old_machine)));
+            let old_sessions = Table::replace(&mut node.table, *sessions);
+            let old_machine = node.machine.replace(machine);
+            node.push(Output::Retire(RetiredState(Box::new((old_sessions, old_machine)))));
             Ok(())
         })
     }

@@ -45,7 +45,9 @@ fn s7_an_input_gets_a_time_after_its_arrival() {
         calls.borrow_mut().push("clock");
         now
     };
-    rig.server.engine.turn(&clock, &mut |_| inputs.pop().inspect(|_| calls.borrow_mut().push("input")));
+    rig.server
+        .engine
+        .take_inputs(&clock, &mut |_| inputs.pop().inspect(|_| calls.borrow_mut().push("input")));
     assert_eq!(calls.take()[..4], ["input", "clock", "input", "clock"], "the clock is read too early");
 }
 

@@ -39,6 +39,7 @@ mod retired_certificates;
 mod revocation;
 mod sessions;
 mod sizes;
+mod slow_calls;
 mod slow_disk;
 mod snapshots;
 mod support;

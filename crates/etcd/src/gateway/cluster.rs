@@ -66,8 +66,9 @@ impl Cluster {
     }
 
     fn observe(&self, status: &Status, local: &Local) {
-        // A server whose disk hangs or has failed applies nothing more, so its watches would be silent.
-        let follows = status.leader.is_some() && !status.disk_hangs() && ending(status).is_none();
+        // A server that hangs or whose disk has failed applies nothing more, so its watches would be silent.
+        let hangs = status.disk_hangs() || status.resource_hangs();
+        let follows = status.leader.is_some() && !hangs && ending(status).is_none();
         local.has_leader.store(follows, Ordering::Relaxed);
         let mut leaderless = self.leaderless.lock();
         *leaderless = if follows { None } else { leaderless.or(Some(Instant::now())) };

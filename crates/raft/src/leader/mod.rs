@@ -52,7 +52,8 @@ pub(crate) struct Leader {
     pub(crate) transfer: Option<Transfer>,
     /// Time without an answer after which a follower counts as silent.
     silence: Duration,
-    /// Set while other voters should take over because their disks are better: when this leader steps down.
+    /// Set while another voter should take over from a slow disk or a hung state machine: when this leader
+    /// steps down.
     stalled: Option<LocalTime>,
     /// Earliest time for the next hand-over to a server of higher priority.
     yield_at: LocalTime,
@@ -217,7 +218,7 @@ impl LeaderContext<'_> {
         self.resend_chunks();
         self.update_members();
         self.end_late_transfer();
-        if self.check_disk() {
+        if self.check_health() {
             return true;
         }
         self.yield_to_priority();

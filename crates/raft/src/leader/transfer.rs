@@ -1,7 +1,7 @@
 //! Transfer of leadership to another voter (§3.10).
 //!
 //! Causes: an operator or a removed leader requests it, the own disk is worse than others, is full or has
-//! failed, or another voter has a higher priority.
+//! failed, the state machine hangs, or another voter has a higher priority.
 
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -157,25 +157,32 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Hands over if the own disk is slow or hangs, and those of others are better. Returns whether the
-    /// leader steps down, which it does if the successor does not take over in time.
+    /// Hands over if the state machine hangs, or if the own disk is slow or hangs and those of others are
+    /// better. Returns whether the leader steps down, which it does if no successor takes over in time.
     ///
     /// Neither needs the disk, since term and vote stay the same. Until then entries are committed by the
     /// copies of others (§10.2.1).
-    pub(super) fn check_disk(&mut self) -> bool {
-        let Some(best) = self.successor_with_better_disk() else {
+    pub(super) fn check_health(&mut self) -> bool {
+        let (best, cause) = if self.server.machine_hangs {
+            let best = self.successors().max_by_key(Successor::at_once);
+            (best.map(|best| best.id), ElectionCause::HungResource)
+        } else if let Some(best) = self.successor_with_better_disk() {
+            (Some(best), ElectionCause::SlowDisk)
+        } else {
             self.leader.stalled = None;
             return false;
         };
-        let until = self.now + self.transfer_time(best);
+        let until = best.map_or(self.now, |best| self.now + self.transfer_time(best));
         if self.now >= *self.leader.stalled.get_or_insert(until) {
             self.server.stats.stalled_step_down += 1;
-            self.server.resign(ElectionCause::SlowDisk);
+            self.server.resign(cause);
             return true;
         }
-        if self.leader.transfer.is_none() {
+        if let Some(best) = best
+            && self.leader.transfer.is_none()
+        {
             self.server.stats.stalled_hand_over += 1;
-            self.begin_transfer(best, ElectionCause::SlowDisk, false);
+            self.begin_transfer(best, cause, false);
         }
         false
     }

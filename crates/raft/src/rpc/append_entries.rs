@@ -93,11 +93,11 @@ impl Server {
                 None => {}
             }
             if index > self.log.last().index {
-                // Only entries that wait for this disk count. The leader bounds those that wait for a commit,
-                // and dropping them could delay that commit forever. A server that waits for a new state
-                // commits nothing, so there they count too.
+                // Only entries that wait for this disk or for the state machine count. The leader bounds those
+                // that wait for a commit, and dropping them could delay that commit forever. A server that
+                // waits for a new state commits nothing, so there they count too.
                 let waiting = if self.snapshots.waits { self.commit_index } else { self.durability.index() };
-                if self.log.bytes_behind(waiting) >= self.config.log_memory_bytes {
+                if self.log.bytes_behind(waiting).max(self.backlog_bytes()) >= self.config.log_memory_bytes {
                     self.stats.busy += 1;
                     break;
                 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use atomix_protocol::access::Right;
 use atomix_protocol::envelope::{OpenResource, OperationStatus};
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{InstanceId, SessionId, codec};
 use atomix_session::{Context as EntryContext, Growth, Sizes, StateMachine};
 use bytes::Bytes;
 
-use super::table::Receipt;
+use super::table::{Owner, Receipt};
 use super::wire::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::fencing::wire::{innermost, refusal_in};
 use crate::registry::Registry;
@@ -101,7 +102,8 @@ impl Registry {
         if let Some(receipt) = self.state.receipts.get(&keyed.key) {
             return subject.replay(&keyed, receipt);
         }
-        if self.state.receipts.is_full() {
+        let owner = self.owner_of(cx, session);
+        if self.state.receipts.is_full_for(owner) {
             return Verdict::Full.encode(&[]);
         }
         let Keyed { key, fingerprint, note, command } = keyed;
@@ -112,8 +114,20 @@ impl Registry {
         }
         let (index, time) = (cx.index(), cx.time());
         let subject = subject.hash();
-        self.state.receipts.add(Receipt { key, fingerprint, subject, index, time, note, reply: kept });
+        let receipt = Receipt { key, fingerprint, subject, index, time, note, reply: kept };
+        self.state.receipts.add(Arc::new(receipt), owner);
         Verdict::Recorded.encode(&reply.unwrap_or_default())
+    }
+
+    /// Returns whose share a receipt uses. The name is in the entry that has opened the session, so all replicas
+    /// agree on it.
+    fn owner_of(&self, cx: &EntryContext<'_>, session: SessionId) -> Owner {
+        let client = cx.client_of(session).filter(|_| self.is_on(cx, Feature::ReceiptShares));
+        let Some(name) = client.and_then(|client| client.name) else { return 0 };
+        hash([name])
+            .into_iter()
+            .take(size_of::<Owner>())
+            .fold(0, |owner, byte| owner << 8 | Owner::from(byte))
     }
 
     /// Returns whether a leader may log an encoded [`Keyed`].

@@ -13,12 +13,17 @@ use super::wire::Hash;
 
 /// Cluster time for which a receipt stays at least.
 pub const KEPT_FOR: Duration = Duration::from_secs(600);
-/// Bytes of all receipts at which the servers refuse new keys.
+/// Bytes of receipts at which the servers refuse the new keys of a client that has them all. A client never has
+/// more than it leaves free of twice this amount, so the others still have room.
 pub const MOST_BYTES: usize = 128 << 20;
 /// Bytes that a receipt counts beside its note and its reply. That is about its share of the memory.
 const RECEIPT_BYTES: usize = 224;
 /// Most receipts that one command removes.
 const EXPIRED_PER_COMMAND: usize = 64;
+
+/// Hash of the name of a receipt's client. Zero for clients without a name, and before the feature
+/// `ReceiptShares`.
+pub(crate) type Owner = u64;
 
 /// What the servers keep of the first request with a key.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,11 +48,13 @@ impl Receipt {
 /// All receipts. A snapshot has them as one list, oldest first.
 #[derive(Clone, Default)]
 pub(crate) struct Receipts {
-    by_age: Vector<Arc<Receipt>>,
+    by_age: Vector<(Arc<Receipt>, Owner)>,
     /// Invariant: derived from `by_age`, one to one.
     by_key: OrdMap<Hash, Arc<Receipt>>,
     /// Invariant: the sum of [`Receipt::bytes`].
     bytes: usize,
+    /// Invariant: the same sum for each owner that has receipts.
+    by_owner: OrdMap<Owner, usize>,
 }
 
 impl Receipts {
@@ -55,8 +62,24 @@ impl Receipts {
         self.bytes == 0
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes >= MOST_BYTES
+    pub(super) fn is_full_for(&self, owner: Owner) -> bool {
+        self.bytes + self.by_owner.get(&owner).unwrap_or(&0) >= 2 * MOST_BYTES
+    }
+
+    /// Returns the owners of all receipts, oldest first, if any has one. A snapshot has them in a part of their own.
+    pub(crate) fn owners(&self) -> Option<Vec<Owner>> {
+        let has_owners = self.by_owner.get_max().is_some_and(|(owner, _)| *owner > 0);
+        has_owners.then(|| self.by_age.iter().map(|(_, owner)| *owner).collect())
+    }
+
+    /// Returns the same receipts with these owners. `None` if their numbers differ.
+    pub(crate) fn with_owners(self, owners: Vec<Owner>) -> Option<Self> {
+        let mut owned = Receipts::default();
+        let is_complete = owners.len() == self.by_age.len();
+        for ((receipt, _), owner) in self.by_age.into_iter().zip(owners) {
+            owned.add(receipt, owner);
+        }
+        is_complete.then_some(owned)
     }
 
     pub(super) fn get(&self, key: &Hash) -> Option<&Receipt> {
@@ -64,22 +87,25 @@ impl Receipts {
     }
 
     /// Adds the receipt of a new key.
-    pub(super) fn add(&mut self, receipt: Receipt) {
-        let receipt = Arc::new(receipt);
+    pub(super) fn add(&mut self, receipt: Arc<Receipt>, owner: Owner) {
+        *self.by_owner.entry(owner).or_default() += receipt.bytes();
         self.bytes += receipt.bytes();
         self.by_key.insert(receipt.key, receipt.clone());
-        self.by_age.push_back(receipt);
+        self.by_age.push_back((receipt, owner));
     }
 
     /// Removes some receipts whose time has passed. The others stay valid until a later command removes them.
     pub(crate) fn expire(&mut self, now: ClusterTime) {
-        let has_passed =
-            |receipt: &Arc<Receipt>| Duration::from_millis(now.0.saturating_sub(receipt.time.0)) >= KEPT_FOR;
+        let has_passed = |(receipt, _): &(Arc<Receipt>, Owner)| {
+            Duration::from_millis(now.0.saturating_sub(receipt.time.0)) >= KEPT_FOR
+        };
         for _ in 0..EXPIRED_PER_COMMAND {
             if self.is_empty() || !self.by_age.front().is_some_and(has_passed) {
                 return;
             }
-            if let Some(oldest) = self.by_age.pop_front() {
+            if let Some((oldest, owner)) = self.by_age.pop_front() {
+                let left = self.by_owner.remove(&owner).unwrap_or(0) - oldest.bytes();
+                self.by_owner.extend((left > 0).then_some((owner, left)));
                 self.bytes -= oldest.bytes();
                 self.by_key.remove(&oldest.key);
             }
@@ -89,7 +115,7 @@ impl Receipts {
 
 impl Serialize for Receipts {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.by_age.iter().map(|receipt| &**receipt))
+        serializer.collect_seq(self.by_age.iter().map(|(receipt, _)| &**receipt))
     }
 }
 
@@ -114,8 +140,40 @@ impl<'de> Visitor<'de> for Listed {
             if receipts.get(&receipt.key).is_some() {
                 return Err(A::Error::custom("a key has two receipts"));
             }
-            receipts.add(receipt);
+            receipts.add(Arc::new(receipt), 0);
         }
         Ok(receipts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Adds receipts of an owner at a time until it is refused. Returns their MiB.
+    fn fill(receipts: &mut Receipts, owner: Owner, time: ClusterTime) -> usize {
+        let note = Bytes::from(vec![0; (1 << 20) - RECEIPT_BYTES]);
+        let before = receipts.by_age.len();
+        while !receipts.is_full_for(owner) {
+            let key = (receipts.by_age.len() as u128 + (u128::from(owner) << 64)).to_le_bytes();
+            let (index, note, reply) = (Index(1), note.clone(), None);
+            let receipt = Receipt { key, fingerprint: key, subject: key, index, time, note, reply };
+            receipts.add(Arc::new(receipt), owner);
+        }
+        receipts.by_age.len() - before
+    }
+
+    #[test]
+    fn m11_a_client_leaves_room_for_the_receipts_of_others_also_after_a_snapshot() {
+        let mut receipts = Receipts::default();
+        assert_eq!([1, 2, 3].map(|owner| fill(&mut receipts, owner, ClusterTime(owner))), [128, 64, 32]);
+        let mut restored = Receipts::default();
+        receipts.by_age.iter().for_each(|(receipt, _)| restored.add(receipt.clone(), 0));
+        assert!(restored.owners().is_none() && restored.clone().with_owners(vec![1]).is_none());
+        let mut restored = restored.with_owners(receipts.owners().unwrap()).unwrap();
+        assert_eq!([1, 3, 4].map(|owner| restored.is_full_for(owner)), [true, true, false]);
+        // Those of the first client expire.
+        (0..3).for_each(|_| restored.expire(ClusterTime(1).plus(KEPT_FOR)));
+        assert_eq!(fill(&mut restored, 1, ClusterTime(9)), 80);
     }
 }

@@ -108,6 +108,7 @@ impl State {
             revocations: &self.revocations,
             finished: &mut is_finished,
             has_granted: &mut has_granted,
+            garbage: &mut self.garbage,
             checked: None,
         };
         let result = change(unshared(&mut slot.machine), context);
@@ -131,7 +132,7 @@ impl State {
         let revision = self.releases.note(entry, slot);
         let state_bytes =
             slot.size.bytes.max(self.digester.size(resource)) + self.totals.unmeasured(resource);
-        let journal = self.journals.take(resource, &slot.machine, time);
+        let journal = self.journals.take(resource, &slot.machine, &mut self.garbage);
         let timers = self.timers.clone();
         let savepoint = entry.savepoint();
         let allows_oversize = entry.level(OVERSIZE) > 0;
@@ -180,7 +181,7 @@ impl State {
         self.journals.forget(resource);
         let Ok(machine) = journal.replay(resource) else { return false };
         if let Some(slot) = self.resources.get_mut(&resource) {
-            slot.machine = machine;
+            self.garbage.add(slot.size.bytes, std::mem::replace(&mut slot.machine, machine));
             self.totals.update(resource, slot);
         }
         true

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::{ClusterTime, Index, ResourceId, Sequence};
 use atomix_session::{Context as EntryContext, Levels, Published, Slice, Timers};
@@ -17,6 +18,7 @@ use super::stopped::{Notification, guarded};
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
 use crate::state::context::{Caller, CommandContext, Context, Work, with_query_revision};
+use crate::state::garbage::Garbage;
 use crate::state::operation::Reply;
 use crate::state::tape::{Answers, Tape};
 
@@ -26,22 +28,18 @@ const SMALL: u64 = 1 << 10;
 const BYTES_PER_BYTE: u64 = 2;
 /// Most bytes of one journal.
 const MOST_BYTES: u64 = 64 << 20;
-/// Shortest span of a journal, in milliseconds. See [`span`].
-const SHORTEST_SPAN: u64 = 1_000;
-/// Bytes of state that add one millisecond to the span.
-const BYTES_PER_MILLISECOND: u64 = 4 << 10;
-/// A journal with fewer calls may outlast its span. Otherwise each of a few slow calls would cost a clone.
-const FEW_CALLS: usize = 256;
-/// A journal is dropped after this many spans without a call.
-const IDLE_SPANS: u64 = 10;
+/// Time of calls that a journal may always have. A replay takes as long, and other requests wait for it.
+const SHORTEST_REPLAY: Duration = Duration::from_millis(20);
+/// A replay may also take this many times as long as the clone did. So clones cost a bounded share of all time.
+const REPLAY_PER_CLONE: u32 = 4;
+/// Milliseconds without a call after which a journal is dropped, at least.
+const SHORTEST_IDLE: u64 = 10_000;
+/// Bytes of state that add one millisecond to that time.
+const BYTES_PER_MILLISECOND: u64 = 400;
+/// Milliseconds between two looks for idle journals.
+const SWEEP_EVERY: u64 = 1_000;
 /// Bytes of all bases from which a server wakes up to drop idle ones. Smaller ones wait for the next entry.
 const WORTH_WAKING: u64 = 1 << 20;
-
-/// Returns the milliseconds after which a base is renewed. A replay takes as long as the calls did, and the
-/// server stands still meanwhile. So the span limits this pause, also if calls are slow.
-fn span(state_bytes: u64) -> u64 {
-    SHORTEST_SPAN.max(state_bytes / BYTES_PER_MILLISECOND)
-}
 
 /// A command, as a resource gets it.
 #[derive(Clone)]
@@ -133,6 +131,7 @@ impl Record {
             revocations: &Revocations::default(),
             finished: &mut false,
             has_granted: &mut false,
+            garbage: &mut Garbage::default(),
             checked: None,
         };
         with_query_revision(self.revision, || self.call.repeat(machine, context)) && tape.is_at_end()
@@ -141,31 +140,41 @@ impl Record {
 
 /// A state of a resource, as an earlier state and the calls since. A clone is cheap.
 #[derive(Clone)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     base: AnyMachine,
     records: Vector<Arc<Record>>,
     /// Invariant: the sum of [`Record::bytes`].
     bytes: u64,
     /// Size of the state at the last call.
     state_bytes: u64,
+    /// Time of the entry that has made the clone, if the server has measured it.
+    clone_time: Option<Duration>,
+    /// Time of the later entries.
+    call_time: Duration,
 }
 
 impl Journal {
     /// Begins a journal at this state. The next change of the resource makes the clone.
     fn at(machine: &AnyMachine) -> Self {
-        Journal { base: machine.clone(), records: Vector::new(), bytes: 0, state_bytes: 0 }
+        Journal {
+            base: machine.clone(),
+            records: Vector::new(),
+            bytes: 0,
+            state_bytes: 0,
+            clone_time: None,
+            call_time: Duration::ZERO,
+        }
     }
 
     /// Returns whether the journal has cost enough to pay for a new base.
-    fn is_due(&self, time: ClusterTime) -> bool {
-        let is_old =
-            self.records.front().is_some_and(|first| first.time.0 + span(self.state_bytes) <= time.0);
-        self.bytes >= MOST_BYTES.min(self.state_bytes * BYTES_PER_BYTE)
-            || (is_old && self.records.len() >= FEW_CALLS)
+    fn is_due(&self) -> bool {
+        let longest = SHORTEST_REPLAY.max(self.clone_time.unwrap_or_default() * REPLAY_PER_CLONE);
+        self.bytes >= MOST_BYTES.min(self.state_bytes * BYTES_PER_BYTE) || self.call_time >= longest
     }
 
     fn is_idle(&self, time: ClusterTime) -> bool {
-        self.records.back().is_none_or(|last| last.time.0 + IDLE_SPANS * span(self.state_bytes) <= time.0)
+        let idle = SHORTEST_IDLE.max(self.state_bytes / BYTES_PER_MILLISECOND);
+        self.records.back().is_none_or(|last| last.time.0 + idle <= time.0)
     }
 
     /// Builds the state that the journal describes.
@@ -183,6 +192,8 @@ impl Journal {
 #[derive(Default)]
 pub(crate) struct Journals {
     all: BTreeMap<ResourceId, Journal>,
+    /// The last entry that has extended journals, and their resources.
+    extended: (Index, Vec<ResourceId>),
     /// When to look for idle journals again.
     next_sweep: ClusterTime,
     /// Bytes of all bases at the last look, and of those that were added since.
@@ -198,11 +209,18 @@ impl Clone for Journals {
 
 impl Journals {
     /// Takes the journal of a resource before a call. If the call succeeds, pass it to [`Journals::extend`].
-    pub(super) fn take(&mut self, resource: ResourceId, machine: &AnyMachine, time: ClusterTime) -> Journal {
-        self.all
-            .remove(&resource)
-            .filter(|journal| !journal.is_due(time))
-            .unwrap_or_else(|| Journal::at(machine))
+    pub(super) fn take(
+        &mut self,
+        resource: ResourceId,
+        machine: &AnyMachine,
+        garbage: &mut Garbage,
+    ) -> Journal {
+        match self.all.remove(&resource) {
+            Some(journal) if !journal.is_due() => return journal,
+            Some(journal) => garbage.add(journal.state_bytes, journal),
+            None => {}
+        }
+        Journal::at(machine)
     }
 
     /// Puts a journal back with a further call. Drops it if the state is small, or if there is no record.
@@ -217,10 +235,28 @@ impl Journals {
         if journal.records.is_empty() {
             self.base_bytes = self.base_bytes.saturating_add(state_bytes);
         }
+        let (index, extended) = &mut self.extended;
+        if std::mem::replace(index, record.index) != record.index {
+            extended.clear();
+        }
+        if !extended.contains(&resource) {
+            extended.push(resource);
+        }
         journal.state_bytes = state_bytes;
         journal.bytes += record.bytes();
         journal.records.push_back(Arc::new(record));
         self.all.insert(resource, journal);
+    }
+
+    /// Adds the time of an entry to the journals that it has extended.
+    pub(super) fn charge(&mut self, took: Duration) {
+        for resource in self.extended.1.drain(..) {
+            match self.all.get_mut(&resource) {
+                Some(Journal { clone_time: first @ None, .. }) => *first = Some(took),
+                Some(journal) => journal.call_time += took,
+                None => {}
+            }
+        }
     }
 
     /// Returns a journal that describes the present state of a resource, also after further calls.
@@ -234,16 +270,16 @@ impl Journals {
         present.base.is_same(&earlier.base) && present.records.len() == earlier.records.len()
     }
 
-    /// Drops the journal of a resource. Call this for each change that the journal does not record.
-    pub(crate) fn forget(&mut self, resource: ResourceId) {
-        self.all.remove(&resource);
+    /// Removes the journal of a resource. Call this for each change that the journal does not record.
+    pub(crate) fn forget(&mut self, resource: ResourceId) -> Option<Journal> {
+        self.all.remove(&resource)
     }
 
     /// Drops the journals of idle resources, and with them the second copies of their states. Returns whether
     /// it is worth calling again without a further entry.
     pub(super) fn drop_idle(&mut self, time: ClusterTime) -> bool {
         if self.next_sweep <= time {
-            self.next_sweep = ClusterTime(time.0 + SHORTEST_SPAN);
+            self.next_sweep = ClusterTime(time.0 + SWEEP_EVERY);
             self.all.retain(|_, journal| !journal.is_idle(time));
             self.base_bytes = self.all.values().map(|journal| journal.state_bytes).sum();
         }
@@ -270,36 +306,41 @@ mod tests {
         fn ring(&mut self) {}
     }
 
-    /// Makes calls at these times. Returns the journals, and the most calls that one has had.
-    fn after_calls(state_bytes: u64, times: impl IntoIterator<Item = u64>) -> (Journals, usize) {
+    /// Makes calls at 5 s. Each takes `call`, and `clone` more if it begins a journal. Returns the journals, and
+    /// the most calls that one has had.
+    fn after_calls(state_bytes: u64, calls: u64, call: Duration, clone: Duration) -> (Journals, usize) {
         let Ok(machine) = (Kind::of::<Bell>().create)(&Bytes::new()) else { panic!("it has a default") };
         let mut journals = Journals::default();
         let mut longest = 0;
-        for time in times.into_iter().map(ClusterTime) {
-            let journal = journals.take(RESOURCE, &machine, time);
+        for index in (1..=calls).map(Index) {
+            let journal = journals.take(RESOURCE, &machine, &mut Garbage::default());
+            let took = if journal.records.is_empty() { call + clone } else { call };
             let call = Call::Notification(Notification::End(SessionId(1)), Slice::Done);
-            let answers = Answers::default();
-            let record = Record { call, index: Index(1), time, revision: 1, allows_oversize: true, answers };
+            let (time, answers) = (ClusterTime(5_000), Answers::default());
+            let record = Record { call, index, time, revision: 1, allows_oversize: true, answers };
             journals.extend(RESOURCE, journal, state_bytes, || Some(record));
+            journals.charge(took);
             longest = longest.max(journals.present(RESOURCE, &machine).records.len());
         }
         (journals, longest)
     }
 
     #[test]
-    fn m9_a_journal_is_limited_by_the_size_of_its_state_and_by_its_span() {
+    fn m9_a_journal_is_limited_by_the_size_of_its_state_and_by_the_time_of_its_calls() {
+        let millis = Duration::from_millis;
         let longest =
-            |state_bytes, pause: u64| after_calls(state_bytes, (0..3_000).map(|call| call * pause)).1;
-        assert_eq!(longest(SMALL, 0), 0);
-        assert_eq!(longest(10_000, 0), 20_000_usize.div_ceil(size_of::<Record>()));
-        assert_eq!(longest(1 << 20, 0), 3_000);
-        assert_eq!(longest(1 << 20, 2), 500, "a replay takes at most a second");
-        assert_eq!(longest(1 << 20, 1_000), FEW_CALLS, "rare calls share a clone too");
+            |state_bytes, call, clone| after_calls(state_bytes, 3_000, millis(call), millis(clone)).1;
+        assert_eq!(longest(SMALL, 0, 0), 0);
+        assert_eq!(longest(10_000, 0, 0), 20_000_usize.div_ceil(size_of::<Record>()));
+        assert_eq!(longest(1 << 20, 0, 0), 3_000);
+        assert_eq!(longest(1 << 20, 1, 0), 21, "a replay takes 20 ms");
+        assert_eq!(longest(1 << 20, 1, 99), 401, "or four times as long as the clone");
+        assert_eq!(longest(1 << 20, 500, 0), 5, "slow calls share a clone too");
     }
 
     #[test]
     fn m9_an_idle_resource_keeps_no_second_copy() {
-        let (mut journals, _) = after_calls(2 << 20, [5_000]);
+        let (mut journals, _) = after_calls(2 << 20, 1, Duration::ZERO, Duration::ZERO);
         assert!(journals.drop_idle(ClusterTime(14_000)) && journals.all.len() == 1);
         assert!(!journals.drop_idle(ClusterTime(15_000)) && journals.all.is_empty());
     }

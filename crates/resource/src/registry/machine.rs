@@ -216,6 +216,7 @@ pub(crate) struct Kind {
     pub(crate) right: Right,
     for_readers: &'static [u16],
     in_transactions: &'static [u16],
+    pub(crate) checks_first: &'static [u16],
     /// Numbers and names of the commands and queries.
     pub(crate) names: &'static [(u16, &'static str)],
     pub(crate) is_removed_unused: bool,
@@ -269,6 +270,7 @@ impl Kind {
             right,
             for_readers,
             in_transactions: R::Operations::FLAGGED.in_transactions,
+            checks_first: R::Operations::FLAGGED.checks_first,
             names: R::Operations::NAMES,
             is_removed_unused,
             is_removed_unwritten: R::HOOKS.has_written.is_some(),

@@ -16,6 +16,7 @@ mod reconfiguration;
 pub(crate) mod releases;
 mod sizes;
 mod snapshot;
+mod stand_in;
 pub(crate) mod state;
 mod state_machine;
 pub(crate) mod stopped;
@@ -38,6 +39,7 @@ use bytes::Bytes;
 use self::digest::has_digests;
 use self::journal::Command;
 use self::machine::{Kind, unshared};
+use self::stand_in::Entrance;
 use self::state::{Instance, Slot, State};
 use self::stopped::{CallOutcome, guarded, is_guarded};
 use crate::fencing::TokenCheck;
@@ -111,11 +113,12 @@ impl Registry {
         let resource = match self.state.paths.get(open.path.as_str()) {
             Some(found) => *found,
             None => {
+                let path = Arc::from(open.path.as_str());
+                self.state.last_call.note(cx.index(), &path, kind.name, Entrance::Other("the creation"));
                 let Ok(Ok(machine)) = guarded(|| (kind.create)(&open.configuration)) else {
                     return OpenReply::BadConfiguration;
                 };
                 let id = ResourceId(cx.index().0);
-                let path = Arc::from(open.path.as_str());
                 if has_digests(cx, kind.name) {
                     self.state.digester.begin(cx.index(), cx.time(), id, &*machine);
                 }
@@ -159,6 +162,7 @@ impl Registry {
             return Reply::refused(OperationStatus::UnknownInstance);
         };
         if let Some(slot) = self.state.resources.get(&resource) {
+            self.state.last_call.note_at(cx.index(), slot, Entrance::Command(number));
             let level = cx.level(slot.kind);
             if number > level {
                 return Reply::refused(OperationStatus::UnknownOperation);
@@ -220,6 +224,7 @@ impl Registry {
         if let Some(stopped) = self.state.stopped.get(&resource) {
             return Reply::stopped(&stopped.reason);
         }
+        self.state.last_call.note_at(index, slot, Entrance::Query(number));
         let answer = || slot.machine.query(&QueryContext { index, time, session, instance }, number, body);
         if !is_guarded(slot.kind) {
             return answer();
@@ -235,6 +240,7 @@ impl Registry {
         let Some(resource) = self.state.paths.get(delete.path.as_str()).copied() else {
             return DeleteReply::NotThere;
         };
+        self.state.note_entrance(cx, resource, "the deletion");
         let deletion = self
             .state
             .change(cx, resource, |machine, mut context| machine.delete(&mut context, delete.force));

@@ -40,6 +40,7 @@ const UNWRITTEN: &str = "unwritten";
 const DELETED_KINDS: &str = "deleted kinds";
 const REVOCATIONS: &str = "revocations";
 const RECEIPTS: &str = "receipts";
+const RECEIPT_OWNERS: &str = "receipt owners";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -96,6 +97,9 @@ impl SnapshotSource for State {
         if !self.receipts.is_empty() {
             write_one(RECEIPTS, &self.receipts, out)?;
         }
+        if let Some(owners) = self.receipts.owners() {
+            write_one(RECEIPT_OWNERS, &owners, out)?;
+        }
         Ok(())
     }
 }
@@ -133,6 +137,10 @@ impl State {
         }
         if has_next(RECEIPTS, &bytes) {
             state.receipts = read_one(RECEIPTS, &mut bytes)?;
+        }
+        if has_next(RECEIPT_OWNERS, &bytes) {
+            let owned = state.receipts.with_owners(read_one(RECEIPT_OWNERS, &mut bytes)?);
+            state.receipts = owned.ok_or_else(|| RestoreError("not each receipt has one owner".into()))?;
         }
         if !bytes.is_empty() {
             return Err(RestoreError("bytes are left over after the last part".into()));

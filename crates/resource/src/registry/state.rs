@@ -15,12 +15,14 @@ use super::journal::Journals;
 use super::machine::AnyMachine;
 use super::releases::Releases;
 use super::sizes::Totals;
+use super::stand_in::LastCall;
 use super::stopped::StopRecord;
 use crate::fencing::Tokens;
 use crate::path::counted_prefixes;
 use crate::permissions;
 use crate::receipts::Receipts;
 use crate::revocation::Revocations;
+use crate::state::garbage::Garbage;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
 use crate::unwritten::Unwritten;
@@ -87,6 +89,10 @@ pub(crate) struct State {
     pub(crate) digester: Digester,
     /// The size of all resources. Not replicated.
     pub(crate) totals: Totals,
+    /// Not replicated.
+    pub(crate) garbage: Garbage,
+    /// Not replicated.
+    pub(crate) last_call: LastCall,
 }
 
 /// A resource with its path and kind.
@@ -160,8 +166,9 @@ impl State {
                 self.deleted_kinds.insert(resource, slot.kind.into());
             }
             self.digester.forget(resource);
-            self.journals.forget(resource);
+            let bytes = slot.size.bytes + self.totals.unmeasured(resource);
             self.totals.remove(resource, &slot);
+            self.garbage.add(bytes, (slot.machine, self.journals.forget(resource)));
         }
     }
 

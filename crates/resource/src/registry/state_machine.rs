@@ -1,6 +1,7 @@
 //! The registry as the session table sees it: passes each request, timer and ended session to its part.
 
 use std::any::Any;
+use std::time::Duration;
 
 use atomix_protocol::envelope::{self, OperationStatus};
 use atomix_protocol::expulsion::Expulsion;
@@ -10,11 +11,12 @@ use atomix_protocol::question::List;
 use atomix_protocol::{Index, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
-    RestoreError, Sizes, Slice, SnapshotSource, StateMachine, TimerId, Traced,
+    RestoreError, Sizes, Slice, SnapshotSource, StandIn, StateMachine, TimerId, Traced,
 };
 use bytes::Bytes;
 
 use super::Registry;
+use super::stand_in::RegistryStandIn;
 use super::state::State;
 use super::stopped::{Notification, is_guarded};
 use crate::fencing::wire;
@@ -22,6 +24,7 @@ use crate::path::is_valid_path;
 use crate::request::{Query, Request};
 use crate::state::operation::Reply;
 use crate::state::resource::kind_name;
+use crate::transaction::wire::Commit;
 
 /// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
 /// instance.
@@ -77,6 +80,7 @@ impl StateMachine for Registry {
             Request::Query(query) => query,
             _ => return malformed(),
         };
+        self.state.last_call.clear();
         match query {
             Query::Exists(path) => {
                 let found = self.state.paths.get(path.as_str());
@@ -221,6 +225,29 @@ impl StateMachine for Registry {
 
     fn traced(&mut self) -> Option<&mut dyn Traced> {
         Some(self)
+    }
+
+    fn stand_in(&self) -> Option<Box<dyn StandIn>> {
+        Some(Box::new(RegistryStandIn::of(self)))
+    }
+
+    fn own_operation(&self, session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
+        let own = |operation: envelope::Operation| {
+            let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
+            is_guarded(slot.kind).then_some((slot.kind, operation.number))
+        };
+        match Request::decode(command) {
+            Request::Operation { operation, .. } => own(operation),
+            Request::Commit(open) => {
+                Commit::decode(&open.configuration)?.commands().find_map(|call| own(call.operation))
+            }
+            _ => None,
+        }
+    }
+
+    fn after_entry(&mut self, took: Duration) -> Option<Box<dyn Send>> {
+        self.state.journals.charge(took);
+        self.state.garbage.take()
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {

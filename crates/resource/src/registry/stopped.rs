@@ -82,6 +82,11 @@ impl State {
         resource: ResourceId,
         notification: Notification,
     ) -> Slice {
+        let words = match notification {
+            Notification::Timer(_) => "a timer",
+            Notification::End(_) => "the clean-up after a session",
+        };
+        self.note_entrance(entry, resource, words);
         let outcome = self.change_recorded(
             entry,
             resource,

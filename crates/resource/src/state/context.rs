@@ -13,6 +13,7 @@ use imbl::{OrdMap, OrdSet};
 use rand::rngs::Xoshiro256PlusPlus;
 use serde::{Deserialize, Serialize};
 
+use super::garbage::Garbage;
 use super::tape::Tape;
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
@@ -124,6 +125,7 @@ pub struct Context<'a> {
     pub(crate) finished: &'a mut bool,
     /// Set to `true` if the resource grants a fencing token in this call.
     pub(crate) has_granted: &'a mut bool,
+    pub(crate) garbage: &'a mut Garbage,
     /// The lock's answer about the token of the command, if the registry has asked.
     pub(crate) checked: Option<TokenCheck>,
 }
@@ -219,6 +221,12 @@ impl Context<'_> {
             self.entry.publish(left_out.clone(), Bytes::new());
         }
         left_out
+    }
+
+    /// Drops a part of the state that has about this many bytes. Another thread frees a large one.
+    #[doc(hidden)]
+    pub fn discard(&mut self, bytes: usize, value: impl Send + Sync + 'static) {
+        self.garbage.add(bytes as u64, value);
     }
 
     /// Returns the bytes of the events of earlier entries that a session has not acknowledged, according to

@@ -12,6 +12,9 @@ pub enum Flag {
     without_data,
     /// See [`Resource::REPEATABLE_COMMANDS`](crate::Resource::REPEATABLE_COMMANDS).
     repeatable,
+    /// The command returns its `Err` before it changes anything. So a transaction that it refuses need not undo
+    /// it.
+    checks_first,
     /// A transaction may have this operation of one of Atomix's own kinds. All servers must decide alike, so a
     /// released operation never gets or loses this flag.
     in_transactions,
@@ -25,13 +28,20 @@ pub struct Flagged {
     pub frees: &'static [u16],
     pub without_data: &'static [u16],
     pub repeatable: &'static [u16],
+    pub checks_first: &'static [u16],
     pub in_transactions: &'static [u16],
 }
 
 impl Flagged {
     /// No operation has a flag.
-    pub const NONE: Flagged =
-        Flagged { for_readers: &[], frees: &[], without_data: &[], repeatable: &[], in_transactions: &[] };
+    pub const NONE: Flagged = Flagged {
+        for_readers: &[],
+        frees: &[],
+        without_data: &[],
+        repeatable: &[],
+        checks_first: &[],
+        in_transactions: &[],
+    };
 }
 
 /// Returns how many operations have a flag, with the fenced forms. `rows` has the flags of each number, and

@@ -5,6 +5,7 @@
 
 pub(crate) mod context;
 mod flags;
+pub(crate) mod garbage;
 pub(crate) mod hooks;
 pub mod operation;
 pub mod ordered;

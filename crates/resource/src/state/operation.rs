@@ -212,6 +212,7 @@ pub const fn level(numbers: &[u16]) -> u16 {
 /// | `for_readers` | needs only the right to read, because it begins or ends a watch, or gives something back |
 /// | `frees` | only removes data or releases something, so it passes at the quota and on a full disk |
 /// | `repeatable` | may occur several times in one transaction |
+/// | `checks_first` | returns a `Result`, and changes nothing if that is an `Err`, so a transaction need not undo it |
 ///
 /// ```
 /// atomix_resource::operations! {
@@ -326,7 +327,7 @@ macro_rules! operations {
                     $(($query_number, &[$($($crate::operation::Flag::$query_flag),*)?]),)*
                 ]
                 [$($((<$fenced as $crate::Operation>::NUMBER, $fenced_number),)*)?]
-                for_readers frees without_data repeatable in_transactions
+                for_readers frees without_data repeatable checks_first in_transactions
             };
 
             const CLOSE: Option<u16> = [$(Some($close_number),)? None][0];

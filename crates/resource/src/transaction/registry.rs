@@ -13,6 +13,7 @@ use super::wire::{
     CHANGED_BYTES, Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES,
     RESULT_BYTES, Reading, encode_decision,
 };
+use crate::Encoding;
 use crate::fencing::wire::token_in;
 use crate::fencing::{FencingToken, TokenCheck};
 use crate::registry::digest::has_digests;
@@ -231,11 +232,17 @@ impl Registry {
         let mut marks = BTreeMap::new();
         let mut results = Budget::of_results();
         let apply = |(position, effect): (usize, &Effect)| {
-            if let Some(resource) = self.state.instance_of(session, effect.call.operation.instance) {
-                marks.entry(resource).or_insert_with(|| self.state.mark(resource));
-            }
-            self.apply_effect(cx, session, effect, &held, &mut results)
-                .map_err(|cause| Failure { position, cause })
+            let resource = self.state.instance_of(session, effect.call.operation.instance);
+            let first_change = resource.filter(|resource| !marks.contains_key(resource));
+            marks.extend(first_change.map(|resource| (resource, self.state.mark(resource))));
+            self.apply_effect(cx, session, effect, &held, &mut results).map_err(|cause| {
+                if let Some(resource) =
+                    first_change.filter(|_| self.has_only_checked(session, &effect.call, &cause))
+                {
+                    marks.remove(&resource);
+                }
+                Failure { position, cause }
+            })
         };
         let decision: Decision = (commit.conditions.len()..).zip(&commit.effects).map(apply).collect();
         if decision.is_err() {
@@ -247,6 +254,19 @@ impl Registry {
             cx.undo(savepoint);
         }
         decision
+    }
+
+    /// Returns whether a command has refused its transaction, and has declared that it then changes nothing.
+    fn has_only_checked(&self, session: SessionId, call: &Call, cause: &Cause) -> bool {
+        let (Cause::Reply(reply), Some(slot)) = (cause, self.slot_of(session, call)) else { return false };
+        let error: &[u8] = match slot.machine.encoding() {
+            Encoding::Postcard => &[1],
+            // A map with the one key `Err`.
+            Encoding::SelfDescribing => b"\x81\xa3Err",
+        };
+        let declares =
+            self.kinds.get(slot.kind).is_some_and(|kind| kind.checks_first.contains(&call.operation.number));
+        declares && Expectation::done(error).is_met_by(reply)
     }
 
     /// Applies one effect. `held` are the tokens that the conditions have checked.

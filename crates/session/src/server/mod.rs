@@ -11,6 +11,7 @@ pub(crate) mod levels;
 pub mod liveness;
 pub(crate) mod participants;
 pub(crate) mod sizes;
+pub(crate) mod stand_in;
 pub(crate) mod state_machine;
 pub mod table;
 mod tally;

@@ -21,6 +21,7 @@ use crate::server::interventions::Intervention;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
 use crate::server::participants::ResourceParticipants;
 use crate::server::sizes::Sizes;
+use crate::server::stand_in::StandIn;
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
 
@@ -40,8 +41,8 @@ type Receivers = Vec<(SessionId, InstanceId)>;
 /// A deterministic state machine. Every replica makes the same calls in the same order, and must end in the
 /// same state.
 ///
-/// One thread makes all calls. Every method must accept any input. A malformed command gets a reply that
-/// reports it, and leaves the state as it was.
+/// A server makes one call at a time. Every method must accept any input. A malformed command gets a reply
+/// that reports it, and leaves the state as it was.
 ///
 /// An implementation must not use clocks, randomness other than [`Context::random`], the iteration order of
 /// hash maps, or I/O. A panic stops the replica.
@@ -164,6 +165,27 @@ pub trait StateMachine: Send {
 
     /// Returns the part that servers compare with each other. `None`, the default, if there is none.
     fn traced(&mut self) -> Option<&mut dyn Traced> {
+        None
+    }
+
+    /// Returns what answers for this state machine during a long call. Without one, new connections wait for
+    /// the end of the call, if there are rules.
+    #[doc(hidden)]
+    fn stand_in(&self) -> Option<Box<dyn StandIn>> {
+        None
+    }
+
+    /// Returns the kind and the number of a command's operation, if a program's own code applies it. A leader
+    /// learns the cost of each such operation.
+    #[doc(hidden)]
+    fn own_operation(&self, _session: SessionId, _command: &Bytes) -> Option<(&'static str, u16)> {
+        None
+    }
+
+    /// Learns how long the last entry has taken, which must not affect the replicated state. Returns large
+    /// values that the entry has removed. Another thread frees them.
+    #[doc(hidden)]
+    fn after_entry(&mut self, _took: Duration) -> Option<Box<dyn Send>> {
         None
     }
 }
@@ -329,7 +351,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the client of a session, for the reply to an operator. `None` if the session is not open. No
-    /// decision may depend on it, because a later version may keep more.
+    /// decision may depend on more than its name, because a later version may keep more.
     #[must_use]
     pub fn client_of(&self, session: SessionId) -> Option<ClientInfo> {
         self.outboxes?.client(session)
@@ -456,6 +478,7 @@ impl<'a> Context<'a> {
             self.split_by_legacy_room(&event)
         };
         if !told.is_empty() {
+            self.tally.with_room = Some(self.published.events.len());
             self.publish(told, event.body);
         }
         left_out
@@ -463,7 +486,12 @@ impl<'a> Context<'a> {
 
     /// Returns the receivers of an optional event whose session has room for it, and the others.
     fn split_by_room(&mut self, event: &Publication) -> (Receivers, Receivers) {
-        let crowded = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, &self.published.events, event);
+        let events = &self.published.events;
+        let crowded = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, events, event);
+        // Outboxes don't change within an entry, and a transaction has the same receivers again and again.
+        if crowded.is_empty() && self.tally.with_room.is_some_and(|earlier| events[earlier].to == event.to) {
+            return (event.to.clone(), Vec::new());
+        }
         event.to.iter().partition(|(session, _)| {
             let backlog = self.backlog(*session);
             backlog.events < limits::ROOM_EVENTS

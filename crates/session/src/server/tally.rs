@@ -20,6 +20,8 @@ pub(crate) struct Tally {
     /// Number of events in `by_session`. Only large entries need it.
     counted_by_session: usize,
     by_session: BTreeMap<SessionId, u64>,
+    /// Position of an event whose receivers all have room in their outboxes.
+    pub(crate) with_room: Option<usize>,
 }
 
 impl Tally {
@@ -44,7 +46,7 @@ impl Tally {
         let bodies = self.bodies(events);
         let total = bodies + self.charges + next.body.len() as u64 + charges(next);
         if total <= most {
-            // No session gets more than the whole entry has.
+            // Even a session that gets all events has room.
             return BTreeSet::new();
         }
         self.count_by_session(events);
@@ -70,8 +72,13 @@ impl Tally {
     }
 }
 
+/// Returns the most that an event counts for in one session, beside its body.
 fn charges(event: &Publication) -> u64 {
-    CHARGE * (1 + event.to.len() as u64)
+    let most = match event.to.is_sorted_by_key(|(session, _)| session) {
+        true => event.to.chunk_by(|a, b| a.0 == b.0).map(<[_]>::len).max().unwrap_or(0),
+        false => event.to.len(),
+    };
+    CHARGE * (1 + most as u64)
 }
 
 /// Returns the bytes that an event takes in the frame of each session. The instances of a session share the

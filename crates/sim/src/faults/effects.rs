@@ -113,6 +113,12 @@ impl World {
                 let slow_until = &mut state.machines[machine].slow_disk_until;
                 *slow_until = until.max(*slow_until);
             }
+            Fault::SlowResources => {
+                let mut state = state();
+                state.announce(machine, "its resources are slow", until);
+                let slow_until = &mut state.machines[machine].slow_resources_until;
+                *slow_until = until.max(*slow_until);
+            }
             Fault::FullDisk => state().fill_disk(machine, (detail % 4096) as usize, until),
             Fault::EndSession => state().end_session(machine, until),
             Fault::ChangeLeader => self.hand_over(machine, drawn_until.unwrap_or(NEVER)),

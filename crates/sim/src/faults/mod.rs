@@ -67,6 +67,9 @@ pub enum Fault {
     /// The program's main future stands still, as if it blocked its thread, and the spawned tasks go on. So
     /// the client keeps its session and its grants.
     StallMain,
+    /// Some commands, queries and timers of resources take up to three seconds at a server. Its heartbeats and
+    /// keep-alives go on.
+    SlowResources,
 }
 
 impl Fault {
@@ -87,10 +90,15 @@ impl Fault {
         Fault::ChangeLeader,
         Fault::StallTasks,
         Fault::StallMain,
+        Fault::SlowResources,
     ];
 
     fn needs_server(self) -> bool {
-        matches!(self, Fault::Blackout | Fault::SlowDisk | Fault::FullDisk | Fault::ChangeLeader)
+        self.hits_server() || matches!(self, Fault::Blackout | Fault::ChangeLeader)
+    }
+
+    fn hits_server(self) -> bool {
+        matches!(self, Fault::SlowDisk | Fault::FullDisk | Fault::SlowResources)
     }
 }
 

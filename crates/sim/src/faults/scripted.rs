@@ -43,9 +43,8 @@ impl World {
             has_cluster || !fault.needs_server(),
             "{fault:?} needs a cluster: call `cluster` or `replicas` first"
         );
-        let has_disk = state().servers.contains(&machine);
-        let hits_disk = matches!(fault, Fault::SlowDisk | Fault::FullDisk);
-        assert!(has_disk || !hits_disk, "`{name}` runs no server, so {fault:?} can't hit it");
+        let has_server = state().servers.contains(&machine);
+        assert!(has_server || !fault.hits_server(), "`{name}` runs no server, so {fault:?} can't hit it");
         let until = state().now + micros(time);
         let detail = self.faults.random();
         self.begin(Injection { fault, machine, until, detail, drawn_until: None });

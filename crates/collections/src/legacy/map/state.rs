@@ -164,6 +164,7 @@ impl Apply<Clear> for MapState {
             Scope::Key(key) => held.contains_key(key),
         });
         cx.publish(concerned.flat_map(|scope| self.watches.of_scope(scope.clone())), &MapEvent::Cleared);
+        cx.discard(held.len() * size_of::<(Bytes, Bytes)>(), held);
     }
 }
 

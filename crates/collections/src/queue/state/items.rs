@@ -1,6 +1,7 @@
 //! The operations that plain queues and task queues share. Released servers know them all.
 
-use std::mem::take;
+use std::collections::BTreeSet;
+use std::mem::{replace, take};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use atomix_resource::grant::{Refusal, Verdict};
@@ -34,8 +35,17 @@ impl Queue {
         Some(value)
     }
 
-    fn find_value(&self, value: &Bytes) -> Option<Index> {
-        self.waiting.tasks().iter().find(|(_, task)| task.item.value == value).map(|(id, _)| *id)
+    /// Does what [`Queue::settle`] does for each of these removed tasks, without a visit to all of them.
+    fn settle_all(&mut self, cx: &mut Context<'_>, removed: &OrdMap<Index, Task>) {
+        let referred: BTreeSet<Index> = self.owners.keys().chain(self.submitters.keys()).copied().collect();
+        for (id, task) in referred.iter().filter_map(|id| removed.get_key_value(id)) {
+            self.settle(cx, *id, task, Outcome::Removed);
+        }
+        let in_hand = self.in_hand.iter().filter_map(|(id, task)| Some((task.key()?, *id)));
+        let kept = in_hand.filter(|(key, id)| self.keys.get(*key) == Some(id));
+        let kept = kept.map(|(key, id)| (key.to_owned(), id)).collect();
+        let keys = replace(&mut self.keys, kept);
+        cx.discard(keys.len() * size_of::<(String, Index)>(), keys);
     }
 
     pub(super) fn lengths(&self) -> [u64; 3] {
@@ -100,16 +110,24 @@ impl Apply<Leave> for Queue {
 
 impl Apply<Remove> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { value }: Remove) -> bool {
-        let Some(id) = self.find_value(&value) else { return false };
+        let Some(id) = self.waiting.find(&value) else { return false };
         self.remove_waiting(cx, id).is_some()
     }
 }
 
 impl Apply<Clear> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        for (id, task) in take(&mut self.waiting).tasks() {
+        let removed = take(&mut self.waiting);
+        let are_many = removed.len() > self.owners.len() + self.submitters.len();
+        for (id, task) in removed.tasks() {
+            // A watcher gets an event for each task, until it has no room left and loses its watch.
+            if are_many && self.watchers.is_empty() {
+                self.settle_all(cx, removed.tasks());
+                break;
+            }
             self.remove(cx, *id, task.clone(), Outcome::Removed);
         }
+        cx.discard(removed.bytes(), removed);
         self.set_alarm(cx);
     }
 }
@@ -163,7 +181,7 @@ impl Answer<Peek> for Queue {
 
 impl Answer<Contains> for Queue {
     fn answer(&self, _: &QueryContext, Contains { value }: Contains) -> bool {
-        self.find_value(&value).is_some()
+        self.waiting.find(&value).is_some()
     }
 }
 

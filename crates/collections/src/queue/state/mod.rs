@@ -4,6 +4,7 @@
 //! released servers, and its snapshot has their bytes. No earlier server applies such an operation, so none
 //! can differ afterwards.
 
+mod calendar;
 mod grants;
 mod items;
 mod participants;

@@ -5,12 +5,14 @@
 //! the state.
 
 use std::cmp::Reverse;
+use std::hash::{DefaultHasher, Hasher};
 use std::iter::successors;
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use atomix_resource::{ClusterTime, Index};
 use imbl::{OrdMap, OrdSet};
 
+use super::calendar::Calendar;
 use super::task::{Decliners, Task};
 use super::task_map::TaskMap;
 use crate::queue::op::Reader;
@@ -31,22 +33,35 @@ impl SortKey {
         SortKey { priority, decliners: task.decliners(), due, id }
     }
 
-    /// Returns the last possible place of this lane at a time.
-    fn last_at(self, due: ClusterTime) -> Self {
-        SortKey { due, id: Index(u64::MAX), ..self }
-    }
-
     fn end_of_lane(self) -> Self {
-        self.last_at(ClusterTime(u64::MAX))
+        SortKey { due: ClusterTime(u64::MAX), id: Index(u64::MAX), ..self }
     }
+}
+
+/// Hashes the value of a task. No result depends on the hash, so servers may compute different ones.
+fn hash(value: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(value);
+    hasher.finish()
+}
+
+/// Returns when a task is due, if it may count as delayed. Most tasks are due from the start.
+fn delay_of(task: &Task) -> Option<ClusterTime> {
+    let due = task.details.due;
+    (task.decliners().is_empty() && due > task.details.added.unwrap_or_default()).then_some(due)
 }
 
 /// The tasks that wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WaitingTasks {
     tasks: TaskMap,
-    /// Invariant: derived from `tasks`.
+    /// Invariant: derived from `tasks`, as the following fields are.
     order: OrdSet<SortKey>,
+    /// The hash of each task's value, with its id.
+    by_value: OrdSet<(u64, Index)>,
+    delays: Calendar,
+    /// Number of tasks that a worker could not decode.
+    unreadable: usize,
 }
 
 impl WaitingTasks {
@@ -66,13 +81,31 @@ impl WaitingTasks {
 
     pub(super) fn insert(&mut self, id: Index, task: Task) {
         self.order.insert(SortKey::of(id, &task));
+        self.by_value.insert((hash(&task.item.value), id));
+        if let Some(due) = delay_of(&task) {
+            self.delays.insert(due);
+        }
+        self.unreadable += usize::from(!task.decliners().is_empty());
         self.tasks.insert(id, task);
     }
 
     pub(super) fn remove(&mut self, id: Index) -> Option<Task> {
         let task = self.tasks.remove(&id)?;
         self.order.remove(&SortKey::of(id, &task));
+        self.by_value.remove(&(hash(&task.item.value), id));
+        if let Some(due) = delay_of(&task) {
+            self.delays.remove(due);
+        }
+        self.unreadable -= usize::from(!task.decliners().is_empty());
         Some(task)
+    }
+
+    /// Returns the oldest task with a value.
+    pub(super) fn find(&self, value: &[u8]) -> Option<Index> {
+        let hash = hash(value);
+        let mut candidates =
+            self.by_value.range((hash, Index::ZERO)..=(hash, Index(u64::MAX))).map(|(_, id)| *id);
+        candidates.find(|id| self.tasks.get(id).is_some_and(|task| task.item.value == value))
     }
 
     /// Returns the first place of each lane, from the highest priority down.
@@ -104,19 +137,8 @@ impl WaitingTasks {
         self.heads().map(|head| head.due).filter(|due| *due > now).min()
     }
 
-    /// Counts the tasks that are delayed, and those that a worker could not decode. The cost grows with both
-    /// numbers.
+    /// Counts the tasks that are delayed, and those that a worker could not decode.
     pub(super) fn held_back(&self, now: ClusterTime) -> (usize, usize) {
-        let mut delayed = 0;
-        let mut unreadable = 0;
-        for head in self.heads() {
-            if head.decliners.is_empty() {
-                delayed +=
-                    self.order.range((Excluded(head.last_at(now)), Included(head.end_of_lane()))).count();
-            } else {
-                unreadable += self.order.range(head..=head.end_of_lane()).count();
-            }
-        }
-        (delayed, unreadable)
+        (self.delays.count_after(now), self.unreadable)
     }
 }

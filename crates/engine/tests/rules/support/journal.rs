@@ -9,7 +9,7 @@ use bytes::Bytes;
 /// Replies to each command with its place. `timer N` also sets a timer of N milliseconds, which adds a line
 /// of its own. `watch` makes the session a watcher: `tell TEXT` publishes the text to all watchers, `fill N`
 /// a body of N bytes. With a `?` in front, watchers acknowledge the event at once. With a `!`, the reply
-/// waits for that as well (E6).
+/// waits for that as well (E6). The command or query `work N` takes N milliseconds.
 #[derive(Default)]
 pub(crate) struct Journal {
     lines: Vec<String>,
@@ -37,8 +37,16 @@ impl Journal {
     }
 }
 
+fn take_time(request: &[u8]) {
+    if let Some(millis) = request.strip_prefix(b"work ") {
+        let millis = String::from_utf8_lossy(millis).parse().expect("a number");
+        super::turns::work(std::time::Duration::from_millis(millis));
+    }
+}
+
 impl StateMachine for Journal {
     fn apply(&mut self, cx: &mut Context<'_>, command: &Bytes) -> Bytes {
+        take_time(command);
         let line = String::from_utf8_lossy(command).into_owned();
         if let Some(millis) = line.strip_prefix("timer ").and_then(|millis| millis.parse().ok()) {
             let deadline = cx.time().plus(std::time::Duration::from_millis(millis));
@@ -70,6 +78,7 @@ impl StateMachine for Journal {
 
     /// Answers `time` with the logged time in milliseconds, and any other query with all lines.
     fn query(&self, cx: &QueryContext<'_>, query: &Bytes) -> Bytes {
+        take_time(query);
         if query == "time" {
             return cx.time.0.to_string().into();
         }

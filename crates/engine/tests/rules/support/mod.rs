@@ -7,5 +7,6 @@ pub(crate) mod disk;
 pub(crate) mod journal;
 pub(crate) mod operator;
 pub(crate) mod single_server;
+pub(crate) mod turns;
 pub(crate) mod users;
 pub(crate) mod world;

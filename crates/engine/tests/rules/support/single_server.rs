@@ -93,7 +93,7 @@ impl SingleServer {
     }
 
     fn drain(&mut self) {
-        let outputs = self.engine.drain(self.now);
+        let outputs = super::turns::finish_turn(&mut self.engine, self.now);
         self.outputs.extend(outputs);
     }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input, Notice, Options, Origin, Output, Recovered, StopReason};
+use atomix_engine::{Engine, Input, Notice, Options, Origin, Output, Recovered, Returned, StopReason};
 use atomix_protocol::GroupId;
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::codec::Frame;
@@ -17,11 +17,12 @@ use bytes::Bytes;
 
 use crate::support::disk::Disk;
 use crate::support::journal::Journal;
+use crate::support::turns::finish_turn_until_slow;
 pub(crate) use crate::support::users::words;
 
 const LATENCY: Duration = Duration::from_micros(500);
 const WRITE: Duration = Duration::from_micros(300);
-/// Interval between two looks at a disk that hangs.
+/// Interval between two looks at a disk or a call that hangs.
 const HUNG: Duration = Duration::from_millis(100);
 
 pub(crate) type Ending = Result<Outcome, SessionError>;
@@ -34,6 +35,7 @@ enum Event {
     Frame(End, Bytes),
     Closed(End),
     Wrote { server: usize, start: u64, output: Output },
+    Returned { server: usize, start: u64, returned: Returned },
 }
 
 pub(crate) struct Server {
@@ -48,6 +50,8 @@ pub(crate) struct Server {
     pub(crate) sync: Duration,
     /// Whether the disk completes nothing.
     pub(crate) hangs: bool,
+    /// Whether no call of the state machine returns.
+    pub(crate) calls_hang: bool,
     pub(crate) engine: Option<Engine>,
     pub(crate) notices: Vec<Notice>,
     pub(crate) stopped: Option<StopReason>,
@@ -101,6 +105,7 @@ impl World {
             disk: Disk::default(),
             sync: Duration::ZERO,
             hangs: false,
+            calls_hang: false,
             engine: None,
             notices: Vec::new(),
             stopped: None,
@@ -378,6 +383,14 @@ impl World {
             Event::Frame(end, frame) if self.links.contains_key(&end) => self.deliver(end, frame),
             Event::Frame(..) => {}
             Event::Closed(end) => self.closed(end),
+            Event::Returned { server, .. } if self.servers[server].calls_hang => self.schedule(HUNG, event),
+            Event::Returned { server, start, returned } => {
+                let Server { engine, starts, .. } = &mut self.servers[server];
+                if let Some(engine) = engine.as_mut().filter(|_| *starts == start) {
+                    engine.finish_call(&|| self.now, returned);
+                    self.drain(server);
+                }
+            }
             Event::Wrote { server, .. } if self.servers[server].hangs => self.schedule(HUNG, event),
             Event::Wrote { server, start, output } => {
                 if self.servers[server].starts == start && self.servers[server].engine.is_some() {
@@ -458,8 +471,12 @@ impl World {
             for output in self.clients[node - CLIENTS].core.drain(self.now) {
                 self.carry_out_client(node, output);
             }
-        } else if let Some(engine) = &mut self.servers[node].engine {
-            for output in engine.drain(self.now) {
+        } else if let Server { engine: Some(engine), calls_hang, .. } = &mut self.servers[node] {
+            let (outputs, slow) = finish_turn_until_slow(engine, self.now, *calls_hang);
+            if let Some((time, returned)) = slow {
+                self.schedule(time, Event::Returned { server: node, start: self.start_of(node), returned });
+            }
+            for output in outputs {
                 self.carry_out(node, output);
             }
         }

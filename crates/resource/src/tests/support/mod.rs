@@ -299,6 +299,8 @@ impl Registry {
             totals: _,
             releases: _,
             journals: _,
+            garbage: _,
+            last_call: _,
         } = &self.state;
         instances.is_empty()
             && openings.is_empty()

@@ -60,6 +60,15 @@ macro_rules! seats {
                 fn sold(&self) -> usize {
                     self.sold.len()
                 }
+
+                #[command(4, repeatable, checks_first)]
+                fn buy_if_free(&mut self, seat: u32, name: String) -> Result<(), ()> {
+                    if self.sold.contains_key(&seat) {
+                        return Err(());
+                    }
+                    self.sold.insert(seat, Name(name));
+                    Ok(())
+                }
             }
         }
     };
@@ -126,6 +135,22 @@ fn m9_a_refused_transaction_is_undone_also_across_a_new_base() {
     }
     assert!(matches!(ready(txn.commit()), Err(TransactionError::Refused(part, _)) if part.number() == 1_001));
     assert_eq!(ready(seats.sold()), Ok(500));
+}
+
+#[test]
+fn m9_the_refusal_of_a_command_that_checks_first_costs_no_clone() {
+    let (_, _, seats) = hall(3_000);
+    let refuse = |wanted: &[u32]| {
+        let txn = Transaction::new();
+        wanted.iter().for_each(|seat| drop(seats.within(&txn).buy_if_free(*seat, "Bob".into())));
+        assert!(matches!(ready(txn.commit()), Err(TransactionError::Refused(..))));
+    };
+    CLONED_NAMES.set(0);
+    (0..100).for_each(|seat| refuse(&[seat]));
+    assert!(CLONED_NAMES.get() <= 3_000, "{} items", CLONED_NAMES.get());
+    // What the transaction has done before is still undone.
+    refuse(&[3_000, 0]);
+    assert_eq!(ready(seats.sold()), Ok(3_000));
 }
 
 #[test]

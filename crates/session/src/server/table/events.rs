@@ -1,30 +1,21 @@
 //! Puts published events into the outboxes, and removes acknowledged ones.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::session::{Acknowledged, Overflow};
-use atomix_protocol::{Index, InstanceId, Sequence, SessionId, Term};
-use bytes::Bytes;
+use atomix_protocol::{Index, Sequence, SessionId, Term};
 use imbl::OrdMap;
 
 use super::clients::client_info;
+use super::fan_out::FanOut;
 use super::outbox::Outbox;
 use super::record::Record;
-use super::stored_event::{Content, Draft, largest_size};
+use super::stored_event::largest_size;
 use super::{Backlog, Effect, Event, State, Table};
 use crate::server::levels::EVENT_ROOM;
-use crate::server::state_machine::{Outboxes, Publication};
-
-/// One event for one receiver.
-struct Part {
-    session: SessionId,
-    instance: InstanceId,
-    /// Number of the body among the distinct bodies of the entry.
-    number: u32,
-}
+use crate::server::state_machine::Outboxes;
 
 impl Table {
     /// Returns the events of a session after an index, in order, as far as the log has not trimmed them.
@@ -76,16 +67,14 @@ impl Table {
         if published.events.is_empty() {
             return false;
         }
-        let (bodies, parts) = self.state.sort_by_session(published.events);
+        let fan_out = FanOut::new(published.events, |session| self.state.takes_events(session));
         let largest = largest_size(self.state.levels.of(EVENT_ROOM) > 0);
         let index = self.state.index;
         let mut any = false;
-        for parts in parts.chunk_by(|a, b| a.session == b.session) {
-            let session = parts[0].session;
+        for (session, content) in fan_out.by_session(largest) {
             let Some(record) = self.state.sessions.get_mut(&session).filter(|record| !record.given_up) else {
                 continue;
             };
-            let content = content(parts, &bodies, largest);
             if content.size() > largest {
                 // No frame can carry these events, and a client must never miss one silently.
                 self.state.give_up(session, effects);
@@ -141,27 +130,6 @@ impl State {
         self.sessions.get(&session).is_some_and(|record| !record.given_up)
     }
 
-    /// Returns the distinct bodies, and the events by session in order of publishing. Each body is copied once
-    /// for all sessions. The originals may be slices that keep whole commands in memory.
-    fn sort_by_session(&self, events: Vec<Publication>) -> (Vec<Bytes>, Vec<Part>) {
-        let mut numbers: BTreeMap<Bytes, u32> = BTreeMap::new();
-        let mut bodies = Vec::new();
-        let mut parts = Vec::new();
-        for Publication { to, body } in events {
-            // Snapshots contain the numbers, and a body without a receiver has none.
-            if !to.iter().any(|(session, _)| self.takes_events(*session)) {
-                continue;
-            }
-            let number = *numbers.entry(body).or_insert_with_key(|body| {
-                bodies.push(Bytes::copy_from_slice(body));
-                u32::try_from(bodies.len() - 1).expect("fewer bodies than bytes")
-            });
-            parts.extend(to.into_iter().map(|(session, instance)| Part { session, instance, number }));
-        }
-        parts.sort_by_key(|part| part.session);
-        (bodies, parts)
-    }
-
     /// Drops the replies and events that a client has acknowledged. Returns whether there were any.
     pub(super) fn acknowledge(
         &mut self,
@@ -195,16 +163,4 @@ impl State {
             self.awaited.remove(&(*index, session));
         }
     }
-}
-
-/// Collects the events of one session. The result stops growing once its size is above `largest`.
-fn content(parts: &[Part], bodies: &[Bytes], largest: u64) -> Content {
-    if let [part] = parts {
-        return Content::single(part.instance, part.number, &bodies[part.number as usize]);
-    }
-    let mut draft = Draft::new(largest);
-    for part in parts {
-        draft.add(part.instance, part.number, &bodies[part.number as usize]);
-    }
-    draft.finish()
 }

@@ -6,6 +6,7 @@
 mod apply;
 mod clients;
 mod events;
+mod fan_out;
 mod leaderships;
 mod outbox;
 mod record;

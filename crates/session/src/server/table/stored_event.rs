@@ -54,13 +54,19 @@ pub(crate) enum Content {
 }
 
 /// The lists of a [`Content`] with more than one event.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Several {
-    bodies: Vec<Bytes>,
-    numbers: Vec<u32>,
+    /// Sessions that get the same events share these.
+    bodies: Arc<Bodies>,
     parts: Vec<(InstanceId, u32)>,
     /// Bytes that the bodies and parts count for.
     bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct Bodies {
+    bodies: Vec<Bytes>,
+    numbers: Vec<u32>,
 }
 
 impl Content {
@@ -68,11 +74,20 @@ impl Content {
         Content::Single { body: body.clone(), number, part: (instance, 0) }
     }
 
+    /// Returns the same events for one other instance.
+    pub(super) fn readdressed(&self, instance: InstanceId) -> Self {
+        let Content::Several(several) = self else {
+            return Content::single(instance, self.numbers()[0], &self.bodies()[0]);
+        };
+        let parts = several.parts.iter().map(|(_, place)| (instance, *place)).collect();
+        Content::Several(Arc::new(Several { bodies: several.bodies.clone(), parts, bytes: several.bytes }))
+    }
+
     /// Returns the distinct bodies.
     pub(crate) fn bodies(&self) -> &[Bytes] {
         match self {
             Content::Single { body, .. } => std::slice::from_ref(body),
-            Content::Several(several) => &several.bodies,
+            Content::Several(several) => &several.bodies.bodies,
         }
     }
 
@@ -81,7 +96,7 @@ impl Content {
     pub(super) fn numbers(&self) -> &[u32] {
         match self {
             Content::Single { number, .. } => std::slice::from_ref(number),
-            Content::Several(several) => &several.numbers,
+            Content::Several(several) => &several.bodies.numbers,
         }
     }
 
@@ -112,7 +127,9 @@ pub(super) fn largest_size(has_more_room: bool) -> u64 {
 /// The events of one index for one session, while they are collected.
 #[derive(Debug)]
 pub(super) struct Draft {
-    several: Several,
+    bodies: Bodies,
+    parts: Vec<(InstanceId, u32)>,
+    bytes: u64,
     /// Position of the body of each number.
     places: BTreeMap<u32, u32>,
     largest: u64,
@@ -121,7 +138,7 @@ pub(super) struct Draft {
 impl Draft {
     /// Creates a draft that fits as long as its size is at most `largest`.
     pub(super) fn new(largest: u64) -> Self {
-        Draft { several: Several::default(), places: BTreeMap::new(), largest }
+        Draft { bodies: Bodies::default(), parts: Vec::new(), bytes: 0, places: BTreeMap::new(), largest }
     }
 
     /// Adds an event with the body of this number, and returns the body's position. A draft that is too large
@@ -130,8 +147,8 @@ impl Draft {
         if !self.fits() {
             return 0;
         }
-        let Several { bodies, numbers, parts, bytes } = &mut self.several;
-        let place = *self.places.entry(number).or_insert_with(|| {
+        let Draft { bodies: Bodies { bodies, numbers }, parts, bytes, places, .. } = self;
+        let place = *places.entry(number).or_insert_with(|| {
             bodies.push(body.clone());
             numbers.push(number);
             *bytes += body.len() as u64 + BODY_CHARGE;
@@ -144,14 +161,14 @@ impl Draft {
 
     /// Returns whether the events fit into one frame.
     pub(super) fn fits(&self) -> bool {
-        self.several.bytes + EVENT_CHARGE <= self.largest
+        self.bytes + EVENT_CHARGE <= self.largest
     }
 
     pub(super) fn finish(self) -> Content {
-        let Several { bodies, numbers, parts, .. } = &self.several;
+        let Draft { bodies, parts, bytes, .. } = self;
         match parts[..] {
-            [(instance, _)] => Content::single(instance, numbers[0], &bodies[0]),
-            _ => Content::Several(Arc::new(self.several)),
+            [(instance, _)] => Content::single(instance, bodies.numbers[0], &bodies.bodies[0]),
+            _ => Content::Several(Arc::new(Several { bodies: Arc::new(bodies), parts, bytes })),
         }
     }
 }

@@ -30,6 +30,7 @@ use crate::sim::run::coverage::Situation;
 /// The checkers that have a state of their own. All others read only the history.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checkers {
+    pub(crate) backlog: super::backlog::Backlog,
     pub(crate) election_safety: ElectionSafety,
     pub(crate) state_machine_safety: StateMachineSafety,
     membership_safety: MembershipSafety,

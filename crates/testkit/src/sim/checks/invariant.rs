@@ -110,6 +110,8 @@ invariants! {
     /// A leader gives up for its disk only if others are better. A leader whose disk hangs is replaced.
     SlowDiskProgress
         "While disks are slow or a minority of them hangs, the cluster elects leaders and commits in time.";
+    SlowCalls
+        "Slow code of resources costs no election. A server at which it hangs neither leads nor is ready.";
     Convergence
         "Without faults, all servers reach equal logs and states in time.";
     OperationLiveness

@@ -1,4 +1,5 @@
-//! [`Invariant::LastingValidity`]: without faults, busy clients keep their sessions valid.
+//! [`Invariant::LastingValidity`]: without faults, busy clients keep their sessions valid. Slow calls of
+//! resources change nothing about that.
 //!
 //! The users go on with their workloads for several session timeouts. Beside them, one visitor publishes a
 //! steady stream of atomic messages to another, so that this one nearly always owes an acknowledgement.
@@ -16,6 +17,7 @@ use atomix_session::core::Core;
 use bytes::Bytes;
 
 use crate::sim::checks::{Check, Failure, Invariant, Subject};
+use crate::sim::faults::Class;
 use crate::sim::nodes::client::Client;
 use crate::sim::nodes::server::Server;
 use crate::sim::run::coverage::Situation;
@@ -27,6 +29,8 @@ use crate::sim::workload::operation::{Call, read_opened};
 
 /// Share of the runs that have this check. It takes longer than all their other phases.
 const SHARE: f64 = 0.1;
+/// That share among the runs with lasting slow calls.
+const SLOW_SHARE: f64 = 0.5;
 /// Duration of the check, in the longest session timeouts.
 const TIMEOUTS: u64 = 3;
 /// Maximum number of the publisher's commands in progress.
@@ -42,7 +46,9 @@ impl World {
         let mut random = Random::stream(self.seed, Component::End, u64::MAX - 1);
         let has_topics = self.model.reference.table.levels().of(Topic::KIND) > 0;
         let has_room = self.settings.server_sessions > self.clients.len() * 2;
-        if self.profile != Profile::Full || !has_topics || !has_room || !random.chance(SHARE) {
+        let is_slow = self.faults.has(Class::LastingSlowCalls);
+        let share = if is_slow { SLOW_SHARE } else { SHARE };
+        if self.profile != Profile::Full || !has_topics || !has_room || !random.chance(share) {
             return Ok(());
         }
         self.trace.change(self.now, || "end phase: busy clients must keep their sessions valid".into());
@@ -55,7 +61,7 @@ impl World {
         }
         self.stop_client(subscriber);
         self.stop_client(publisher);
-        Ok(())
+        if is_slow { self.end_all() } else { Ok(()) }
     }
 
     fn watch_validity(
@@ -75,6 +81,7 @@ impl World {
         let heartbeat = self.settings.heartbeat.as_micros() as Time;
         let pause = random.range(heartbeat / 4, heartbeat);
         let publish = Call::new(&Publish { message: Bytes::new(), is_atomic: true }).encode(topic);
+        self.begin_slow_calls(random);
         while self.now < end {
             if self.clients[publisher].outstanding() < OUTSTANDING {
                 self.with_client(publisher, |client, context| {
@@ -88,12 +95,14 @@ impl World {
             if self.hands_over(term) {
                 return Ok(());
             }
+            self.check_term_stays(term)?;
             if let Some(client) = lapsed(self) {
                 return fail!(Invariant::LastingValidity, "the validity of its session has run out")
                     .at_client(client);
             }
         }
         self.coverage.count(Situation::BusySessionsValid, 1);
+        self.coverage.count(Situation::SlowCallsHarmless, self.faults.has(Class::LastingSlowCalls).into());
         Ok(())
     }
 

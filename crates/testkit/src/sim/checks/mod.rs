@@ -8,6 +8,7 @@
 mod failure;
 mod invariant;
 
+pub(crate) mod backlog;
 pub(crate) mod checkers;
 pub(crate) mod client_results;
 pub(crate) mod commit_durability;
@@ -30,6 +31,7 @@ pub(crate) mod no_vote_during_repair;
 pub(crate) mod revocation_liveness;
 pub(crate) mod server_identity;
 pub(crate) mod size_limits;
+pub(crate) mod slow_calls;
 pub(crate) mod slow_disk_progress;
 pub(crate) mod state_machine_safety;
 pub(crate) mod term_stability;

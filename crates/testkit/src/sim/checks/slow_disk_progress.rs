@@ -26,9 +26,6 @@ const SYNCS: u64 = 100;
 /// Limit on the syncs for each entry that a follower lacks. With the smallest settings, each entry has a
 /// write, a segment, a snapshot and a compaction of its own.
 const SYNCS_PER_ENTRY: u64 = 4;
-/// Syncs of one write from which equal disks may look different. A follower's disk counts as better if it
-/// acknowledges in a tenth of the time of the leader's write (D6).
-const LONG_WRITE: u64 = 10;
 
 impl World {
     /// Runs the checks for the lasting faults of disks that this run has. Returns with a sound cluster.
@@ -61,9 +58,7 @@ impl World {
         for _ in 0..2 {
             self.expect_commit(visitor, sync, "while disks are slow")?;
         }
-        let writes = self.servers.iter().filter_map(Server::raft).map(Raft::last_write_time);
-        let are_alike = all && writes.max() < Some(span(LONG_WRITE * sync));
-        let stays = !are_alike || self.hand_overs_for_disks() == before;
+        let stays = !all || self.hand_overs_for_disks() == before;
         check!(
             Invariant::SlowDiskProgress,
             stays,
@@ -124,7 +119,7 @@ impl World {
     }
 
     /// Whether the cluster can elect a leader and commit without these servers.
-    fn others_decide(&self, without: &[Node]) -> bool {
+    pub(crate) fn others_decide(&self, without: &[Node]) -> bool {
         self.decides(
             &self.servers_that(|server| server.raft().is_some() && !without.contains(&server.number)),
         )

@@ -77,6 +77,14 @@ classes! {
     LastingSlowDisks "D20" "lasting slow disks" BOTH Rate;
     /// After the other faults, a minority of the disks hangs until the cluster has shown progress.
     LastingHungDisks "D21" "lasting hung disks" BOTH Rate;
+    /// Entries take long to apply, at one server or at all.
+    SlowApplying "R1" "slow commands and timers" FULL Single;
+    /// Queries take long, at one server or at all.
+    SlowQueries "R2" "slow queries" FULL Single;
+    /// A call of a resource outlasts the server's timeout for it.
+    HungResource "R3" "code that does not return" FULL Single;
+    /// After the other faults, calls are slow at all servers. They must cost no election and no session.
+    LastingSlowCalls "R4" "lasting slow calls" FULL Rate;
     /// Clocks drift against each other.
     ClockDrift "C2" "clock drift" BOTH Single;
     /// A machine is suspended with its disk.

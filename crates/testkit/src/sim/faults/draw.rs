@@ -1,5 +1,6 @@
 //! Draws the single faults of each class.
 
+use super::slow_calls::SlowCalls;
 use super::{Class, ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target};
 use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, LiveDamage, WriteError};
 use crate::sim::devices::file::ByteDamage;
@@ -84,6 +85,15 @@ pub(super) fn draw(class: Class, r: &mut Random, settings: &Settings) -> Fault {
                 one_of(r, &[WriteKind::Roll, WriteKind::Compact, WriteKind::Publish, WriteKind::Snapshot]);
             restart(Restart::CrashAt { moment, loss, silent })
         }
+        Class::SlowApplying | Class::SlowQueries => {
+            let how = SlowCalls::draw(class == Class::SlowApplying, class == Class::SlowQueries, r, settings);
+            Fault::Calls { victim: r.chance(0.5).then_some(victim), how, lasts: lasts + r.below(2 * session) }
+        }
+        Class::HungResource => Fault::Calls {
+            victim: r.chance(0.8).then_some(victim),
+            how: SlowCalls::hanging(r.chance(0.5)),
+            lasts: lasts + settings.resource_timeout(),
+        },
         Class::ClockDrift => Fault::Drift { victim, rate: 1.0 - DRIFT / 2.0 + DRIFT * r.unit() },
         Class::ClockRestart => restart(Restart::Reboot { shown: r.below(SECOND) }),
         Class::LeaderLostBeforeExpiry => client(ClientFault::NearExpiry {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Class;
+use super::slow_calls::SlowCalls;
 use crate::sim::devices::corruption::{DamageTime, FileKind, FilePosition, LiveDamage, WriteError};
 use crate::sim::devices::file::ByteDamage;
 use crate::sim::devices::power_loss::CrashKind;
@@ -70,6 +71,8 @@ pub(crate) enum Fault {
     Disk { victim: Target, how: DiskFault, lasts: Time },
     /// All disks work badly in the same way.
     AllDisks { how: DiskFault, lasts: Time },
+    /// The code of resources takes time: at one server, or at all.
+    Calls { victim: Option<Target>, how: SlowCalls, lasts: Time },
     /// A disk loses data. If the process goes on running, `down` is the time until it ends.
     Damage { victim: Target, how: Damage, down: Time },
     /// A client fails.

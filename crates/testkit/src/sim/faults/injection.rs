@@ -124,6 +124,7 @@ impl World {
                     self.hinder_disk(class, server, how, lasts);
                 }
             }
+            Fault::Calls { victim, how, lasts } => self.slow_down_calls(class, victim, how, lasts, random),
             Fault::Damage { victim, how, down } => self.damage(class, self.victim(victim), how, down, random),
             Fault::Client { client, how } => self.inject_into_client(class, client, how, random),
         }

@@ -28,6 +28,7 @@ pub(crate) mod outsiders;
 pub(crate) mod partitions;
 pub(crate) mod restarts;
 pub(crate) mod server_state;
+pub(crate) mod slow_calls;
 pub(crate) mod stale_mark;
 pub(crate) mod standstill;
 

@@ -8,7 +8,9 @@ use crate::sim::devices::disk::Image;
 use crate::sim::devices::file::ByteDamage;
 use crate::sim::devices::power_loss::CrashKind;
 use crate::sim::faults::Class;
+use crate::sim::faults::slow_calls::SlowCalls;
 use crate::sim::nodes::storage_threads::{LANES, WriteKind};
+use crate::sim::run::random::Random;
 use crate::sim::run::settings::Time;
 
 /// A planned crash.
@@ -28,6 +30,8 @@ pub(crate) struct PlannedCrash {
 /// Planned and current faults of a server.
 #[derive(Debug, Default)]
 pub(crate) struct ServerFaults {
+    /// How long the calls of resources take, and the draws for that.
+    pub(crate) calls: Option<(SlowCalls, Random)>,
     /// The next disk call that the class names fails, and this crash follows.
     pub(crate) failing: Option<PlannedCrash>,
     /// Whether the disk has failed. The process does not write any more and will stop.

@@ -9,4 +9,5 @@ pub(crate) mod raft_only;
 pub(crate) mod server;
 pub(crate) mod server_steps;
 pub(crate) mod storage_threads;
+pub(crate) mod turns;
 pub(crate) mod versions;

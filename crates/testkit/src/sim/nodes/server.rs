@@ -1,6 +1,5 @@
 //! A simulated server, with its process and all that survives it.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -18,8 +17,9 @@ use crate::sim::devices::clock::{Clock, Timer};
 use crate::sim::devices::disk::SimDisk;
 use crate::sim::devices::network::Reach;
 use crate::sim::faults::server_state::{DiskDamage, ForeignDirectory, PlannedCrash, ServerFaults};
-use crate::sim::nodes::raft_only::{RaftOnly, ServerOutput};
+use crate::sim::nodes::raft_only::RaftOnly;
 use crate::sim::nodes::storage_threads::{DiskContent, Threads};
+use crate::sim::nodes::turns::SlowCall;
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
@@ -48,7 +48,10 @@ pub(crate) struct Process {
     pub(crate) timer: Timer,
     /// Whether the server is scheduled to read its inbox.
     pub(crate) wake: bool,
-
+    /// The call that has the replicated state.
+    pub(crate) call: Option<SlowCall>,
+    /// Number of slow calls so far.
+    pub(crate) calls: u64,
     pub(crate) raft_stats: RaftStats,
     pub(crate) engine_stats: EngineStats,
 }
@@ -188,6 +191,8 @@ impl Server {
             threads,
             timer: Timer::default(),
             wake: false,
+            call: None,
+            calls: 0,
             raft_stats: RaftStats::default(),
             engine_stats: EngineStats::default(),
         });
@@ -234,7 +239,12 @@ impl Server {
         options.probe_interval = Some(4 * settings.election_timeout.1);
         let election = settings.election_timeout.1;
         options.scrub = Some(ScrubPace { bytes: 256 << 10, interval: election / 16, pause: 6 * election });
-        let Additions { marks, upgrade_hold, compare_interval, .. } = settings.additions;
+        let Additions { marks, upgrade_hold, compare_interval, event_bytes_per_turn, .. } =
+            settings.additions;
+        if event_bytes_per_turn > 0 {
+            options.event_bytes_per_turn = event_bytes_per_turn;
+        }
+        options.resource_timeout = Duration::from_micros(settings.resource_timeout());
         options.hold = (upgrade_hold > 0).then(|| Hold::For(Duration::from_micros(upgrade_hold)));
         options.compare_interval = (compare_interval > 0).then(|| Duration::from_micros(compare_interval));
         options.read_wait = settings.read_wait;
@@ -319,6 +329,11 @@ impl Server {
         if let Machine::Full(engine) = &self.process.as_ref()?.machine { Some(engine) } else { None }
     }
 
+    /// The same, unless a call has its state.
+    pub(crate) fn engine_with_state(&self) -> Option<&Engine> {
+        self.engine().filter(|engine| !engine.is_lent())
+    }
+
     pub(crate) fn machine_mut(&mut self) -> Option<&mut Machine> {
         self.process.as_mut().map(|process| &mut process.machine)
     }
@@ -374,37 +389,6 @@ impl Machine {
         match self {
             Machine::Full(engine) => engine.raft(),
             Machine::Core(host) => Some(&host.raft),
-        }
-    }
-
-    /// Handles all inputs. `asleep` is the time at which the machine was suspended. The engine reads that
-    /// time before it takes the first input.
-    pub(crate) fn turn(
-        &mut self,
-        now: LocalTime,
-        asleep: Option<LocalTime>,
-        inbox: &mut VecDeque<Input>,
-    ) -> Vec<ServerOutput> {
-        match self {
-            Machine::Full(engine) => {
-                let taken = Cell::new(inbox.is_empty());
-                let clock = || asleep.filter(|_| !taken.get()).unwrap_or(now);
-                let outputs =
-                    engine.turn(&clock, &mut |_| match inbox.pop_front().inspect(|_| taken.set(true))? {
-                        Input::Common(input) => Some(vec![input]),
-                        Input::Raft(_) => unreachable!("a whole server has its messages from its links"),
-                    });
-                outputs.into_iter().map(ServerOutput::Common).collect()
-            }
-            Machine::Core(host) => {
-                while let Some(input) = inbox.pop_front() {
-                    match input {
-                        Input::Common(input) => host.answer(now, input),
-                        Input::Raft(input) => host.raft.step(now, input),
-                    }
-                }
-                host.drain(now)
-            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Steps of servers: handles inputs, carries out outputs, and checks all invariants.
 
-use atomix_engine::{Input as EngineInput, Notice, Output, StopReason};
+use atomix_engine::{Engine, Input as EngineInput, Notice, Output, StopReason};
 use atomix_protocol::client::{ClientResponse, EndReason};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::OperationStatus;
@@ -85,9 +85,11 @@ impl World {
         };
         let error = self.draw_error(server);
         let at = &mut self.servers[server];
-        let Some(process) = at.process.as_mut() else { return Ok(()) };
-        let turn = || process.machine.turn(at.clock.read(self.now), at.asleep.take(), &mut at.inbox);
-        let emitted = with_error(error, turn);
+        if at.process.is_none() {
+            return Ok(());
+        }
+        let emitted = with_error(error, || at.turn(at.clock.read(self.now)));
+        self.await_call(server);
         self.add_to_hash(server as u64 + emitted.len() as u64 * 8);
         self.checkers.follower_freshness.after_step(
             &self.history,
@@ -121,6 +123,9 @@ impl World {
         self.check_rival(server).at_server(server)?;
         self.check_majority_kept(server).at_server(server)?;
         self.set_server_timer(server);
+        if self.servers[server].engine().is_some_and(Engine::has_work) {
+            self.wake_after(1, server);
+        }
         let at = &mut self.servers[server];
         let Some(Process { timer, machine, .. }) = &mut at.process else { return Ok(()) };
         timer.check_spin(at.clock.read(self.now), machine.next_deadline()).at_server(server)
@@ -370,6 +375,7 @@ impl World {
         let Some(raft) = at.raft() else { return Ok(()) };
         self.checkers.term_stability.on_step(server, raft.term(), self.now, &self.settings);
         let seen = self.checkers.on_step(&mut self.history, server, raft)?;
+        self.checkers.backlog.on_step(at, raft, &self.settings)?;
         let id = raft.server();
         let receives = raft.is_installing();
         let at = &mut self.servers[server];
@@ -387,13 +393,13 @@ impl World {
             }
         }
         self.take_stats(server);
-        let sessions = self.servers[server].engine().map_or(0, |engine| engine.table().len());
+        let sessions = self.servers[server].engine_with_state().map_or(0, |engine| engine.table().len());
         size_limits::check_sessions(sessions, &self.settings)
     }
 
     /// Compares the state of a server with the committed log.
     pub(crate) fn compare_state(&mut self, server: Node, applied: Index) -> Check {
-        let Some(Process { machine, .. }) = &self.servers[server].process else { return Ok(()) };
+        let Some(Process { machine, call: None, .. }) = &self.servers[server].process else { return Ok(()) };
         if self.has_divergence() {
             // The servers must find wrong copies themselves.
             return state_machine_safety::check_table(&self.model, machine, applied);

@@ -177,6 +177,12 @@ situations! {
     TwoVersions "commit with two versions" FULL;
     /// Servers agreed on more operations of a kind after an upgrade.
     LevelRaised "level raised after an upgrade" FULL;
+    /// A command waited before the log, for a call or for its session's turn.
+    CommandQueued "command queued" FULL;
+    /// Sessions stayed valid and the leader stayed, while calls were slow at all servers.
+    SlowCallsHarmless "slow calls cost nothing" FULL;
+    /// Another server took over from a leader whose resource hung.
+    HungLeaderReplaced "hung leader replaced" FULL;
     /// A leader began to hold an upgrade.
     UpgradeHeld "upgrade held" FULL;
     /// A leader compared all resources of the members.

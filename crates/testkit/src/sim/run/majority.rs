@@ -58,7 +58,9 @@ impl World {
     /// Whether all members have reported their operations at some time, so that resources can be created.
     pub(crate) fn has_levels(&self) -> bool {
         let kinds = [self.settings.kinds().map(), self.settings.kinds().lock()];
-        let has_all = |engine: &Engine| kinds.into_iter().all(|kind| engine.table().levels().of(kind) > 0);
+        let has_all = |engine: &Engine| {
+            !engine.is_lent() && kinds.into_iter().all(|kind| engine.table().levels().of(kind) > 0)
+        };
         self.servers.iter().any(|server| server.process.is_some() && server.engine().is_none_or(has_all))
     }
 

@@ -41,6 +41,7 @@ impl World {
         self.expect_progress(self.settings.clients)?;
         self.expect_repairs()?;
         self.expect_progress_with_bad_disks(self.settings.clients)?;
+        self.expect_progress_beside_hung_call(self.settings.clients)?;
         self.expect_lasting_validity()?;
         self.run(self.now + LONGEST, |world| world.scheduler.events >= options.events)?;
         self.expect_quiet()?;

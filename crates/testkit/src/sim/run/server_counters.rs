@@ -61,6 +61,7 @@ impl World {
                 DeposedWithRequests deposed_in_flight;
                 ClientRelayed relays;
                 CopiesCompared comparisons;
+                CommandQueued commands_queued;
                 EventResent events_resent;
                 RemovedRefused removed_refused;
                 HandedOverAtShutdown handed_over_at_shutdown;

@@ -97,6 +97,9 @@ pub(crate) struct Additions {
     pub(crate) upgrade_hold: Time,
     /// Pause between two comparisons of all copies. Zero for none.
     pub(crate) compare_interval: Time,
+    /// Bytes of events that a leader sends in one turn. Zero for the default.
+    #[serde(default)]
+    pub(crate) event_bytes_per_turn: usize,
 }
 
 impl Additions {
@@ -108,6 +111,7 @@ impl Additions {
             marks: true,
             upgrade_hold: if r.chance(0.5) { r.scale(100, 5_000) * MILLISECOND } else { 0 },
             compare_interval: r.scale(200, 3_000) * MILLISECOND,
+            event_bytes_per_turn: r.pick(&[0, 0, 1, 200]).unwrap_or(0),
         }
     }
 }
@@ -260,6 +264,11 @@ impl Settings {
     /// Mean time for one disk task and this number of messages, one after the other.
     pub(crate) fn write_time(&self, messages: u64) -> Time {
         messages * (self.latency.0 + self.latency.1) + self.disk_latency.0 + self.disk_latency.1
+    }
+
+    /// Time after which a server regards a call of a resource as hung.
+    pub(crate) fn resource_timeout(&self) -> Time {
+        3 * self.longest_election().max(self.session_timeout.1)
     }
 
     /// The longest election timeout on a slow clock.

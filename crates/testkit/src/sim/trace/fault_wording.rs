@@ -50,6 +50,9 @@ pub(crate) fn fault(fault: &Fault, name: impl Fn(Target) -> String) -> String {
         Fault::Disk { victim, how, lasts } => {
             format!("the disk of {} {} for {:?}", name(victim), disk(how), span(lasts))
         }
+        Fault::Calls { victim, how, lasts } => {
+            format!("at {}, {how} for {:?}", victim.map_or("each server".into(), &name), span(lasts))
+        }
         Fault::AllDisks { how, lasts } => format!("each disk {} for {:?}", disk(how), span(lasts)),
         Fault::Damage { victim, how, .. } => format!("on the disk of {}, {}", name(victim), damage(how)),
         Fault::Client { client: number, how } => format!("{} {}", Actor::Client(number), client(how)),

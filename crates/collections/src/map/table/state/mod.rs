@@ -266,9 +266,12 @@ impl<K: TableKind> Apply<EndTurn> for Table<K> {
 
 impl<K: TableKind> Apply<Clear> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
+        // The clone shares all deadlines, so they are freed with it.
+        let deadlines = self.expiry.clone();
         self.expiry.clear_all(cx);
         let held = mem::take(&mut self.entries);
         publishing::cleared(&mut self.watchers, cx, &held);
+        cx.discard(held.stored_bytes(deadlines.len()), (held, deadlines));
     }
 }
 

@@ -1,0 +1,63 @@
+//! Findings about calls of resources that are slow or hang.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use atomix_protocol::slow_call::SlowCall;
+use atomix_protocol::status::Status;
+
+use super::evidence::Evidence;
+use super::resources::add_first;
+use super::words::time;
+use super::{Finding, Severity, Subject};
+
+/// How long a slow call stays a finding.
+const REMEMBERED: Duration = Duration::from_secs(3_600);
+
+pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
+    let mut calls = Vec::new();
+    for (server, status) in evidence.members() {
+        let own = server.setup.iter().flat_map(|setup| &setup.slow_calls);
+        calls.extend(own.filter(|call| call.age < Some(REMEMBERED)).map(|call| (status, call)));
+    }
+    // Each server reports the same command. While it runs, only the leader knows its client.
+    calls.sort_by_key(|(status, call)| {
+        (!hangs(status, call), call.age.is_some(), call.client.is_empty(), Reverse(call.duration))
+    });
+    let mut named = BTreeSet::new();
+    calls.retain(|(status, call)| {
+        named.insert((&call.path, &call.operation, hangs(status, call).then_some(status.server)))
+    });
+    add_first(calls.into_iter().map(|(status, call)| finding(status, call)), findings);
+}
+
+fn hangs(status: &Status, call: &SlowCall) -> bool {
+    call.age.is_none() && status.resource_hangs()
+}
+
+fn finding(status: &Status, call: &SlowCall) -> Finding {
+    let SlowCall { path, operation, session, client, duration, age } = call;
+    let of = if path.is_empty() { String::new() } else { format!(" of {path}") };
+    let from = match session {
+        Some(session) if client.is_empty() => format!(", from session {session},"),
+        Some(session) => format!(", from session {session} of {client},"),
+        None => String::new(),
+    };
+    let (subject, server, duration) =
+        (format!("{operation}{of}{from}"), &status.client_address, time(*duration));
+    if hangs(status, call) {
+        return Finding::new(
+            Severity::Critical,
+            Subject::HungResource,
+            &format!("{subject} has not returned for {duration} at {server}"),
+            "that server serves no client: fix the resource's code, and restart the server; if the call is only slow, raise `resource_timeout`",
+        );
+    }
+    let problem = match age {
+        Some(age) => format!("{subject} took {duration} at {server}, {} ago", time(*age)),
+        None => format!("{subject} has been running for {duration} at {server}"),
+    };
+    let remedy = "all other requests wait for such a call: split its work into several commands, or compute the result in a client";
+    Finding::new(Severity::Warning, Subject::SlowCall, &problem, remedy)
+}

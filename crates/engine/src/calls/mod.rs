@@ -1,0 +1,73 @@
+//! Calls: the code that applies an entry or answers a query. It may take any time, so it runs outside the
+//! engine (W1).
+
+pub(crate) mod turns;
+pub(crate) mod watch;
+
+use std::fmt;
+
+use atomix_protocol::{Entry, SessionId};
+use atomix_session::QueryContext;
+use atomix_session::table::Effect;
+use bytes::Bytes;
+
+use crate::node::lending::LentState;
+
+/// An entry to apply or a query to answer, with the replicated state. See
+/// [`Engine::next_call`](crate::Engine::next_call).
+#[must_use = "the engine needs its state back"]
+pub struct Call {
+    pub(crate) state: LentState,
+    pub(crate) work: Work,
+}
+
+pub(crate) enum Work {
+    Apply(Entry),
+    Answer(SessionId, Bytes),
+}
+
+/// The result of a [`Call`], with the replicated state.
+#[must_use = "the engine needs its state back"]
+pub struct Returned {
+    pub(crate) state: LentState,
+    pub(crate) outcome: Outcome,
+}
+
+pub(crate) enum Outcome {
+    Applied(Vec<Effect>),
+    Answered(Bytes),
+}
+
+impl Call {
+    /// Runs the code of the resources, on any thread.
+    pub fn run(self) -> Returned {
+        let Call { mut state, work } = self;
+        let outcome = match work {
+            Work::Apply(entry) => Outcome::Applied(state.table.apply(&entry, &mut *state.machine)),
+            Work::Answer(session, query) => {
+                let (index, time) = state.table.applied();
+                let cx = QueryContext { index, time, session, levels: state.table.levels() };
+                Outcome::Answered(state.machine.query(&cx, &query))
+            }
+        };
+        Returned { state, outcome }
+    }
+
+    /// Returns whether the call answers a query, for simulators.
+    #[must_use]
+    pub fn is_query(&self) -> bool {
+        matches!(self.work, Work::Answer(..))
+    }
+}
+
+impl fmt::Debug for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").field("is_query", &self.is_query()).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Returned {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Returned").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,110 @@
+//! What answers for the registry while a server has lent it to a call.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use atomix_protocol::{Index, ResourceId};
+use atomix_session::{Access, Context as EntryContext, StandIn};
+use bytes::Bytes;
+
+use super::Registry;
+use super::state::{Slot, State};
+use crate::state::operation::Reply;
+
+/// The way in which the code of a resource is entered.
+#[derive(Clone, Copy)]
+pub(crate) enum Entrance {
+    Command(u16),
+    Query(u16),
+    /// Any other way, in words.
+    Other(&'static str),
+}
+
+#[derive(Clone)]
+struct Entered {
+    index: Index,
+    path: Arc<str>,
+    kind: &'static str,
+    entrance: Entrance,
+}
+
+/// The resource whose code was entered last. The registry only writes it, and its stand-in reads it on another
+/// thread.
+#[derive(Default)]
+pub(crate) struct LastCall(Arc<Mutex<Option<Entered>>>);
+
+/// A clone of the registry may be that of another server.
+impl Clone for LastCall {
+    fn clone(&self) -> Self {
+        LastCall::default()
+    }
+}
+
+impl LastCall {
+    fn lock(&self) -> MutexGuard<'_, Option<Entered>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note(&self, index: Index, path: &Arc<str>, kind: &'static str, entrance: Entrance) {
+        *self.lock() = Some(Entered { index, path: path.clone(), kind, entrance });
+    }
+
+    pub(super) fn note_at(&self, index: Index, slot: &Slot, entrance: Entrance) {
+        self.note(index, &slot.path, slot.kind, entrance);
+    }
+
+    pub(super) fn clear(&self) {
+        *self.lock() = None;
+    }
+}
+
+impl State {
+    pub(super) fn note_entrance(&self, cx: &EntryContext<'_>, resource: ResourceId, words: &'static str) {
+        if let Some(slot) = self.resources.get(&resource) {
+            self.last_call.note_at(cx.index(), slot, Entrance::Other(words));
+        }
+    }
+}
+
+pub(super) struct RegistryStandIn {
+    /// A registry whose only resource is the rules. Sharing another one would make its next change a clone.
+    rules: Registry,
+    last_call: LastCall,
+}
+
+impl RegistryStandIn {
+    pub(super) fn of(registry: &Registry) -> Self {
+        let State { resources, permissions, last_call, .. } = &registry.state;
+        let mut rules = Registry { kinds: registry.kinds.clone(), ..Registry::default() };
+        if let Some((id, slot)) = permissions.and_then(|id| resources.get_key_value(&id)) {
+            rules.state.add_resource(*id, slot.clone());
+        }
+        RegistryStandIn { rules, last_call: LastCall(last_call.0.clone()) }
+    }
+}
+
+impl StandIn for RegistryStandIn {
+    fn access(&self) -> Option<&dyn Access> {
+        Some(&self.rules)
+    }
+
+    fn last_call(&self, index: Index) -> Option<(String, String)> {
+        let entered = self.last_call.lock().clone().filter(|entered| entered.index == index)?;
+        let named = |what: &str, number: u16| {
+            let mut names = self.rules.kinds.get(entered.kind).into_iter().flat_map(|kind| kind.names);
+            match names.find(|(known, _)| *known == number) {
+                Some((_, name)) => format!("{what} {number} ({name})"),
+                None => format!("{what} {number}"),
+            }
+        };
+        let operation = match entered.entrance {
+            Entrance::Command(number) => named("command", number),
+            Entrance::Query(number) => named("query", number),
+            Entrance::Other(words) => words.into(),
+        };
+        Some((entered.path.to_string(), operation))
+    }
+
+    fn failed_answer(&self, reason: &str) -> Bytes {
+        Reply::stopped(&format!("the resource can't answer this: {reason}")).into_bytes()
+    }
+}

@@ -1,0 +1,97 @@
+//! Where the event loop and the calls of resources run: on threads of the server, or on the program's runtime.
+
+mod shared_runtime;
+mod threads;
+
+use std::future::Future;
+use std::time::Duration;
+
+use atomix_host::{Host, System};
+use atomix_transport::Transport;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use tracing::instrument::WithSubscriber;
+use tracing::{error, info};
+
+use self::threads::Threads;
+use crate::ServerError;
+use crate::driver::Driver;
+use crate::report::Report;
+use crate::worker::panic_message;
+
+/// The place of a server that is starting.
+pub(crate) enum Place {
+    Threads(Threads),
+    SharedRuntime,
+}
+
+impl Place {
+    /// Starts the threads of a server, unless its transport, its host or a paused clock rules them out.
+    pub(crate) fn choose(host: &dyn Host, transport: &dyn Transport) -> Result<Self, ServerError> {
+        if !transport.suits_any_runtime() || is_clock_paused() {
+            return Ok(Place::SharedRuntime);
+        }
+        Ok(Threads::start(host)?.map_or(Place::SharedRuntime, Place::Threads))
+    }
+
+    pub(crate) fn has_threads(&self) -> bool {
+        matches!(self, Place::Threads(_))
+    }
+
+    /// Returns the runtime of the loop. Sockets and timers belong to the runtime on which they are created.
+    pub(crate) fn runtime(&self) -> Handle {
+        match self {
+            Place::Threads(threads) => threads.runtime.clone(),
+            Place::SharedRuntime => Handle::current(),
+        }
+    }
+
+    /// Runs a future on that runtime.
+    pub(crate) async fn execute<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, ServerError>> + Send + 'static,
+    ) -> Result<T, ServerError> {
+        let Place::Threads(threads) = self else { return work.await };
+        let done = threads.runtime.spawn(work.with_current_subscriber()).await;
+        done.unwrap_or_else(|error| Err(reason_of(error)))
+    }
+
+    /// Starts the loop.
+    pub(crate) fn run(self, driver: Driver, heartbeat: Duration) {
+        match self {
+            Place::Threads(threads) => threads.run(driver, heartbeat),
+            Place::SharedRuntime => shared_runtime::run(driver),
+        }
+    }
+}
+
+/// Returns whether the clock of the present runtime is paused. Tokio does not tell, so this compares it with the
+/// system's clock.
+#[doc(hidden)]
+#[must_use]
+pub fn is_clock_paused() -> bool {
+    let before = Instant::now();
+    let end = System.now() + Duration::from_micros(10);
+    while System.now() < end {
+        std::hint::spin_loop();
+    }
+    Instant::now() == before
+}
+
+fn reason_of(error: tokio::task::JoinError) -> ServerError {
+    error
+        .try_into_panic()
+        .map_or(ServerError::ShutDown, |panic| ServerError::Panicked(panic_message(&*panic)))
+}
+
+/// Publishes why the loop has ended, also after a panic.
+fn announce_end(report: &Report, reason: &ServerError) {
+    let address = report.address();
+    report.end(reason);
+    match reason {
+        ServerError::ShutDown => info!(address = %address, "shut down"),
+        reason => {
+            error!(address = %address, %reason, "the server has stopped: remove the cause, then restart it")
+        }
+    }
+}

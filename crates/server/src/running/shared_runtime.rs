@@ -1,0 +1,40 @@
+//! The loop as a task of the program's runtime. It runs the calls of resources itself, so a slow one delays it.
+
+use std::convert::Infallible;
+
+use tokio::time::sleep;
+
+use super::{announce_end, reason_of};
+use crate::ServerError;
+use crate::driver::Driver;
+
+pub(super) fn run(mut driver: Driver) {
+    let report = driver.report.clone();
+    let running = tokio::spawn(async move {
+        let Err(reason) = turns(&mut driver).await;
+        driver.close(&reason).await;
+        reason
+    });
+    tokio::spawn(async move { announce_end(&report, &running.await.unwrap_or_else(reason_of)) });
+}
+
+async fn turns(driver: &mut Driver) -> Result<Infallible, ServerError> {
+    loop {
+        driver.begin_turn()?;
+        while let Some(call) = driver.next_call() {
+            let returned = call.run();
+            // A simulator has no threads. It lets the loop go on as the standby thread does.
+            let time = driver.host.simulated_call_time();
+            if !time.is_zero() {
+                tokio::select! {
+                    biased;
+                    () = sleep(time) => {}
+                    reason = driver.run_during_call() => return Err(reason),
+                }
+            }
+            driver.finish_call(returned);
+        }
+        driver.end_turn()?;
+        driver.wait().await?;
+    }
+}
