@@ -28,7 +28,7 @@ const STREAMED_BYTES: usize = 64 << 10;
 /// Longest time in which the body of a request must arrive.
 const ARRIVAL: Duration = Duration::from_secs(30);
 /// Length from which a reply is encoded on a thread of its own.
-const LONG: usize = 4 << 20;
+const LONG: usize = 256 << 10;
 
 /// The requests of a stream.
 pub(super) type Requests<M> = BoxStream<'static, Result<M>>;

@@ -28,7 +28,8 @@ pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResp
     let read = steps::read(request)?;
     let detail = read.detail;
     let (revision, page) = only(run(&call, &Txn::of(Step::Read(read)), is_serializable).await?);
-    Ok(replies::range(call.header(revision), page, detail))
+    let header = call.header(revision);
+    build(page.entries.len(), move || replies::range(header, page, detail)).await
 }
 
 pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse> {
@@ -38,13 +39,16 @@ pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse> 
 
 pub(super) async fn delete(call: Call, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
     let (revision, page) = only(run(&call, &Txn::of(Step::Delete(steps::delete(request)?)), false).await?);
-    Ok(replies::delete(call.header(revision), page))
+    let header = call.header(revision);
+    build(page.entries.len(), move || replies::delete(header, page)).await
 }
 
 pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse> {
     let (txn, is_serializable) = steps::txn(request)?;
     let finished = run(&call, &txn, is_serializable).await?;
-    Ok(replies::txn(call.header(finished.revision), &txn, finished))
+    let header = call.header(finished.revision);
+    let keys = finished.pages.iter().map(|(_, page)| page.entries.len()).sum();
+    build(keys, move || replies::txn(header, &txn, finished)).await
 }
 
 pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderOnly> {
@@ -52,6 +56,11 @@ pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<He
         call.caller.command(&Compact { revision: request.revision, quota: call.shared.quota }).await?;
     call.shared.written.notify_one();
     Ok(HeaderOnly { header: call.header(revision?) })
+}
+
+/// Builds a reply with this many keys. The keep-alives of other callers must not wait for a large one.
+async fn build<R: Send + 'static>(keys: usize, reply: impl FnOnce() -> R + Send + 'static) -> Result<R> {
+    if keys <= SHORT.0 { Ok(reply()) } else { in_background(reply).await }
 }
 
 fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
@@ -120,21 +129,34 @@ async fn scan(
     read: impl FnOnce(&View) -> std::result::Result<Finished, Refusal> + Send + 'static,
 ) -> Result<Finished> {
     let turn = call.shared.scans.clone().acquire_owned().await;
+    let only_keys = has_only_keys(txn);
+    let read = move || read(&view).map(|finished| (room_for(&finished, only_keys), finished));
     // The thread goes on if the caller leaves, so it holds the turn.
-    let (finished, _turn) = in_background(move || (read(&view), turn)).await?;
+    let (finished, _turn) = in_background(move || (read(), turn)).await?;
     match finished {
         Err(Refusal::TooManyKeys) => {
             let text = format!("a request may read {} keys: use smaller ranges", LONG.0);
             Err(refusals::own(Code::ResourceExhausted, text))
         }
-        finished => with_room(call, txn, finished?).await,
+        finished => {
+            let (room, finished) = finished?;
+            call.outlet.reserve(room).await?;
+            Ok(finished)
+        }
     }
 }
 
 async fn with_room(call: &Call, txn: &Txn, finished: Finished) -> Result<Finished> {
-    let only_keys = txn.steps().all(|step| matches!(step, Step::Read(read) if read.detail != Detail::Values));
+    call.outlet.reserve(room_for(&finished, has_only_keys(txn))).await?;
+    Ok(finished)
+}
+
+fn has_only_keys(txn: &Txn) -> bool {
+    txn.steps().all(|step| matches!(step, Step::Read(read) if read.detail != Detail::Values))
+}
+
+fn room_for(finished: &Finished, only_keys: bool) -> usize {
     let entries = || finished.pages.iter().flat_map(|(_, page)| &page.entries);
     let bytes = entries().map(|entry| if only_keys { entry.key.len() } else { entry.bytes() }).sum();
-    call.outlet.reserve(room::size_of(entries().count(), bytes)).await?;
-    Ok(finished)
+    room::size_of(entries().count(), bytes)
 }
