@@ -23,10 +23,11 @@ pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
             | Benchmark::Consensus
             | Benchmark::Http
             | Benchmark::HttpReaders
+            | Benchmark::Beside
     );
     if !has_options && !arguments.is_empty() {
         return Err(usage(
-            "only peers, scaling, instructions, consensus, http and http-readers take arguments",
+            "only peers, scaling, instructions, consensus, http, http-readers and beside take arguments",
         ));
     }
     // The benchmarks find the server's binary beside their own.
@@ -34,6 +35,7 @@ pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
     match benchmark {
         Benchmark::Peers => _ = build.arg("--features=bench/others,atomix-cli/etcd"),
         Benchmark::Consensus => _ = build.arg("--features=bench/openraft"),
+        Benchmark::Operations => _ = build.arg("--features=bench/etcd"),
         _ => {}
     }
     pass(&mut build)?;

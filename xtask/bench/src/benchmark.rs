@@ -38,4 +38,10 @@ pub(crate) enum Benchmark {
     Crowd,
     /// Durable writes with TLS, beside those without
     Tls,
+    /// Durable writes, beside those of another build of the server
+    Beside,
+    /// Cost of each built-in operation on a state of the usual size, and of ten times that
+    Operations,
+    /// Writes and a lock of a bystander, during ten minutes of the most expensive requests
+    Expensive,
 }

@@ -7,6 +7,7 @@ extern crate harness;
 mod benchmark;
 mod consensus;
 mod measure;
+mod operations;
 mod peers;
 mod standalone;
 
@@ -48,6 +49,11 @@ enum Command {
     Http(peers::http::rates::Options),
     /// Memory of a server whose readers of events stand still
     HttpReaders(peers::http::readers::Options),
+    /// Durable writes, beside those of another build of the server
+    Beside {
+        /// The other binary `atomix`
+        other: PathBuf,
+    },
     /// One member of the floor
     #[command(hide = true)]
     Floor(peers::floor::Options),
@@ -91,6 +97,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::Consensus(options) => consensus::run(&options)?,
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
+        Command::Beside { other } => return harness::server::run(standalone::beside::run(&other)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Syncs { file } => peers::slow::disk::probe(&file)?,
         Command::Recover { data, keep } => return standalone::recovery::child(&data, keep),

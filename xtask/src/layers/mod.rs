@@ -91,7 +91,9 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("harness", Only("atomix cli"), Any),
     (
         "bench",
-        Only("atomix cli client harness protocol raft storage storage-file transport transport-tcp"),
+        Only(
+            "atomix cli client etcd harness protocol raft session storage storage-file transport transport-tcp",
+        ),
         Any,
     ),
     (

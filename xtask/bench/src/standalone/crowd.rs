@@ -12,6 +12,7 @@ use harness::load::{Load, WAIT, Writes};
 use harness::task::{Context as _, Result};
 use tokio::task::spawn_blocking;
 
+use super::leadership;
 use super::table::print_table;
 use crate::measure::machine::resident_mib;
 use crate::measure::rounds::{median, ratios, spread};
@@ -81,12 +82,6 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     println!("term {} before, {} after; {} writes failed", first.1, last.1, load.failed());
     println!("ratio of p99: {}, at most {WANTED} is wanted", spread(&ratios, 2));
     Ok(growth < GROWTH_MIB && first == last && median(&ratios) <= WANTED && load.failed() == 0)
-}
-
-/// Returns the leader and its term.
-async fn leadership(cluster: &Cluster) -> Result<(usize, u64)> {
-    let leader = cluster.leader(WAIT).await?;
-    Ok((leader, cluster.status(leader).await.ok_or("the leader does not answer")?.term.0))
 }
 
 /// Returns the header of a TCP frame. The transport itself can't send a part of a frame.

@@ -1,9 +1,11 @@
 //! Benchmarks of Atomix without another system, most of them with real server processes. Each also checks its
 //! results.
 
+pub(crate) mod beside;
 mod bus;
 mod catch_up;
 mod crowd;
+mod expensive;
 mod failover;
 mod keys;
 mod lock;
@@ -11,7 +13,7 @@ mod log;
 mod members;
 mod memory;
 pub(crate) mod recovery;
-mod table;
+pub(crate) mod table;
 mod tls;
 mod write;
 
@@ -28,6 +30,7 @@ pub(crate) fn run(benchmark: Benchmark) -> Result<End> {
     match benchmark {
         Benchmark::Log => Ok(log::run()?.into()),
         Benchmark::Recovery => Ok(recovery::run()?.into()),
+        Benchmark::Operations => Ok(crate::operations::run()?.into()),
         _ => server::run(with_servers(benchmark)),
     }
 }
@@ -56,7 +59,14 @@ async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark, executable: &Pa
         Benchmark::Crowd => crowd::run(cluster).await,
         Benchmark::Tls => tls::run(cluster, executable).await,
         Benchmark::CatchUp => catch_up::run(cluster, executable).await,
+        Benchmark::Expensive => expensive::run(cluster).await,
         Benchmark::Write => write::run(cluster).await,
         other => unreachable!("{other:?} does not run on this cluster"),
     }
+}
+
+/// Returns the leader and its term.
+async fn leadership(cluster: &Cluster) -> Result<(usize, u64)> {
+    let leader = cluster.leader(WAIT).await?;
+    Ok((leader, cluster.status(leader).await.ok_or("the leader does not answer")?.term.0))
 }

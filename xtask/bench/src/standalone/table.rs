@@ -3,9 +3,9 @@
 use atomix_cli::table::Table;
 
 /// A row of a table: the head of each column, and the cell.
-pub(super) type Row = Vec<(&'static str, String)>;
+pub(crate) type Row = Vec<(&'static str, String)>;
 
-pub(super) fn print_table(rows: &[Row]) {
+pub(crate) fn print_table(rows: &[Row]) {
     let mut table = Table::new(rows.iter().take(1).flatten().map(|(head, _)| *head));
     for row in rows {
         table.row(row.iter().map(|(_, cell)| cell));

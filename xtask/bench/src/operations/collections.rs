@@ -1,0 +1,166 @@
+//! Maps, sets and queues.
+
+use atomix_protocol::Index;
+
+use super::Build;
+use super::scene::{CLIENTS, FIRST, FOREVER, ITEMS, NONE, SOME, Scene, WAITING, key, middle, value};
+use super::stage::Stage;
+
+pub(super) const SCENES: &[Build] = &[
+    |stage, size| table(stage, size, "std/map"),
+    |stage, size| table(stage, size, "std/set"),
+    |stage, size| table(stage, size, "std/multimap"),
+    released_map,
+    queue,
+    idle_queue,
+];
+
+const HOUR: Option<u64> = Some(3_600_000);
+
+/// Half of the entries have a TTL. Clients watch other keys and ranges than the one that is written.
+fn table(stage: Stage, size: u32, kind: &'static str) -> Scene {
+    let mut scene = Scene::new(stage, kind, ());
+    let (me, fence, count) = (scene.me, scene.fence(), ITEMS * size);
+    for number in 0..count {
+        scene.send(me, 1, (key(number), Some(value(number)), FIRST, HOUR.filter(|_| number % 2 == 0)));
+    }
+    let turns = scene.crowd(CLIENTS * size, 17, |number| (number, 1_000_u32));
+    scene.crowd(CLIENTS * size, 4, |number| (2_u8, key(number), Some(key(number + 1))));
+    let watchers = scene.crowd(CLIENTS * size, 4, |number| (1_u8, key(number)));
+    let ((watcher, watch), (taker, turn)) = (middle(&watchers), middle(&turns));
+    let it = key(count / 2);
+    let write = (&it, Some(value(0)), FIRST, HOUR);
+    let span = (&it, Some(key(count / 2 + 100)));
+    scene.command(1, "Write", me, &write).gives((FIRST, true));
+    scene.command(10, "Fenced<Write>", me, (fence, &write)).gives((FIRST, FIRST, true));
+    scene.command(14, "WriteKeeping", me, &write).gives((FIRST, true));
+    scene.command(20, "Fenced<WriteKeeping>", me, (fence, &write)).gives((FIRST, FIRST, true));
+    scene.command(2, "Clear", me, ());
+    scene.command(11, "Fenced<Clear>", me, fence).gives(FIRST);
+    scene.command(3, "RemoveRange", me, &span).gives(100_u8);
+    scene.command(12, "Fenced<RemoveRange>", me, (fence, &span)).gives((FIRST, 100_u8));
+    scene.command(15, "Renew", me, (&it, HOUR)).gives(true);
+    scene.command(21, "Fenced<Renew>", me, (fence, &it, HOUR)).gives((FIRST, true));
+    scene.command(4, "Watch", me, (1_u8, &it)).gives((FIRST, SOME));
+    scene.command(5, "Unwatch", *watcher, watch.sequence);
+    scene.command(16, "TimeLeft", me, &it);
+    scene.command(17, "TakeTurn", me, (u32::MAX, 1_000_u32));
+    scene.command(18, "EndTurn", *taker, turn.sequence);
+    scene.query(6, "Get", &it).gives(SOME);
+    scene.query(7, "Contains", &it).gives(true);
+    scene.query(8, "Len", ()).gives(u64::from(count));
+    scene.query(9, "Range", (&span, false, u64::MAX)).gives(100_u8);
+    scene.query(9, "Range of all, backwards", ("", NONE, true, u64::MAX));
+    scene.query(19, "GetToUpdate", &it).gives(SOME);
+    scene.endings(Some(13), *watcher);
+    scene
+}
+
+/// The map of the first release.
+fn released_map(stage: Stage, size: u32) -> Scene {
+    let mut scene = Scene::new(stage, "map", ());
+    let (me, fence, count) = (scene.me, scene.fence(), ITEMS * size);
+    let versions: Vec<Index> = (0..count).map(|it| scene.send(me, 1, (key(it), value(it))).index).collect();
+    let watchers = scene.crowd(CLIENTS * size, 8, |number| (1_u8, key(number)));
+    let (watcher, watch) = middle(&watchers);
+    let (it, version, new) = (key(count / 2), middle(&versions), value(0));
+    scene.command(1, "Put", me, (&it, &new)).gives((FIRST, SOME));
+    scene.command(64, "Fenced<Put>", me, (fence, &it, &new)).gives(FIRST);
+    scene.command(2, "PutIfAbsent", me, ("new", &new)).gives((FIRST, NONE));
+    scene.command(65, "Fenced<PutIfAbsent>", me, (fence, "new", &new)).gives(FIRST);
+    scene.command(3, "Replace", me, (&it, &new)).gives(SOME);
+    scene.command(66, "Fenced<Replace>", me, (fence, &it, &new)).gives(FIRST);
+    scene.command(4, "ReplaceIf", me, (&it, version, &new)).gives(true);
+    scene.command(67, "Fenced<ReplaceIf>", me, (fence, &it, version, &new)).gives((FIRST, true));
+    scene.command(5, "Remove", me, &it).gives(SOME);
+    scene.command(68, "Fenced<Remove>", me, (fence, &it)).gives((FIRST, SOME));
+    scene.command(6, "RemoveIf", me, (&it, version)).gives(true);
+    scene.command(69, "Fenced<RemoveIf>", me, (fence, &it, version)).gives((FIRST, true));
+    scene.command(7, "Clear", me, ());
+    scene.command(70, "Fenced<Clear>", me, fence).gives(FIRST);
+    scene.command(8, "Watch", me, (1_u8, &it)).gives((FIRST, SOME));
+    scene.command(9, "Unwatch", *watcher, watch.sequence);
+    scene.query(32, "Get", &it).gives(SOME);
+    scene.query(33, "ContainsKey", &it).gives(true);
+    scene.query(34, "Len", ()).gives(u64::from(count));
+    scene.query(35, "Entries", Some(key(0)));
+    scene.endings(None, *watcher);
+    scene
+}
+
+/// Returns a task. Every second one has a delay of its own.
+fn task(number: u32) -> (String, u64, i8, Option<String>) {
+    (value(number), u64::from(number % 2 * number), 0, Some(key(number)))
+}
+
+/// A queue with tasks that are due, delayed, in hand and dead, with schedules and with watchers.
+fn queue(stage: Stage, size: u32) -> Scene {
+    /// `Retry::Never`, and `Selector::Key`.
+    const NEVER: u8 = 2;
+    const BY_KEY: u8 = 1;
+    let mut scene = Scene::new(stage, "std/queue", NONE);
+    let (me, count) = (scene.me, ITEMS * size);
+    for first in (0..count).step_by(1_000) {
+        scene.send(me, 20, (first..first + 1_000).map(task).collect::<Vec<_>>());
+    }
+    for _ in 0..2 * CLIENTS * size {
+        let claim = scene.send(me, 21, (FOREVER, 0_u32));
+        scene.send(me, 23, (claim.sequence, "failed", NEVER));
+    }
+    for number in 0..90 * size {
+        scene.send(me, 25, (key(number), "* * * * *", 0_u64, 1_u64, NONE));
+    }
+    let workers = scene.crowd(CLIENTS * size, 21, |_| (FOREVER, 0_u32));
+    let watchers = scene.crowd(size, 11, |_| ());
+    let ((worker, claim), (watcher, watch)) = (middle(&workers), middle(&watchers));
+    let (_, dead): (u64, Index) = scene.ask(16, Index::ZERO).begins();
+    let (it, new) = (count * 3 / 4, value(count));
+    let settings = ((Some(3_u32), NONE, NONE), (1_000_u64, 60_000_u64, NONE));
+    scene.command(1, "Push", me, &new).gives(FIRST);
+    scene.command(2, "Submit", me, &new).gives(WAITING);
+    scene.command(3, "Pop", me, ()).gives(SOME);
+    scene.command(4, "Take", me, FOREVER).gives(FIRST);
+    scene.command(5, "Done", *worker, claim.sequence).gives(true);
+    scene.command(6, "Leave", *worker, (claim.sequence, FIRST)).gives(true);
+    scene.command(7, "Remove", me, value(it)).gives(true);
+    scene.command(8, "Clear", me, ());
+    scene.command(9, "Revive", me, dead).gives(true);
+    scene.command(10, "Discard", me, dead).gives(true);
+    scene.command(11, "Watch", me, ());
+    scene.command(12, "Unwatch", *watcher, watch.sequence);
+    scene.command(18, "Declare", me, Some(settings));
+    scene.command(19, "Configure", me, settings);
+    scene.command(20, "Enqueue", me, vec![task(count)]).gives(FIRST);
+    scene.command(21, "Claim", me, (FOREVER, 0_u32)).gives(FIRST);
+    scene.command(22, "Extend", *worker, (claim.sequence, 1_000_u64)).gives(true);
+    scene.command(23, "Fail", *worker, (claim.sequence, "failed", FIRST)).gives(true);
+    scene.command(24, "Cancel", me, (BY_KEY, key(it))).gives(true);
+    scene.command(25, "Tick", me, (key(9), "* * * * *", 1_u64, 2_u64, Some(task(count)))).gives(FIRST);
+    scene.command(26, "Unschedule", me, key(9)).gives(true);
+    scene.query(13, "Peek", ()).gives(SOME);
+    scene.query(14, "Contains", value(it)).gives(true);
+    scene.query(14, "Contains, absent", &new).gives(false);
+    scene.query(15, "Inspect", ());
+    scene.query(16, "Dead", Index::ZERO);
+    scene.query(27, "Survey", ());
+    scene.query(28, "Count", ());
+    scene.query(29, "List of waiting tasks", (0_u8, Index::ZERO));
+    scene.query(29, "List of tasks in hand", (1_u8, Index::ZERO));
+    scene.query(29, "List of dead tasks", (2_u8, Index::ZERO));
+    scene.query(30, "Find", (BY_KEY, key(it))).gives(SOME);
+    scene.query(31, "Schedules", NONE);
+    scene.query(31, "Schedules, one", Some(key(9))).gives(1_u8);
+    scene.endings(Some(17), *worker);
+    scene
+}
+
+/// An empty queue, at which many workers wait.
+fn idle_queue(stage: Stage, size: u32) -> Scene {
+    let mut scene = Scene::new(stage, "std/queue", NONE);
+    let workers = scene.crowd(CLIENTS * size, 21, |_| (FOREVER, 0_u32));
+    let (me, (worker, claim)) = (scene.me, middle(&workers));
+    scene.command(20, "Enqueue for waiting workers", me, vec![task(0)]).gives(FIRST);
+    scene.command(21, "Claim that waits", me, (FOREVER, 0_u32)).gives(WAITING);
+    scene.command(6, "Leave while waiting", *worker, (claim.sequence, FIRST)).gives(true);
+    scene
+}

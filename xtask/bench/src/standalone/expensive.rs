@@ -1,0 +1,156 @@
+//! `cargo xtask bench expensive`: what the most expensive requests of some clients cost a bystander.
+//!
+//! The requests are those that `operations` lists, in states at their limits, and those with the largest results.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::time::Duration;
+
+use atomix::queue::TaskOptions;
+use atomix::shards::{Departure, Shard};
+use atomix::{Atomix, QueueSettings, Transaction};
+use atomix_cli::cluster::Cluster;
+use futures_util::future::{FutureExt as _, LocalBoxFuture, try_join_all};
+use harness::load::{Load, WAIT, Writes};
+use harness::task::Result;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::leadership;
+use super::table::{Row, print_table};
+
+const LENGTH: Duration = Duration::from_secs(600);
+const BYSTANDER: Writes = Writes { writers: 1, keys: 1, bytes: 32..33, pace: Duration::from_millis(10) };
+const WANTED_MS: f64 = 100.0;
+const SHARDS: u32 = 16_384;
+const MEMBERS: u32 = 100;
+const TASKS: u32 = 200_000;
+const WATCHERS: usize = 30;
+const PUTS: u32 = 4_000;
+
+/// Measures. Returns whether the term has stayed, and the bystander has kept its lock and lost no write.
+pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
+    println!("expensive: three server processes with default timeouts, for {LENGTH:?}");
+    let bystander = Atomix::connect(cluster.addresses()).await?;
+    let guard = bystander.lock("/bench/lock").await?.lock().await?;
+    let mut load = Load::on(cluster, "/bench/bystander", BYSTANDER);
+    let alone = load.measure(Duration::from_secs(1), Duration::from_secs(5)).await?;
+    let first = leadership(cluster).await?;
+
+    // These clients have a runtime of their own, so that the bystander does not wait for their code.
+    let (servers, (begin, begun)) = (cluster.addresses(), oneshot::channel());
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let requests = spawn_blocking(move || runtime()?.block_on(request(&servers, begin)));
+    _ = begun.await;
+    load.figures().await?;
+    let rows = requests.await??;
+    let beside = load.figures().await?;
+    load.stop().await;
+
+    let last = leadership(cluster).await?;
+    print_table(&rows);
+    println!("the bystander alone: {}", alone.latencies());
+    println!("beside these requests: {}; a p99 below {WANTED_MS} ms is wanted", beside.latencies());
+    println!("term {} before, {} after; {} of its writes failed", first.1, last.1, load.failed());
+    println!("loss of its lock: {:?}", guard.loss());
+    Ok(first == last && load.failed() == 0 && guard.loss().is_none())
+}
+
+/// One sort of request, which a client of its own repeats.
+struct Sort<'a> {
+    name: &'static str,
+    outstanding: usize,
+    send: Box<dyn Fn(u32) -> LocalBoxFuture<'a, Result<()>> + 'a>,
+    sent: Cell<u32>,
+}
+
+impl<'a> Sort<'a> {
+    fn new(name: &'static str, outstanding: usize, send: &'a impl AsyncFn(u32) -> Result<()>) -> Self {
+        Sort { name, outstanding, send: Box::new(|count| send(count).boxed_local()), sent: Cell::new(0) }
+    }
+
+    /// Ends only with an error.
+    async fn repeat(&self) -> Result<Vec<()>> {
+        let sender = async || loop {
+            let count = self.sent.replace(self.sent.get() + 1);
+            (self.send)(count).await.map_err(|error| format!("{}: {error}", self.name))?;
+        };
+        try_join_all((0..self.outstanding).map(|_| sender())).await
+    }
+
+    fn row(&self) -> Row {
+        let answered = self.sent.get() as usize - self.outstanding;
+        let outstanding = self.outstanding.to_string();
+        vec![("request", self.name.into()), ("outstanding", outstanding), ("answered", answered.to_string())]
+    }
+}
+
+/// Builds the states, reports the beginning, and sends requests for the whole time.
+async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<Row>> {
+    // These clients share one busy thread, which may stand still for a while.
+    let client = async || Atomix::builder().session_timeout(WAIT).connect(servers).await;
+    let open_shards = async |path| -> Result<_> { Ok(client().await?.shards::<u8>(path, SHARDS).await?) };
+    let (owners, inspector) = (open_shards("/shards").await?, open_shards("/shards").await?);
+    let (joiner, resizer) = (open_shards("/shards").await?, open_shards("/resized").await?);
+    let own = async |shard: Shard| {
+        shard.stopping().await;
+        Ok(())
+    };
+    let members = (0..MEMBERS).map(|member| owners.member(&member.to_string(), &0).run(own));
+
+    let tasks = client().await?.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
+    for first in (0..TASKS).step_by(1_000) {
+        let delayed = |task: u32| (task, TaskOptions::new().delay(Duration::from_secs(task.into())));
+        tasks.submit_all_with((first..first + 1_000).map(delayed)).await?;
+    }
+    let queue = client().await?.queue::<u32>("/tasks").await?;
+
+    let open_map = async || -> Result<_> { Ok(client().await?.map::<u32, String>("/settings").await?) };
+    let (writer, reader) = (open_map().await?, open_map().await?);
+    let watchers = (0..WATCHERS).map(async |_| -> Result<()> {
+        let map = open_map().await?;
+        loop {
+            // A watcher that falls behind loses its watch.
+            let mut changes = map.watch().await?;
+            while changes.next().await.is_ok() {}
+        }
+    });
+
+    let inspect = async |_| Ok(inspector.inspect().await.map(drop)?);
+    let join = async |count: u32| {
+        let leave = sleep(Duration::from_millis(1)).map(|()| Departure::HandOver);
+        let idle = async |_: Shard| pending().await;
+        Ok(joiner
+            .member(&format!("guest-{count}"), &0)
+            .stop_timeout(Duration::ZERO)
+            .run_until(leave, idle)
+            .await?)
+    };
+    let resize = async |count: u32| Ok(resizer.set_layout(SHARDS - count % 2).await?);
+    let counts = async |_| Ok(tasks.counts().await.map(drop)?);
+    let contains = async |count| Ok(queue.contains(&(count % TASKS)).await.map(drop)?);
+    let transaction = async |_| {
+        let txn = Transaction::new();
+        (0..PUTS).for_each(|key| _ = writer.within(&txn).put(&key, &"v".repeat(100)));
+        Ok(txn.commit().await.map(drop)?)
+    };
+    let entries = async |_| Ok(reader.entries().await.map(drop)?);
+    let sorts = [
+        Sort::new("shards: inspect", 1_000, &inspect),
+        Sort::new("shards: join and leave", 4, &join),
+        Sort::new("shards: set_layout", 64, &resize),
+        Sort::new("queue: counts", 1_000, &counts),
+        Sort::new("queue: contains", 1_000, &contains),
+        Sort::new("watched transaction", 4, &transaction),
+        Sort::new("map: all entries", 16, &entries),
+    ];
+    _ = begin.send(());
+    tokio::select! {
+        () = sleep(LENGTH) => {}
+        ended = try_join_all(sorts.iter().map(Sort::repeat)) => drop(ended?),
+        ended = try_join_all(members) => drop(ended?),
+        ended = try_join_all(watchers) => drop(ended?),
+    }
+    Ok(sorts.iter().map(Sort::row).collect())
+}
