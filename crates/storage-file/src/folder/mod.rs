@@ -276,7 +276,7 @@ impl Folder {
 
     /// Creates a file and fills it. After an error the file is removed, because its space may be what was
     /// missing.
-    fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
         self.writable()?;
         self.open.lock().remove(name);
         let path = self.path.join(name);
@@ -288,7 +288,7 @@ impl Folder {
         let file = open_when_possible(OpenOptions::new().write(true).create_new(true).mode(0o600), &path)?;
         fill(&file).inspect_err(|_| drop(std::fs::remove_file(&path)))?;
         self.has_manifest.fetch_or(names::MANIFESTS.contains(&name), Ordering::Relaxed);
-        Ok(())
+        Ok(file)
     }
 }
 

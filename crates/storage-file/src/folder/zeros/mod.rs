@@ -59,14 +59,14 @@ impl Zeros {
         } else if length > AT_ONCE {
             self.set_aside(folder, name, length)
         } else {
-            folder.create(name, |file| fill(file, length))
+            folder.create(name, |file| fill(file, length)).map(drop)
         }
     }
 
     /// See [`Disk::set_aside`](crate::Disk::set_aside).
     pub(super) fn set_aside(&mut self, folder: &Folder, name: &str, length: u64) -> io::Result<()> {
         self.failed.take().map_or(Ok(()), Err)?;
-        folder.create(name, |file| if reserve(file, length)? { Ok(()) } else { fill(file, length) })
+        folder.create(name, |file| if reserve(file, length)? { Ok(()) } else { fill(file, length) }).map(drop)
     }
 
     /// See [`Disk::prepare`](crate::Disk::prepare).
@@ -193,10 +193,10 @@ fn fill_in_background(folder: &Folder, name: &str, length: u64, stage: &Mutex<St
     if *first == Stage::Stopped {
         return Err(io::ErrorKind::Interrupted.into());
     }
-    let mut reserved = None;
-    folder.create(name, |file| {
-        if reserve(file, length)? {
-            reserved = Some(file.try_clone()?);
+    let mut is_reserved = false;
+    let file = folder.create(name, |file| {
+        is_reserved = reserve(file, length)?;
+        if is_reserved {
             *first = Stage::Reserved;
             return Ok(());
         }
@@ -204,7 +204,7 @@ fn fill_in_background(folder: &Folder, name: &str, length: u64, stage: &Mutex<St
         drop(first);
         if write(file)? { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
     })?;
-    reserved.map_or(Ok(()), |file| write(&file).map(drop))
+    if is_reserved { write(&file).map(drop) } else { Ok(()) }
 }
 
 #[cfg(test)]
