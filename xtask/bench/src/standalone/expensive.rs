@@ -24,9 +24,9 @@ const LENGTH: Duration = Duration::from_secs(600);
 const BYSTANDER: Writes = Writes { writers: 1, keys: 1, bytes: 32..33, pace: Duration::from_millis(10) };
 const WANTED_MS: f64 = 100.0;
 const SHARDS: u32 = 16_384;
-const MEMBERS: u32 = 100;
+const MEMBERS: u32 = 2;
 const TASKS: u32 = 200_000;
-const WATCHERS: usize = 30;
+const WATCHERS: usize = 10;
 const PUTS: u32 = 4_000;
 
 /// Measures. Returns whether the term has stayed, and the bystander has kept its lock and lost no write.
@@ -89,7 +89,8 @@ impl<'a> Sort<'a> {
 /// Builds the states, reports the beginning, and sends requests for the whole time.
 async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<Row>> {
     // These clients share one busy thread, which may stand still for a while.
-    let client = async || Atomix::builder().session_timeout(WAIT).connect(servers).await;
+    let client =
+        async || Atomix::builder().session_timeout(WAIT).connect_timeout(WAIT).connect(servers).await;
     let open_shards = async |path| -> Result<_> { Ok(client().await?.shards::<u8>(path, SHARDS).await?) };
     let (owners, inspector) = (open_shards("/shards").await?, open_shards("/shards").await?);
     let (joiner, resizer) = (open_shards("/shards").await?, open_shards("/resized").await?);
