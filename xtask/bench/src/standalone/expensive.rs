@@ -63,26 +63,41 @@ struct Sort<'a> {
     outstanding: usize,
     send: Box<dyn Fn(u32) -> LocalBoxFuture<'a, Result<()>> + 'a>,
     sent: Cell<u32>,
+    timed_out: Cell<u32>,
 }
 
 impl<'a> Sort<'a> {
     fn new(name: &'static str, outstanding: usize, send: &'a impl AsyncFn(u32) -> Result<()>) -> Self {
-        Sort { name, outstanding, send: Box::new(|count| send(count).boxed_local()), sent: Cell::new(0) }
+        Sort {
+            name,
+            outstanding,
+            send: Box::new(|count| send(count).boxed_local()),
+            sent: Cell::new(0),
+            timed_out: Cell::new(0),
+        }
     }
 
     /// Ends only with an error.
     async fn repeat(&self) -> Result<Vec<()>> {
         let sender = async || loop {
             let count = self.sent.replace(self.sent.get() + 1);
-            (self.send)(count).await.map_err(|error| format!("{}: {error}", self.name))?;
+            match (self.send)(count).await.map_err(|error| format!("{}: {error}", self.name)) {
+                // A client that sends more than its share of the time allows may wait too long for its turn.
+                Err(error) if error.ends_with("timed out") => self.timed_out.set(self.timed_out.get() + 1),
+                done => done?,
+            }
         };
         try_join_all((0..self.outstanding).map(|_| sender())).await
     }
 
     fn row(&self) -> Row {
-        let answered = self.sent.get() as usize - self.outstanding;
-        let outstanding = self.outstanding.to_string();
-        vec![("request", self.name.into()), ("outstanding", outstanding), ("answered", answered.to_string())]
+        let answered = self.sent.get() - self.timed_out.get() - self.outstanding as u32;
+        vec![
+            ("request", self.name.into()),
+            ("outstanding", self.outstanding.to_string()),
+            ("answered", answered.to_string()),
+            ("timed out", self.timed_out.get().to_string()),
+        ]
     }
 }
 
