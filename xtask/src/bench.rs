@@ -36,6 +36,7 @@ pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
         Benchmark::Peers => _ = build.arg("--features=bench/others,atomix-cli/etcd"),
         Benchmark::Consensus => _ = build.arg("--features=bench/openraft"),
         Benchmark::Operations => _ = build.arg("--features=bench/etcd"),
+        Benchmark::Expensive => _ = build.arg("--features=atomix-cli/etcd"),
         _ => {}
     }
     pass(&mut build)?;

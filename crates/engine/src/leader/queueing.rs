@@ -2,7 +2,8 @@
 //!
 //! Entries are applied in order, so a command waits for all that are in the log before it. The leader therefore
 //! logs only a few milliseconds of work for each session. It expects a command to take as long as the session's
-//! recent ones, or as the recent calls of the same operation.
+//! recent ones, or as the recent calls of the same operation. A session that is new or was idle has no recent
+//! commands, and gets a slow start.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,8 +19,15 @@ use crate::node::Node;
 
 /// Work that a session may have in the log, beside what keeps the state machine busy during two commits.
 const WORK_AHEAD: Duration = Duration::from_millis(10);
-/// Expected time of a program's own operation that this leader has not timed yet.
+/// Expected time of an operation that this leader has not timed yet.
 const UNKNOWN_COST: Duration = Duration::from_millis(4);
+/// Least expected time of a command in a slow start. The first answers correct it, so a burst of cheap commands
+/// takes one more commit.
+const START_COST: Duration = Duration::from_micros(500);
+/// Time without a command after which a session gets a slow start again.
+const IDLE: Duration = Duration::from_secs(1);
+/// Size from which a built-in command may be a transaction that is worth timing.
+const LARGE_BYTES: usize = 4 << 10;
 /// Weight of the earlier measurements, against one for the latest.
 const SMOOTHING: u32 = 3;
 /// Most memory of the waiting commands of all sessions.
@@ -27,7 +35,7 @@ const QUEUED_BYTES: usize = 128 << 20;
 /// Memory that a waiting command takes beside its own bytes.
 const COMMAND_OVERHEAD: usize = 160;
 
-/// The kind and the number of a program's own operation.
+/// An operation with a typical time of its own, as the state machine names it.
 type Operation = (&'static str, u16);
 
 /// A command of a client, or a skip if it has no body.
@@ -52,6 +60,8 @@ pub(super) struct CommandQueue {
     bytes: usize,
     /// Typical time of the session's commands.
     cost: Duration,
+    /// When the last command has arrived.
+    used: Option<LocalTime>,
 }
 
 /// What a leader knows of the waiting commands of all sessions.
@@ -61,9 +71,9 @@ pub(super) struct Queueing {
     sessions: BTreeSet<SessionId>,
     /// Invariant: the sum of [`CommandQueue::bytes`].
     bytes: usize,
-    /// Typical time of each own operation.
+    /// Typical time of each timed operation.
     costs: BTreeMap<Operation, Duration>,
-    /// The entries of own operations that are not applied yet.
+    /// The entries of timed operations that are not applied yet.
     logged: VecDeque<(Index, Operation)>,
     /// An entry whose commit is being timed, and when it was logged.
     sample: Option<(Index, LocalTime)>,
@@ -75,9 +85,11 @@ fn smoothed(typical: Duration, latest: Duration) -> Duration {
     (typical * SMOOTHING + latest) / (SMOOTHING + 1)
 }
 
-fn own_operation(node: &Node, command: &Command) -> Option<Operation> {
-    let body = command.body.as_ref().filter(|_| node.levels.has_own_kinds())?;
-    node.machine.own_operation(command.header.session, body)
+fn timed_operation(node: &Node, command: &Command) -> Option<Operation> {
+    // Most commands are small and built in, and need no decoding here.
+    let body =
+        command.body.as_ref().filter(|body| body.len() >= LARGE_BYTES || node.levels.has_own_kinds())?;
+    node.machine.timed_operation(command.header.session, body)
 }
 
 impl Queueing {
@@ -108,8 +120,11 @@ impl Leader {
         let Some(queue) = self.attachments.get_mut(&session).map(|attachment| &mut attachment.queue) else {
             return;
         };
+        if queue.used.replace(node.now).is_none_or(|used| node.now.since(used) >= IDLE) {
+            queue.cost = queue.cost.max(START_COST);
+        }
         if queue.commands.is_empty() && !node.is_lent() {
-            let operation = own_operation(node, &command);
+            let operation = timed_operation(node, &command);
             if self.queueing.has_room(node, command.header, queue.cost, operation) {
                 return self.log_timed(node, id, command, operation);
             }
@@ -143,7 +158,7 @@ impl Leader {
             && let Some(id) = attachment.link.filter(|id| node.links.client(*id).is_some())
             && let Some(first) = attachment.queue.commands.front()
         {
-            let operation = own_operation(node, first);
+            let operation = timed_operation(node, first);
             // A command behind a gap must get its answer, because no entry will make room for it.
             let is_next = first.header.sequence == attachment.logged.next();
             let queue = &mut attachment.queue;

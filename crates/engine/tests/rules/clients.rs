@@ -234,16 +234,22 @@ fn s4_a_refused_command_waits_for_its_skip() {
 #[test]
 fn s4_the_window_is_enforced_before_the_log() {
     let (mut rig, link, session) = leader();
-    let window = 1_024 + 64;
-    for sequence in 1..=window + 1 {
+    // During the session's slow start, the commands would wait at the leader instead.
+    let first = 20;
+    for sequence in 1..=first {
+        rig.hear(link, &command(session, sequence));
+    }
+    rig.write();
+    let last = 1_024 + 64;
+    for sequence in first + 1..=last + 1 {
         rig.hear(link, &command(session, sequence));
     }
     let told = rig.told(link);
-    let sequence = Sequence(window + 1);
+    let sequence = Sequence(last + 1);
     let reason = NotLogged::Busy;
     assert_eq!(told.last(), Some(&ClientResponse::NotLogged { sequence, reason }));
     rig.write();
-    assert_eq!(rig.engine.status(rig.now).counters.commands_applied, window);
+    assert_eq!(rig.engine.status(rig.now).counters.commands_applied, last);
 }
 
 #[test]

@@ -185,6 +185,28 @@ fn w3_a_write_waits_for_few_of_the_expensive_commands_of_another_client() {
 }
 
 #[test]
+fn w3_a_session_that_is_new_or_was_idle_gets_a_slow_start() {
+    let (mut world, _) = formed();
+    let [greedy, modest] = [(); 2].map(|()| client(&mut world));
+    for _ in 0..2 {
+        let before = world.clients[greedy].endings.len();
+        for _ in 0..200 {
+            world.submit(greedy, "work 5");
+        }
+        world.write(modest, "a");
+        let passed = world.clients[greedy].endings.len() - before;
+        assert!(passed <= 50, "{passed} commands have passed");
+        world.until("all replies", |world| world.clients[greedy].endings.len() == before + 200);
+
+        // These make the session look cheap.
+        for _ in 0..50 {
+            world.write(greedy, "a");
+        }
+        world.run(2 * SECOND);
+    }
+}
+
+#[test]
 fn w1_events_for_many_watchers_take_several_turns_and_arrive_in_order() {
     let mut rig = ClientRig::new(|options| options.event_bytes_per_turn = 100);
     let watchers = [(); 5].map(|()| rig.watcher());

@@ -231,7 +231,8 @@ impl StateMachine for Registry {
         Some(Box::new(RegistryStandIn::of(self)))
     }
 
-    fn own_operation(&self, session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
+    /// Names the operations of a program's own kinds, and transactions by the magnitude of their size.
+    fn timed_operation(&self, session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
         let own = |operation: envelope::Operation| {
             let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
             is_guarded(slot.kind).then_some((slot.kind, operation.number))
@@ -239,7 +240,10 @@ impl StateMachine for Registry {
         match Request::decode(command) {
             Request::Operation { operation, .. } => own(operation),
             Request::Commit(open) => {
-                Commit::decode(&open.configuration)?.commands().find_map(|call| own(call.operation))
+                let magnitude = u16::try_from(command.len().ilog2()).ok()?;
+                let own =
+                    Commit::decode(&open.configuration)?.commands().find_map(|call| own(call.operation));
+                own.or(Some(("transaction", magnitude)))
             }
             _ => None,
         }

@@ -175,10 +175,10 @@ pub trait StateMachine: Send {
         None
     }
 
-    /// Returns the kind and the number of a command's operation, if a program's own code applies it. A leader
-    /// learns the cost of each such operation.
+    /// Returns a name and a number for commands that may take long, and about equally long. A leader learns the
+    /// cost of each such operation.
     #[doc(hidden)]
-    fn own_operation(&self, _session: SessionId, _command: &Bytes) -> Option<(&'static str, u16)> {
+    fn timed_operation(&self, _session: SessionId, _command: &Bytes) -> Option<(&'static str, u16)> {
         None
     }
 

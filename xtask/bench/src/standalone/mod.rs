@@ -41,13 +41,17 @@ async fn with_servers(benchmark: Benchmark) -> Result<End> {
         crate::measure::machine::allow_connections()?;
     }
     let servers = if benchmark == Benchmark::Memory { 1 } else { 3 };
-    let mut cluster = Cluster::start(&executable, servers, &[])?;
-    let measured = measure_on(&mut cluster, benchmark, &executable).await;
+    let mut cluster = Cluster::prepare(&executable, servers, &[])?;
+    let measured = match benchmark {
+        Benchmark::Expensive => expensive::run(&mut cluster).await,
+        _ => measure_on(&mut cluster, benchmark, &executable).await,
+    };
     Ok(server::stop(cluster, measured).await?.into())
 }
 
-/// Waits for a leader, and runs a benchmark. Returns whether its checks held.
+/// Starts the servers, waits for a leader, and runs a benchmark. Returns whether its checks held.
 async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark, executable: &Path) -> Result<bool> {
+    (0..cluster.size()).try_for_each(|server| cluster.start_server(server))?;
     cluster.leader(WAIT).await?;
     match benchmark {
         Benchmark::Failover => failover::run(cluster).await,
@@ -59,7 +63,6 @@ async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark, executable: &Pa
         Benchmark::Crowd => crowd::run(cluster).await,
         Benchmark::Tls => tls::run(cluster, executable).await,
         Benchmark::CatchUp => catch_up::run(cluster, executable).await,
-        Benchmark::Expensive => expensive::run(cluster).await,
         Benchmark::Write => write::run(cluster).await,
         other => unreachable!("{other:?} does not run on this cluster"),
     }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 /// A connection that stays open.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     stream: BufReader<TcpStream>,
     /// The request, and then the body of its response.
     bytes: Vec<u8>,
@@ -15,14 +15,14 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(address: &str) -> Result<Self> {
+    pub(crate) async fn open(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Connection { stream: BufReader::new(stream), bytes: Vec::new(), line: String::new() })
     }
 
     /// Returns the body of the response, which must be a success.
-    pub(super) async fn call(&mut self, method: &str, target: &str, body: &str) -> Result<&str> {
+    pub(crate) async fn call(&mut self, method: &str, target: &str, body: &str) -> Result<&str> {
         let (status, length) = self.begin(method, target, body).await?;
         self.bytes.clear();
         match length {

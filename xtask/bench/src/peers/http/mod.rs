@@ -10,7 +10,8 @@ use harness::task::Result;
 use tokio::time::sleep;
 
 use crate::peers::cluster::Cluster;
-use connection::Connection;
+pub(crate) use connection::Connection;
+pub(crate) use rates::base64;
 
 const MEMBERS: usize = 3;
 /// Longest wait for the first leader.

@@ -2,6 +2,8 @@
 //!
 //! The requests are those that `operations` lists, in states at their limits, and those with the largest results.
 
+mod etcd;
+
 use std::cell::Cell;
 use std::future::pending;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use std::time::Duration;
 use atomix::queue::TaskOptions;
 use atomix::shards::{Departure, Shard};
 use atomix::{Atomix, QueueSettings, Transaction};
-use atomix_cli::cluster::Cluster;
+use atomix_cli::cluster::{Cluster, free_addresses};
 use futures_util::future::{FutureExt as _, LocalBoxFuture, try_join_all};
 use harness::load::{Load, WAIT, Writes};
 use harness::task::Result;
@@ -29,9 +31,15 @@ const TASKS: u32 = 200_000;
 const WATCHERS: usize = 10;
 const PUTS: u32 = 4_000;
 
-/// Measures. Returns whether the term has stayed, and the bystander has kept its lock and lost no write.
-pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
+/// Starts the servers, and measures. Returns whether the term has stayed, and the bystander has kept its lock
+/// and lost no write.
+pub(super) async fn run(cluster: &mut Cluster) -> Result<bool> {
     println!("expensive: three server processes with default timeouts, for {LENGTH:?}");
+    let mut gateways = free_addresses(cluster.size())?;
+    for (server, gateway) in gateways.iter().enumerate() {
+        cluster.start_server_under(server, &["env", &format!("ATOMIX_ETCD_LISTEN={gateway}")])?;
+    }
+    let gateway = gateways.swap_remove(cluster.leader(WAIT).await?);
     let bystander = Atomix::connect(cluster.addresses()).await?;
     let guard = bystander.lock("/bench/lock").await?.lock().await?;
     let mut load = Load::on(cluster, "/bench/bystander", BYSTANDER);
@@ -41,10 +49,15 @@ pub(super) async fn run(cluster: &Cluster) -> Result<bool> {
     // These clients have a runtime of their own, so that the bystander does not wait for their code.
     let (servers, (begin, begun)) = (cluster.addresses(), oneshot::channel());
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let requests = spawn_blocking(move || runtime()?.block_on(request(&servers, begin)));
+    let lease = etcd::hold_lease(&gateway);
+    let gateway = gateway.clone();
+    let requests = spawn_blocking(move || runtime()?.block_on(request(&servers, &gateway, begin)));
     _ = begun.await;
     load.figures().await?;
-    let rows = requests.await??;
+    let rows = tokio::select! {
+        rows = requests => rows??,
+        Err(lost) = lease => return Err(lost),
+    };
     let beside = load.figures().await?;
     load.stop().await;
 
@@ -90,19 +103,20 @@ impl<'a> Sort<'a> {
         try_join_all((0..self.outstanding).map(|_| sender())).await
     }
 
-    fn row(&self) -> Row {
+    fn row(&self) -> Result<Row> {
         let answered = self.sent.get() - self.timed_out.get() - self.outstanding as u32;
-        vec![
+        ensure!(answered > 0, "{}: no request was answered", self.name);
+        Ok(vec![
             ("request", self.name.into()),
             ("outstanding", self.outstanding.to_string()),
             ("answered", answered.to_string()),
             ("timed out", self.timed_out.get().to_string()),
-        ]
+        ])
     }
 }
 
 /// Builds the states, reports the beginning, and sends requests for the whole time.
-async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<Row>> {
+async fn request(servers: &[String], gateway: &str, begin: oneshot::Sender<()>) -> Result<Vec<Row>> {
     // These clients share one busy thread, which may stand still for a while.
     let client =
         async || Atomix::builder().session_timeout(WAIT).connect_timeout(WAIT).connect(servers).await;
@@ -133,6 +147,8 @@ async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<R
         }
     });
 
+    etcd::fill(gateway, "read").await?;
+
     let inspect = async |_| Ok(inspector.inspect().await.map(drop)?);
     let join = async |count: u32| {
         let leave = sleep(Duration::from_millis(1)).map(|()| Departure::HandOver);
@@ -152,6 +168,11 @@ async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<R
         Ok(txn.commit().await.map(drop)?)
     };
     let entries = async |_| Ok(reader.entries().await.map(drop)?);
+    let range = async |_| etcd::read(gateway, "read").await;
+    let delete = async |_| {
+        etcd::fill(gateway, "deleted").await?;
+        etcd::delete(gateway, "deleted").await
+    };
     let sorts = [
         Sort::new("shards: inspect", 1_000, &inspect),
         Sort::new("shards: join and leave", 4, &join),
@@ -160,6 +181,8 @@ async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<R
         Sort::new("queue: contains", 1_000, &contains),
         Sort::new("watched transaction", 4, &transaction),
         Sort::new("map: all entries", 16, &entries),
+        Sort::new("etcd: read a range", 4, &range),
+        Sort::new("etcd: fill and delete a range", 1, &delete),
     ];
     _ = begin.send(());
     tokio::select! {
@@ -168,5 +191,5 @@ async fn request(servers: &[String], begin: oneshot::Sender<()>) -> Result<Vec<R
         ended = try_join_all(members) => drop(ended?),
         ended = try_join_all(watchers) => drop(ended?),
     }
-    Ok(sorts.iter().map(Sort::row).collect())
+    sorts.iter().map(Sort::row).collect()
 }
