@@ -1,7 +1,8 @@
 //! Shares the time of the state machine between the log and the queries of each link (W3).
 //!
 //! Each of them has a count of the time that its calls have taken, and the lowest count goes next. So a cheap
-//! request waits for one expensive call, and not for all that are queued.
+//! request waits for one expensive call, and not for all that are queued. The log's time counts for less,
+//! because all writes and all linearizable reads wait for it.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -15,6 +16,8 @@ const TURN: Duration = Duration::from_micros(500);
 /// Most time that one turn counts for. The log carries the writes of all clients, which must not wait long
 /// because one of them was slow.
 const MOST_CHARGED: Duration = Duration::from_millis(20);
+/// The log gets this many times as much time as all queries together.
+const LOG_WEIGHT: u32 = 3;
 
 /// A source of calls. With equal counts, the log goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,10 +79,15 @@ impl Turns {
 
     /// Ends the present turn. Its source gets another one only after [`Turns::enter`].
     pub(crate) fn end_turn(&mut self, links: &mut Links) {
-        if let Some((source, time)) = self.current.take()
-            && let Some(share) = self.share(links, source)
-        {
-            *share = Share { used: share.used + time.min(MOST_CHARGED), is_active: false };
+        let Some((source, time)) = self.current.take() else { return };
+        let weight = match source {
+            Source::Log => {
+                LOG_WEIGHT.saturating_mul(u32::try_from(self.waiting.len()).unwrap_or(u32::MAX)).max(1)
+            }
+            Source::Link(_) => 1,
+        };
+        if let Some(share) = self.share(links, source) {
+            *share = Share { used: share.used + time.min(MOST_CHARGED) / weight, is_active: false };
         }
     }
 

@@ -60,7 +60,7 @@ impl Engine {
             }
             Asked::Committed { entries } => {
                 if let Some((leader, last)) = self.leader.as_mut().zip(entries.last()) {
-                    leader.on_committed(node.now, last.id.index);
+                    leader.on_committed(node.now, last.id.index, self.calls.turns.is_idle());
                 }
                 self.calls.backlog.extend(entries);
                 self.calls.turns.enter(&mut node.links, Source::Log);

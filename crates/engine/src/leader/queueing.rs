@@ -17,7 +17,7 @@ use super::Leader;
 use crate::limits;
 use crate::node::Node;
 
-/// Work that a session may have in the log, beside what keeps the state machine busy during two commits.
+/// Work that a session may have in the log, beside what keeps an idle state machine busy during two commits.
 const WORK_AHEAD: Duration = Duration::from_millis(10);
 /// Expected time of an operation that this leader has not timed yet.
 const UNKNOWN_COST: Duration = Duration::from_millis(4);
@@ -60,6 +60,8 @@ pub(super) struct CommandQueue {
     bytes: usize,
     /// Typical time of the session's commands.
     cost: Duration,
+    /// The timed operation of the first command, once it is known. Decoding a transaction takes long.
+    first_operation: Option<Operation>,
     /// When the last command has arrived.
     used: Option<LocalTime>,
 }
@@ -77,7 +79,7 @@ pub(super) struct Queueing {
     logged: VecDeque<(Index, Operation)>,
     /// An entry whose commit is being timed, and when it was logged.
     sample: Option<(Index, LocalTime)>,
-    /// Time that the last such commit has taken.
+    /// Time that the last such commit has taken. It shrinks while the state machine has enough to do.
     commit_time: Duration,
 }
 
@@ -158,7 +160,7 @@ impl Leader {
             && let Some(id) = attachment.link.filter(|id| node.links.client(*id).is_some())
             && let Some(first) = attachment.queue.commands.front()
         {
-            let operation = timed_operation(node, first);
+            let operation = attachment.queue.first_operation.take().or_else(|| timed_operation(node, first));
             // A command behind a gap must get its answer, because no entry will make room for it.
             let is_next = first.header.sequence == attachment.logged.next();
             let queue = &mut attachment.queue;
@@ -166,6 +168,7 @@ impl Leader {
                 && !is_closing
                 && !self.queueing.has_room(node, queue.commands[0].header, queue.cost, operation)
             {
+                queue.first_operation = operation;
                 return false;
             }
             let Some(command) = queue.commands.pop_front() else { break };
@@ -180,6 +183,7 @@ impl Leader {
     pub(super) fn drop_queue(&mut self, session: SessionId) {
         if let Some(attachment) = self.attachments.get_mut(&session) {
             attachment.queue.commands = VecDeque::new();
+            attachment.queue.first_operation = None;
             self.queueing.bytes -= core::mem::take(&mut attachment.queue.bytes);
         }
     }
@@ -195,10 +199,12 @@ impl Leader {
         }
     }
 
-    /// Notes that the entries through `index` are committed.
-    pub(crate) fn on_committed(&mut self, now: LocalTime, index: Index) {
+    /// Notes that the entries through `index` are committed, and whether the state machine has waited for them.
+    pub(crate) fn on_committed(&mut self, now: LocalTime, index: Index, was_idle: bool) {
         if let Some((_, logged)) = self.queueing.sample.take_if(|(entry, _)| *entry <= index) {
-            self.queueing.commit_time = now.since(logged);
+            // On a busy server, more work in the log would only delay the other clients.
+            self.queueing.commit_time =
+                if was_idle { now.since(logged) } else { self.queueing.commit_time / 2 };
         }
     }
 

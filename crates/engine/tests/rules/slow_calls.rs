@@ -185,6 +185,19 @@ fn w3_a_write_waits_for_few_of_the_expensive_commands_of_another_client() {
 }
 
 #[test]
+fn w3_the_share_of_the_log_does_not_shrink_with_the_number_of_readers() {
+    let (mut world, _) = formed();
+    let [writer, readers @ ..] = [(); 9].map(|()| client(&mut world));
+    for reader in readers {
+        (0..100).for_each(|_| _ = ask(&mut world, reader, "work 2", Consistency::Sequential));
+    }
+    (0..100).for_each(|_| _ = world.submit(writer, "work 2"));
+    world.until("all replies", |world| world.clients[writer].endings.len() == 100);
+    let answers: usize = readers.iter().map(|reader| world.clients[*reader].answers.len()).sum();
+    assert!((20..=150).contains(&answers), "{answers} queries have passed 100 commands");
+}
+
+#[test]
 fn w3_a_session_that_is_new_or_was_idle_gets_a_slow_start() {
     let (mut world, _) = formed();
     let [greedy, modest] = [(); 2].map(|()| client(&mut world));
