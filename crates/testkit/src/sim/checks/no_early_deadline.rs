@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix_protocol::{ClusterTime, Entry, EntryId};
+use atomix_protocol::{ClusterTime, Entry, EntryId, Index};
 use atomix_raft::Raft;
 
 use crate::sim::checks::{Check, Invariant};
@@ -42,10 +42,10 @@ impl Stamp {
 
 impl NoEarlyDeadline {
     /// Records the entries that a server has stamped in its last step. No other server can have them yet.
-    pub(crate) fn record(&mut self, raft: &Raft, now: Time) {
+    pub(crate) fn record(&mut self, raft: &Raft, time_of: impl Fn(Index) -> Time) {
         let mut index = raft.last().index;
         while let Some(entry) = raft.entry(index).filter(|entry| !self.stamped.contains_key(&entry.id)) {
-            self.stamped.insert(entry.id, now);
+            self.stamped.insert(entry.id, time_of(index));
             index = index.previous();
         }
     }
@@ -79,7 +79,7 @@ impl NoEarlyDeadline {
 
 #[cfg(test)]
 mod tests {
-    use atomix_protocol::{EntryKind, Index, Term};
+    use atomix_protocol::{EntryKind, Term};
 
     use super::*;
 

@@ -137,7 +137,7 @@ impl World {
         self.coverage.faults_of(class, u64::from(at.is_running()));
         at.paused += 1;
         at.hung += u32::from(machine);
-        at.asleep.get_or_insert(at.clock.read(self.now));
+        at.asleep.get_or_insert((at.clock.read(self.now), self.now));
         self.end_after(lasts, class, server, move |world| {
             world.servers[server].paused -= 1;
             world.servers[server].hung -= u32::from(machine);

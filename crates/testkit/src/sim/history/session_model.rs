@@ -114,6 +114,8 @@ pub(crate) struct Model {
     pub(crate) reference: Reference,
     /// The earlier versions of the servers that have refused a query as unknown, by the index of their state.
     pub(crate) refusals: BTreeSet<(Index, Version)>,
+    /// The sessions of which a server has reported a hung call.
+    pub(crate) hung: BTreeSet<SessionId>,
     /// Situations that are not counted yet.
     pub(crate) situations: Vec<Situation>,
 }
@@ -131,6 +133,7 @@ impl Model {
             not_done: BTreeSet::new(),
             grants: BTreeMap::new(),
             refusals: BTreeSet::new(),
+            hung: BTreeSet::new(),
             waiting: BTreeMap::new(),
             reference,
             situations: Vec::new(),
@@ -370,6 +373,12 @@ impl Model {
         // A server that has returned to an earlier version refuses a query that it lacks (M2).
         if is_refusal(&outcome.body, OperationStatus::UnknownOperation)
             && self.is_lacked(session, query, outcome.index)
+        {
+            return Ok(());
+        }
+        // The client of a hung query gets an error (W2).
+        if self.hung.contains(&session)
+            && String::from_utf8_lossy(&outcome.body).contains("has not returned within")
         {
             return Ok(());
         }

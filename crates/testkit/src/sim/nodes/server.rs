@@ -8,7 +8,7 @@ use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{
-    Address, BootNonce, ClusterId, Configuration, Incarnation, LocalTime, Member, MemberKind, ServerId,
+    Address, BootNonce, ClusterId, Configuration, Incarnation, Index, LocalTime, Member, MemberKind, ServerId,
 };
 use atomix_raft::{Input as RaftInput, Raft, Recovered, Role, Stats as RaftStats};
 
@@ -73,8 +73,11 @@ pub(crate) struct Server {
     pub(crate) inbox: VecDeque<Input>,
     /// Number of faults that pause the process.
     pub(crate) paused: u32,
-    /// Time of the clock when the process was paused, until its next step.
-    pub(crate) asleep: Option<LocalTime>,
+    /// Time of the clock and true time when the process was paused, until its next step.
+    pub(crate) asleep: Option<(LocalTime, Time)>,
+    /// Set if the last turn began with a call that had returned just before a pause: the last entry that the
+    /// server stamped before the pause, and the true time of that.
+    pub(crate) stamped_before_pause: Option<(Index, Time)>,
     /// Number of faults that stop the disk.
     pub(crate) hung: u32,
     /// Slowdown factor of the disk.
@@ -146,6 +149,7 @@ impl Server {
             inbox: VecDeque::new(),
             paused: 0,
             asleep: None,
+            stamped_before_pause: None,
             hung: 0,
             wiped: false,
             left_behind: None,

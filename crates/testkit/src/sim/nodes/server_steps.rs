@@ -110,8 +110,11 @@ impl World {
 
     /// Records the true time of the entries that a server has just appended as leader.
     pub(crate) fn record_stamps(&mut self, server: Node) {
+        let before_pause = self.servers[server].stamped_before_pause.take();
+        let time_of =
+            |index| before_pause.filter(|(last, _)| index <= *last).map_or(self.now, |(_, time)| time);
         if let Some(raft) = self.servers[server].raft().filter(|_| !self.is_foreign(server)) {
-            self.checkers.no_early_deadline.record(raft, self.now);
+            self.checkers.no_early_deadline.record(raft, time_of);
         }
     }
 
@@ -253,6 +256,7 @@ impl World {
                 self.has_divergence(),
                 "the comparison finds {difference:?}"
             )?,
+            Notice::HungCall(call) => self.model.hung.extend(call.session),
             Notice::FilesReplaced => self.coverage.count(Situation::FilesReplaced, 1),
             Notice::Failed { told, why } => {
                 self.check_failure_has_cause(server, why)?;

@@ -22,11 +22,12 @@ impl Server {
     /// Handles all inputs, and runs calls until one takes time.
     pub(crate) fn turn(&mut self, now: LocalTime) -> Vec<ServerOutput> {
         let Some(process) = &mut self.process else { return Vec::new() };
-        let asleep = self.asleep.take();
+        let (asleep, paused_at) = self.asleep.take().unzip();
         match &mut process.machine {
             Machine::Full(engine) => {
                 if let Some(call) = process.call.take_if(|call| call.has_returned) {
                     engine.finish_call(&|| asleep.unwrap_or(now), call.returned);
+                    self.stamped_before_pause = engine.raft().map(|raft| raft.last().index).zip(paused_at);
                 }
                 take_inputs(engine, now, asleep, &mut self.inbox);
                 let time =
