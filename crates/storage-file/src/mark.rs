@@ -45,12 +45,18 @@ impl MarkFile {
     }
 
     fn extend(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        if (1..MARK_BYTES).contains(&self.length) {
+            // A crash came before the file had its full length. Marks that it already contains are kept.
+            match disk.write_at(names::MARK, self.length, &[&[0; LENGTH][self.length as usize..]]) {
+                Err(error) if is_missing(&error) => {
+                    self.damage = Some(format!("{}: {error}", names::MARK));
+                    self.length = 0;
+                }
+                extended => extended.map_err(failed_or_full("extend", names::MARK))?,
+            }
+        }
         if self.length == 0 {
             disk.allocate(names::MARK, MARK_BYTES).map_err(failed_or_full("create", names::MARK))?;
-        } else if self.length < MARK_BYTES {
-            // A crash came before the file had its full length. Marks that it already contains are kept.
-            let extended = disk.write_at(names::MARK, self.length, &[&[0; LENGTH][self.length as usize..]]);
-            extended.map_err(failed_or_full("extend", names::MARK))?;
         }
         self.length = self.length.max(MARK_BYTES);
         Ok(())
