@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use atomix::queue::TaskOptions;
 use atomix::shards::{Departure, Shard};
-use atomix::{Atomix, QueueSettings, Transaction};
+use atomix::{Atomix, DistributedTaskQueue, QueueSettings, Transaction};
 use atomix_cli::cluster::{Cluster, free_addresses};
 use futures_util::future::{FutureExt as _, LocalBoxFuture, try_join_all};
 use harness::load::{Load, WAIT, Writes};
@@ -115,6 +115,16 @@ impl<'a> Sort<'a> {
     }
 }
 
+/// Returns a queue whose tasks are all due at different times.
+async fn large_task_queue(client: &Atomix) -> Result<DistributedTaskQueue<u32>> {
+    let tasks = client.task_queue("/tasks", QueueSettings::default()).await?;
+    for first in (0..TASKS).step_by(1_000) {
+        let delayed = |task: u32| (task, TaskOptions::new().delay(Duration::from_secs(task.into())));
+        tasks.submit_all_with((first..first + 1_000).map(delayed)).await?;
+    }
+    Ok(tasks)
+}
+
 /// Builds the states, reports the beginning, and sends requests for the whole time.
 async fn request(servers: &[String], gateway: &str, begin: oneshot::Sender<()>) -> Result<Vec<Row>> {
     // These clients share one busy thread, which may stand still for a while.
@@ -129,11 +139,7 @@ async fn request(servers: &[String], gateway: &str, begin: oneshot::Sender<()>) 
     };
     let members = (0..MEMBERS).map(|member| owners.member(&member.to_string(), &0).run(own));
 
-    let tasks = client().await?.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
-    for first in (0..TASKS).step_by(1_000) {
-        let delayed = |task: u32| (task, TaskOptions::new().delay(Duration::from_secs(task.into())));
-        tasks.submit_all_with((first..first + 1_000).map(delayed)).await?;
-    }
+    let tasks = large_task_queue(&client().await?).await?;
     let queue = client().await?.queue::<u32>("/tasks").await?;
 
     let open_map = async || -> Result<_> { Ok(client().await?.map::<u32, String>("/settings").await?) };
