@@ -27,7 +27,9 @@ impl Client<'_> {
     pub(super) async fn run(&self, command: &str, arguments: &[&str]) -> Result<String> {
         let Output { status, stdout, stderr } = self.outcome(command, arguments).await?;
         let errors = String::from_utf8_lossy(&stderr);
-        ensure!(status.success() && errors.is_empty(), "`{command}` {arguments:?}: {status}: {errors}");
+        // A command notes a long wait, which a slow disk can cause.
+        let is_quiet = errors.lines().all(|line| line.starts_with("atomix: waiting for "));
+        ensure!(status.success() && is_quiet, "`{command}` {arguments:?}: {status}: {errors}");
         Ok(String::from_utf8(stdout)?)
     }
 
