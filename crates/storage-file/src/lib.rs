@@ -64,6 +64,7 @@ mod read_only;
 mod reader;
 mod recovery;
 mod scrub;
+mod set_aside;
 mod snapshot;
 mod spares;
 mod storage;

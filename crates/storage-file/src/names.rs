@@ -23,6 +23,10 @@ pub(crate) const REPLACEMENT: &str = "replacement.tmp";
 /// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
 /// directory too.
 pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
+/// Marks a directory whose data is being set aside. Its extension makes earlier versions refuse the directory.
+pub(crate) const SETTING_ASIDE: &str = "setting-aside.snap";
+/// Ends the name of a file that was set aside.
+pub(crate) const SET_ASIDE: &str = ".removed";
 /// Empty. It exists before the log or a snapshot has the [`mark`](atomix_protocol::mark). Its extension makes
 /// versions before 0.1.3 refuse the directory, and their error shows its name.
 pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-later.snap";
@@ -91,6 +95,10 @@ impl Listing {
                 let reason =
                     "a restore into it was interrupted: run `atomix restore` with this directory again";
                 return Err(StorageError::Unusable(reason.into()));
+            } else if name == SETTING_ASIDE {
+                let reason =
+                    "its server was interrupted while it set the data aside: start that server again";
+                return Err(StorageError::Unusable(reason.into()));
             } else if has_our_extension(&name) {
                 return Err(StorageError::Foreign(format!(
                     "it contains {name}, which looks like a server's file but is not one"
@@ -105,7 +113,8 @@ impl Listing {
 
 /// Whether a file with this name belongs to a server.
 pub(crate) fn is_ours(name: &str) -> bool {
-    [MARK, SPARE, RESERVE, UNPUBLISHED, REPLACEMENT, UNFINISHED_RESTORE, VERSION_MARK].contains(&name)
+    [MARK, SPARE, RESERVE, UNPUBLISHED, REPLACEMENT, UNFINISHED_RESTORE, SETTING_ASIDE, VERSION_MARK]
+        .contains(&name)
         || has_data(name)
 }
 
@@ -124,7 +133,7 @@ fn has_our_extension(name: &str) -> bool {
 }
 
 /// Whether a file with this name holds votes, entries or state.
-fn has_data(name: &str) -> bool {
+pub(crate) fn has_data(name: &str) -> bool {
     MANIFESTS.contains(&name) || parse_segment(name).is_some() || is_snapshot(name)
 }
 

@@ -15,6 +15,7 @@ use crate::names;
 use crate::reader::FileReader;
 use crate::recovery::{Fit, Survey, Verdict};
 use crate::scrub::Scrub;
+use crate::set_aside;
 use crate::snapshot::{FileSnapshotWriter, Snapshots, data_at};
 use crate::version_mark::VersionMark;
 use crate::{Disk, FileOptions};
@@ -89,6 +90,7 @@ impl FileStorage {
 
     fn recover_all(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError> {
         let disk = &mut *self.disk;
+        set_aside::finish(disk)?;
         let mut version_mark = VersionMark::default();
         let mut survey = Survey::of(disk, &mut |found| {
             version_mark.note(&found);
@@ -406,6 +408,12 @@ impl Storage for FileStorage {
         self.reclaim()?;
         // The removals may have made the room that was missing at the beginning.
         self.run(|disk, open| Ok(open.repair_small_files(disk)? && !open.log.has_distrusted()))
+    }
+
+    fn set_aside(&mut self) -> Result<(), StorageError> {
+        self.run(|disk, _| set_aside::begin(disk))?;
+        self.open = None;
+        Ok(())
     }
 
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {

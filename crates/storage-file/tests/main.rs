@@ -13,6 +13,7 @@ mod golden;
 mod inspect;
 mod inspect_folder;
 mod repair;
+mod set_aside;
 mod space;
 mod superseded;
 mod support;

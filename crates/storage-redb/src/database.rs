@@ -102,6 +102,12 @@ impl Shared {
         Ok(())
     }
 
+    /// Closes the database, and gives it another name. The next [`Shared::open`] creates an empty one.
+    pub(crate) fn set_aside(&self) -> Result<(), StorageError> {
+        *self.open.write() = None;
+        self.home.set_aside()
+    }
+
     /// Runs a read transaction, which sees what was durable when it began.
     pub(crate) fn read<T>(
         &self,

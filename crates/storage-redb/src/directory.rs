@@ -18,6 +18,8 @@ const LOCK: &str = "lock";
 const DATABASE: &str = "atomix.redb";
 /// A database that is being created.
 const UNFINISHED: &str = "atomix.redb.new";
+/// The database of a member that the leader has removed.
+const SET_ASIDE: &str = "atomix.redb.removed";
 /// Space for writes on a full disk.
 const RESERVE: &str = "reserve";
 
@@ -28,6 +30,9 @@ pub(crate) type Format<'a> = &'a mut dyn FnMut(Box<dyn StorageBackend>) -> Resul
 pub(crate) trait Home: fmt::Debug + Send + Sync {
     /// Opens the file of the database. A new file appears only after it is completely formatted.
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError>;
+
+    /// Gives the closed database another name, so that [`Home::file`] creates a new one.
+    fn set_aside(&self) -> Result<(), StorageError>;
 
     /// Returns whether `bytes` can be written. Called while the disk is full, because a failed write would
     /// close the database.
@@ -100,7 +105,7 @@ impl Directory {
     fn refuse_unknown_files(&self) -> Result<(), StorageError> {
         for item in std::fs::read_dir(&self.path).map_err(failed("list", "the data directory"))? {
             let name = item.map_err(failed("list", "the data directory"))?.file_name();
-            if ![LOCK, UNFINISHED, RESERVE].iter().any(|ours| name == **ours) {
+            if ![LOCK, UNFINISHED, SET_ASIDE, RESERVE].iter().any(|ours| name == **ours) {
                 let name = name.to_string_lossy();
                 return Err(StorageError::Foreign(format!(
                     "the directory has no {DATABASE}, but contains {name}: choose an empty directory"
@@ -171,6 +176,12 @@ impl Home for Directory {
         // The file may have been renamed right before a crash.
         self.handle.sync_all().map_err(failed("sync", "the data directory"))?;
         backend(file)
+    }
+
+    fn set_aside(&self) -> Result<(), StorageError> {
+        let renamed = std::fs::rename(self.path.join(DATABASE), self.path.join(SET_ASIDE));
+        renamed.map_err(failed("rename", DATABASE))?;
+        self.handle.sync_all().map_err(failed("sync", "the data directory"))
     }
 
     fn space(&self) -> Option<Space> {

@@ -291,6 +291,14 @@ impl Storage for RedbStorage {
         }
     }
 
+    fn set_aside(&mut self) -> Result<(), StorageError> {
+        self.run(|this| this.shared.set_aside())?;
+        self.last = None;
+        self.has_uncertain_batch = false;
+        self.compactable = Index::ZERO;
+        Ok(())
+    }
+
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         Ok(Box::new(self.run(|this| Ok(RedbSnapshotWriter::new(this.shared.clone(), this.list.clone())))?))
     }

@@ -36,3 +36,22 @@ fn only_one_storage_opens_a_directory() {
         })
     });
 }
+
+#[test]
+fn u4_a_directory_is_empty_after_its_data_was_set_aside() {
+    use atomix_protocol::{Identity, Incarnation, WriteBatch};
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let mut storage = RedbStorage::open(folder.path(), RedbOptions::default()).expect("opens");
+    for life in 1..=2 {
+        assert_eq!(storage.recover(&mut |_| {}).expect("recovers").identity, None);
+        let identity = Some(Identity { incarnation: Incarnation(life) });
+        storage.write(&WriteBatch { identity, ..WriteBatch::default() }).expect("writes");
+        storage.set_aside().expect("renames");
+    }
+    drop(storage);
+    std::fs::rename(folder.path().join("atomix.redb.removed"), folder.path().join("atomix.redb"))
+        .expect("kept");
+    let mut storage = RedbStorage::open(folder.path(), RedbOptions::default()).expect("opens");
+    let identity = storage.recover(&mut |_| {}).expect("recovers").identity;
+    assert_eq!(identity, Some(Identity { incarnation: Incarnation(2) }));
+}

@@ -146,6 +146,11 @@ impl Storage for MemoryStorage {
         Ok(())
     }
 
+    fn set_aside(&mut self) -> Result<(), StorageError> {
+        *self.owned()? = Image { recoveries: self.recovery, ..Image::default() };
+        Ok(())
+    }
+
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         Ok(Box::new(MemoryWriter { image: self.image.clone(), begun: None, data: Vec::new() }))
     }

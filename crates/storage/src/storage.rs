@@ -57,8 +57,8 @@ pub struct Recovered {
 ///
 /// The suite `testkit::conformance::storage` checks all this.
 pub trait Storage: Send {
-    /// Reads the stored state. The server calls it once, before any other method. An implementation may open,
-    /// lock and verify its data here.
+    /// Reads the stored state. The server calls it before any other method, and again after
+    /// [`set_aside`](Storage::set_aside). An implementation may open, lock and verify its data here.
     ///
     /// `entry` receives every entry after the newest snapshot, in ascending order and without a gap.
     /// Truncations are already applied. The first index is `snapshot.last.index + 1`, or 1 without a
@@ -235,6 +235,19 @@ pub trait Storage: Send {
     /// If the device refused for another reason than lack of room.
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim().map(|()| true)
+    }
+
+    /// Makes the storage empty, and keeps its earlier data where an operator can find it. A server that has
+    /// started from seeds calls this after an automatic removal, when it has dropped its writer and its reader.
+    /// [`recover`](Storage::recover) follows. After a crash, the storage has all of its data or none.
+    ///
+    /// # Errors
+    /// If the device refused. By default the call fails, and the server stops.
+    fn set_aside(&mut self) -> Result<(), StorageError> {
+        Err(StorageError::Unusable(
+            "the leader has removed this member, and its storage can't set the data aside: start it with an empty one"
+                .into(),
+        ))
     }
 
     /// Creates the object that writes snapshots on another thread. Only one exists at a time.

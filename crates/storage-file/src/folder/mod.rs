@@ -375,6 +375,7 @@ impl Disk for FolderDisk {
         let mut open = self.folder.open.lock();
         std::fs::rename(self.folder.path.join(from), self.folder.path.join(to))?;
         open.remove(to);
+        self.folder.has_manifest.fetch_and(!names::MANIFESTS.contains(&from), Ordering::Relaxed);
         if let Some(file) = open.remove(from) {
             open.insert(to.to_owned(), file);
         }

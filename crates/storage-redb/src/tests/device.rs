@@ -124,6 +124,10 @@ impl Home for Device {
         Ok(Box::new(self.backend()))
     }
 
+    fn set_aside(&self) -> Result<(), StorageError> {
+        unreachable!("the tests of this step use a real directory")
+    }
+
     fn has_space(&self, bytes: u64) -> bool {
         self.0.lock().room.is_none_or(|room| (room * BLOCK) as u64 >= bytes)
     }
