@@ -52,6 +52,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         let seeds = format!("--config=env.ATOMIX_SEEDS='{first}..{last}'");
         let tests = "--workspace --test programs -- coordination:: data:: drivers::";
         steps.push(Step::new("programs", &format!("test {seeds} {tests}")));
+        let tests = "--workspace --test sim -- instances::";
+        steps.push(Step::new("instances", &format!("test {seeds} {tests}")));
         let cases = format!(
             "--config=env.PROPTEST_RNG_SEED='{first}' --config=env.PROPTEST_CASES='{PROPERTY_CASES}'"
         );

@@ -1,8 +1,8 @@
 //! The binary `atomix`. A program whose servers have their own resources calls [`run`], and is then such a
 //! binary itself.
 //!
-//! Only [`run()`] and [`run_over`] are an interface for programs. To use a cluster, depend on the crate
-//! `atomix`. The commands use its public interface too. The other public modules are for the tests and
+//! Only [`run()`], [`run_over`] and [`run_with`] are an interface for programs. To use a cluster, depend on the
+//! crate `atomix`. The commands use its public interface too. The other public modules are for the tests and
 //! benchmarks of this project.
 
 #![forbid(unsafe_code)]
@@ -29,4 +29,4 @@ mod server;
 pub use crate::operations::status;
 pub use crate::output::table;
 pub use crate::process::{cluster, signals};
-pub use crate::run::{check_arguments, run, run_over};
+pub use crate::run::{check_arguments, run, run_over, run_with};

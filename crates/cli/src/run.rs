@@ -1,10 +1,12 @@
 //! Reads the command line, and runs the command.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::process::ExitCode;
 
+use atomix::Storage;
 use atomix::resource::Registry;
-use atomix::{ReplicaBuilder, Storage};
+use atomix_service::internal::variables::Reader;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::{Command, command_line};
@@ -15,6 +17,7 @@ use crate::process::{cluster, job, signals};
 use crate::resources::{
     coordination, group, holders, list, management, map, queue, set, tasks, topic, txn, variable,
 };
+use crate::server::storages::Storages;
 use crate::server::{config, dev, serve};
 use crate::{demo, etcd};
 
@@ -31,13 +34,13 @@ use crate::{demo, etcd};
 /// }
 /// ```
 pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
-    start(Box::new(register), Box::new(|builder, data_dir| Ok(builder.data_dir(data_dir))))
+    start(Box::new(register), Storages::Directories)
 }
 
 /// Runs the binary `atomix` inside a program whose servers use another storage than data directories.
 ///
 /// `open` opens the storage at the path that `--data-dir` names. `atomix restore` and `atomix log` still
-/// expect data directories.
+/// expect data directories. [`run_with`] restores into the other storage.
 ///
 /// ```no_run
 /// # fn open(path: &std::path::Path) -> Result<Box<dyn atomix::Storage>, atomix_cli::exit::Failure> { unimplemented!() }
@@ -46,7 +49,27 @@ pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
 /// }
 /// ```
 pub fn run_over(open: impl FnOnce(&Path) -> Result<Box<dyn Storage>, Failure>) -> ExitCode {
-    start(Box::new(|registry| registry), Box::new(|builder, data_dir| Ok(builder.storage(open(data_dir)?))))
+    let open = Cell::new(Some(open));
+    let once = |path: &Path| open.take().ok_or_else(|| failure!("the storage is open already"))?(path);
+    start(Box::new(|registry| registry), Storages::OwnForServers(&once))
+}
+
+/// Runs the binary `atomix` inside a program that has both its own resources and another storage, as [`run`] and
+/// [`run_over`] do. `atomix restore` reads and writes that storage too. `atomix log` still expects data
+/// directories.
+///
+/// ```no_run
+/// # fn open(path: &std::path::Path) -> Result<Box<dyn atomix::Storage>, atomix_cli::exit::Failure> { unimplemented!() }
+/// # fn register(registry: atomix::Registry) -> atomix::Registry { registry }
+/// fn main() -> std::process::ExitCode {
+///     atomix_cli::run_with(register, open)
+/// }
+/// ```
+pub fn run_with(
+    register: impl FnOnce(Registry) -> Registry,
+    open: impl Fn(&Path) -> Result<Box<dyn Storage>, Failure>,
+) -> ExitCode {
+    start(Box::new(register), Storages::Own(&open))
 }
 
 /// Checks a command line without running it. `words` begins with the program's name. The checks of this
@@ -65,11 +88,9 @@ pub fn check_arguments(words: &[String]) -> Result<(), String> {
 
 /// Adds a program's kinds of resources.
 type Register<'a> = Box<dyn FnOnce(Registry) -> Registry + 'a>;
-/// Gives a server its storage at the path that `--data-dir` names.
-type Store<'a> = Box<dyn FnOnce(ReplicaBuilder, &Path) -> Result<ReplicaBuilder> + 'a>;
 
 /// Runs the command line. It is not generic, because every program would then compile all commands again.
-fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
+fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     signals::hold_back_hangup(true);
     let register = Box::new(|registry| register(etcd::register(registry)));
     let line = command_line().try_get_matches().unwrap_or_else(|error| refuse(&error));
@@ -88,7 +109,7 @@ fn start(register: Register<'_>, store: Store<'_>) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return complain(&failure!("can't start threads: {error}")).into(),
     };
-    let result = runtime.block_on(execute(command, &line, register, store));
+    let result = runtime.block_on(execute(command, &line, register, storages));
     // Tasks that still run are not needed after the command.
     runtime.shutdown_background();
     stderr::flush();
@@ -101,7 +122,7 @@ fn refuse(error: &clap::Error) -> ! {
         std::process::exit(error.exit_code());
     }
     if error.kind() == clap::error::ErrorKind::MissingRequiredArgument {
-        config::variables::warn(config::variables::Reader::Client);
+        config::warn_of_variables(Reader::Client);
     }
     if !crate::output::text::is_plain(error) {
         crate::exit::note(error.to_string().trim_end());
@@ -115,11 +136,11 @@ async fn execute(
     command: Command,
     line: &ArgMatches,
     register: Register<'_>,
-    store: Store<'_>,
+    storages: Storages<'_>,
 ) -> Result<u8> {
     match command {
         Command::Demo => demo::run().await?,
-        Command::Serve(args) => serve::run(config::load(&args, line)?, register, store).await?,
+        Command::Serve(args) => serve::run(config::load(&args, line)?, register, storages).await?,
         Command::Dev(args) => dev::run(args, register).await?,
         Command::Config(args) => config::run(&args, line)?,
         Command::Etcd(args) => etcd::run(args).await?,
@@ -150,10 +171,10 @@ async fn execute(
         Command::Holders(args) => holders::run(&args).await?,
         Command::Session(args) => session::run(args).await?,
         Command::Log(args) => return log::run(&args),
-        Command::Backup { file, verified, cluster } => {
-            backup::run(&file, verified.as_deref(), &cluster, register).await?
+        Command::Backup { file, verified, allow_unknown_kinds, cluster } => {
+            backup::run(&file, verified.as_deref(), allow_unknown_kinds, &cluster, register).await?
         }
-        Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register)?,
+        Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register, storages)?,
         Command::Status(args) => status::run(&args).await?,
         Command::Doctor(args) => return doctor::run(&args).await,
         Command::Member(args) => member::run(args).await?,

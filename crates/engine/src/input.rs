@@ -3,7 +3,7 @@
 use atomix_protocol::comparison::Page;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::sizes::Space;
-use atomix_protocol::{Entry, EntryId, Index, LinkId, ServerId, WriteBatch};
+use atomix_protocol::{Address, Entry, EntryId, Index, LinkId, ServerId, WriteBatch};
 use atomix_raft::ChunkOutcome;
 use atomix_session::Measured;
 use bytes::Bytes;
@@ -92,9 +92,14 @@ pub enum Input {
     /// The answer of [`Output::Answer`](crate::Output::Answer) was dropped, because it came too late for the
     /// lease.
     TooLate(Read),
-    /// The server is to be shut down, and transfers its leadership first. It may be shut down as soon as
+    /// The server is to be shut down, and transfers its leadership first. If it has started from seeds, it also
+    /// hands over its vote. It may be shut down as soon as
     /// [`Engine::is_handing_over`](crate::Engine::is_handing_over) returns false.
     HandOver,
+    /// As [`Input::HandOver`], but a server that has started from seeds also leaves the cluster.
+    Leave,
+    /// The addresses that the seeds have now.
+    Seeds(Vec<Address>),
     /// Answer to [`Output::Scrub`](crate::Output::Scrub): the bytes that were read. Zero ends the pass.
     Scrubbed(u64),
     /// Stored data is damaged, missing or unreadable; the text says where. If a read has met the damage, this

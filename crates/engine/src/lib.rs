@@ -14,6 +14,7 @@
 //! | `connections` | dialling, handshakes, relays for clients, and closing links that are dead or no longer allowed |
 //! | `forming` | forming a cluster, joining one, and checking that the directory belongs to it |
 //! | `members` | changes of the configuration, of the leader, and of members' addresses |
+//! | `autopilot` | the roles of servers that have started from seeds, and this server's graceful stop |
 //! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
 //! | `calls` | whose entry or query gets the replicated state next, and calls that are slow or hang |
 //! | `reads` | queries, and links that only read |
@@ -43,6 +44,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
+mod autopilot;
 mod calls;
 mod checksums;
 mod connections;
@@ -78,6 +80,8 @@ mod storage;
 
 pub use atomix_raft::{ChunkOutcome, Role};
 pub use atomix_session::Intervention;
+pub use autopilot::AutopilotOptions;
+pub use autopilot::policy::{Reason, Step};
 pub use calls::{Call, Returned};
 pub use disk_watch::DiskChange;
 pub use engine::Engine;

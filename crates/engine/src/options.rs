@@ -7,6 +7,7 @@ use atomix_protocol::access::Limit;
 use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
 
+use crate::autopilot::AutopilotOptions;
 use crate::origin::Origin;
 use crate::scrub::ScrubPace;
 
@@ -23,6 +24,8 @@ pub struct Options {
     /// had the role of `kind`. After a restart it goes on, if its directory shows that it never had that
     /// role.
     pub join: Vec<Address>,
+    /// Set if the server starts from seeds. `join` then has their addresses, and `kind` has no effect.
+    pub autopilot: Option<AutopilotOptions>,
     /// Role to ask for in the cluster to join.
     pub kind: MemberKind,
     /// Priority to ask for there.
@@ -99,6 +102,7 @@ impl Options {
             address,
             bootstrap,
             join: Vec::new(),
+            autopilot: None,
             kind: MemberKind::Voter,
             priority: 0,
             raft: atomix_raft::Config::default(),

@@ -246,6 +246,35 @@ pub enum Notice {
         /// The index of the new configuration.
         index: Index,
     },
+    /// This leader changes the role of a member that has started from seeds.
+    Step {
+        /// The change and its reason.
+        step: crate::Step,
+        /// The address of the member that gets a higher role.
+        promoted: Option<Address>,
+        /// The address of the member that gets a lower role, or is removed.
+        demoted: Option<Address>,
+    },
+    /// A voter has not answered this leader for some seconds, or answers again.
+    Voter {
+        /// The voter.
+        server: ServerId,
+        /// Its address.
+        address: Address,
+        /// Whether it is silent.
+        is_lost: bool,
+        /// How many more voters may fail.
+        tolerance: u64,
+    },
+    /// This server stops, and the voters that stay are no majority.
+    StopTakesMajority,
+    /// This server has ended its attempt to leave the cluster.
+    Leaving {
+        /// Whether it is no member any more.
+        has_left: bool,
+        /// Whether it stays because no other member can take its vote.
+        is_last: bool,
+    },
     /// This server was removed from the cluster.
     Removed {
         /// The index of the configuration without it.
@@ -374,6 +403,15 @@ pub enum StopReason {
     /// The cluster uses a feature, a kind, an operation or a revision that this server's program lacks.
     #[error("{0}")]
     Outdated(String),
+    /// An operator has removed this server, which has started from seeds.
+    #[error("{0}")]
+    Removed(String),
+    /// The leader has removed this server, which has started from seeds. The driver sets its data aside, and
+    /// starts it again.
+    #[error(
+        "the leader has removed this member, because it was gone or has left; start it with an empty storage"
+    )]
+    MustJoinAgain,
 }
 
 impl fmt::Debug for Output {

@@ -7,13 +7,14 @@ use atomix_protocol::setup::Setup;
 use atomix_protocol::{LinkId, MemberKind};
 use atomix_session::Action;
 
-use crate::access;
+use crate::members::presence::Presences;
 use crate::node::Node;
 use crate::options::Options;
 use crate::output::Output;
+use crate::{access, autopilot};
 
 /// Answers a client's request. It needs the right `manage`, because the settings name the superusers.
-pub(crate) fn on_request(node: &mut Node, id: LinkId) {
+pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     if let Err(denial) = access::authorize(node, id, Action::Manage) {
         return access::deny(node, id, denial);
     }
@@ -22,6 +23,7 @@ pub(crate) fn on_request(node: &mut Node, id: LinkId) {
     setup.levels = node.levels.own.clone();
     setup.differences = node.differences.list(node.now);
     setup.slow_calls = node.call_watch.list(node.now);
+    setup.outlooks = autopilot::outlooks(node, presences);
     // A reserve and a server that is no member have no rules, so they can't tell a manager from other clients.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
     if own.is_some_and(|own| own.kind != MemberKind::Reserve) {
@@ -48,6 +50,10 @@ fn shared_settings(options: &Options) -> BTreeMap<String, String> {
         ("reader-session-timeout".into(), format!("{:?}", options.reader_session_timeout)),
         ("superuser".into(), if superusers.is_empty() { "none".into() } else { superusers.join(",") }),
     ]);
+    if let Some(autopilot) = &options.autopilot {
+        settings.insert("voters".into(), autopilot.voters.to_string());
+        settings.insert("replace-after".into(), format!("{:?}", autopilot.replace_after));
+    }
     // The number of connections may follow the size of each machine.
     for limit in Limit::ALL.iter().filter(|limit| **limit != Limit::AllConnections) {
         let value = options.limits.get(limit).map_or("the default".into(), u64::to_string);

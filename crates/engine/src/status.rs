@@ -5,7 +5,8 @@ use atomix_protocol::feature::needed_release;
 use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
-use crate::forming::{Forming, bootstrap, joining};
+use crate::forming::{Forming, bootstrap, discovery, joining};
+use crate::members::presence;
 use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::{access, disk, readiness, repair};
@@ -33,12 +34,13 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
         committed_configuration: node.roster.committed_index(),
         damage: node.disk.damage.iter().chain(&node.disk.repair.damage).cloned().collect(),
         full: node.disk.full,
+        leader: forming.leader_of_full_list(node),
         ..Status::default()
     };
     if let Some(raft) = &node.raft {
         status.abstains_until = raft.repair_until();
         status.votes = votes(raft.configuration(), raft.server()) && status.abstains_until.is_none();
-        status.leader = raft.leader();
+        status.leader = node.known_leader();
         status.term = raft.term();
         status.last_index = raft.last().index;
         status.durable_index = raft.durable_index();
@@ -71,6 +73,9 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("relayed_connections_total", node.stats.relays),
         ("requests_denied_total", node.stats.denied),
         ("commands_refused_total", node.stats.not_logged),
+        ("failure_tolerance", presence::failure_tolerance(node)),
+        ("voters_missing", presence::missing_voters(node)),
+        ("automatic_roles", node.options.autopilot.is_some().into()),
         ("upgrade_held", node.levels.hold.is_some().into()),
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
         ("slow_calls_total", node.stats.slow_calls),
@@ -116,18 +121,28 @@ fn role_in_words(node: &Node) -> &'static str {
         (_, Membership::NonMember(non_member)) if non_member.was_removed => "removed",
         (Some(raft), _) => raft.role().as_str(),
         (None, Membership::Empty { outside_of: Some(_) } | Membership::NonMember(_)) => "joiner",
-        (None, Membership::Empty { .. }) if node.joins() => "joiner",
+        (None, Membership::Empty { .. }) if node.joins() && node.options.autopilot.is_none() => "joiner",
         (None, _) => "forming",
     }
 }
 
 fn notice_in_words(node: &Node, forming: &Forming) -> String {
     match (&node.membership, &node.raft) {
+        _ if forming.leader_of_full_list(node).is_some() => format!(
+            "the cluster has the maximum of {} members: this server joins when there is room, and its program is a client meanwhile",
+            limits::MEMBERS
+        ),
         (Membership::Empty { .. }, _) if let Some((address, refused)) = node.peers.refusals().next() => {
             format!("no vote: {address} refuses this server: {refused}")
         }
+        (Membership::Empty { outside_of: Some(cluster) }, _) if node.options.autopilot.is_some() => format!(
+            "{NO_VOTE_YET}: cluster {cluster} was asked to add this server, which needs a leader, and so a majority of its voters"
+        ),
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.joins() => {
             format!("no vote yet: cluster {cluster} was asked to add this server")
+        }
+        (Membership::Empty { outside_of: None }, _) if node.options.autopilot.is_some() => {
+            format!("{NO_VOTE_YET}: {}", discovery::why_waiting(node))
         }
         (Membership::Empty { outside_of: None }, _) if node.joins() => {
             let asked: Vec<&str> = node.options.join.iter().map(Address::as_str).collect();
@@ -148,7 +163,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
                 node.disk.repair.notice(),
                 notice_of_address(node),
                 notice_of_role(node, forming),
-                readiness::behind(node),
+                readiness::behind(node).filter(|_| !node.is_managed_reserve()),
             ];
             notices.into_iter().flatten().collect::<Vec<_>>().join("; ")
         }
@@ -176,10 +191,21 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
         Some(raft) => raft.leader().is_some(),
         None => true,
     };
+    let is_newcomer_from_seeds = node.options.autopilot.is_some()
+        && matches!(node.membership, Membership::Member { recovered: false });
     match own {
         _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
         _ if readiness::is_being_promoted(node) => {
             Some(format!("{NO_VOTE_YET}: the change that promotes this server has not ended"))
+        }
+        // A deployment must not go on to replace the voters by servers that would never get their votes.
+        Some(own) if is_newcomer_from_seeds && own.kind != MemberKind::Voter && node.has_fixed_leader() => {
+            Some(format!(
+                "{NO_VOTE_YET}: the leader has a fixed role, and moves no votes: first restart the present voters with seeds and their directories, or promote this server"
+            ))
+        }
+        _ if node.options.autopilot.is_some() && readiness::replaces_voter(node) => {
+            Some(format!("{NO_VOTE_YET}: a lost data directory at this address still has the vote"))
         }
         Some(own) if joining::lacks_wanted_role(node) => Some(why_lower_role(node, forming, own)),
         _ => None,

@@ -133,6 +133,8 @@ pub enum Record {
     Retired,
     /// A hold of an upgrade.
     Hold,
+    /// A data directory whose member an operator has removed.
+    Removed,
 }
 
 impl Record {
@@ -140,6 +142,7 @@ impl Record {
         match self {
             Record::Retired => "(retired) ",
             Record::Hold => "(hold) ",
+            Record::Removed => "(removed) ",
         }
     }
 

@@ -65,3 +65,4 @@ pub(crate) const UPGRADE_REQUEST: u8 = 72;
 pub(crate) const UPGRADE_STATUS: u8 = 73;
 pub(crate) const CHECKSUM_REQUEST: u8 = 74;
 pub(crate) const CHECKSUM_REPORT: u8 = 75;
+pub(crate) const AUTOPILOT: u8 = 76;

@@ -44,6 +44,8 @@
 extern crate alloc;
 
 pub mod access;
+#[doc(hidden)]
+pub mod autopilot;
 pub mod bootstrap;
 pub mod change;
 pub mod client;

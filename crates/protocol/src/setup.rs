@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::autopilot::Outlook;
 use crate::codec;
 use crate::comparison::Difference;
 use crate::ids::GroupId;
@@ -31,6 +32,10 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub slow_calls: Vec<SlowCall>,
+    /// The members, if the server leads and chooses their roles.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub outlooks: Vec<Outlook>,
 }
 
 impl Setup {
@@ -50,10 +55,15 @@ impl Setup {
     /// Encodes the frame of the answer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        if self.differences.is_empty() && self.slow_calls.is_empty() {
+        if self.differences.is_empty() && self.slow_calls.is_empty() && self.outlooks.is_empty() {
             codec::frame(SETUP, GroupId::DEFAULT, self, &[])
         } else {
-            codec::frame(SETUP, GroupId::DEFAULT, &(self, &self.differences, &self.slow_calls), &[])
+            codec::frame(
+                SETUP,
+                GroupId::DEFAULT,
+                &(self, &self.differences, &self.slow_calls, &self.outlooks),
+                &[],
+            )
         }
     }
 
@@ -61,9 +71,9 @@ impl Setup {
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (setup, rest) = codec::later_frame(SETUP, frame)?;
-        let (differences, slow_calls) =
+        let (differences, slow_calls, outlooks) =
             codec::take_from_bytes(&rest).map(|(found, _)| found).unwrap_or_default();
-        Some(Setup { differences, slow_calls, ..setup })
+        Some(Setup { differences, slow_calls, outlooks, ..setup })
     }
 }
 
@@ -81,6 +91,7 @@ mod tests {
             settings: [("a".into(), "b".into())].into(),
             differences: Vec::new(),
             slow_calls: Vec::new(),
+            outlooks: Vec::new(),
         };
         assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
         assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
@@ -90,9 +101,9 @@ mod tests {
         let grown = Bytes::from([&setup.encode()[..], b"later"].concat());
         assert_eq!(Setup::decode(&grown), Some(setup.clone()));
         let differing = Setup { differences: alloc::vec![Difference::default()], ..setup.clone() };
-        assert_eq!(differing.encode()[9..], [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(differing.encode()[9..], [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0, 0, 0]].concat());
         let slow = Setup { slow_calls: alloc::vec![SlowCall::default()], ..setup.clone() };
-        assert_eq!(slow.encode()[9..], [&setup.encode()[9..], &[0, 1, 0, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(slow.encode()[9..], [&setup.encode()[9..], &[0, 1, 0, 0, 0, 0, 0, 0, 0, 0]].concat());
         assert_eq!(Setup::decode(&slow.encode()), Some(slow));
         assert_eq!(Setup::decode(&differing.encode()), Some(differing));
     }

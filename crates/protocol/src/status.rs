@@ -82,13 +82,17 @@ impl Status {
     pub const FILES_DAMAGED: &str = "files are damaged";
     /// Beginning of the notice of a server at which the code of a resource does not return.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
+    /// First words of the part of [`Status::notice`] that reports a replica whose own client has lost its session,
+    /// and can't open another. Only the replica's own process sees it.
+    pub const CLIENT_HAS_ENDED: &str = "the program's client has ended";
 
     /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
     /// a leader, has caught up with it, and has a disk that responds and has room. If it is to vote, it
-    /// votes.
+    /// votes. A server that has started from seeds need not be a member while the list of members is full.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.is_serving() && self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET)
+        let has_its_vote = self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET);
+        self.is_serving() && has_its_vote && !self.reports(Self::CLIENT_HAS_ENDED)
     }
 
     /// Returns whether the server is [ready](Status::is_ready), apart from its vote.

@@ -205,6 +205,21 @@ impl Raft {
         progress.map(|(id, progress)| (*id, progress.match_index()))
     }
 
+    /// Whether a member answers this leader, and its disk is not known to hang.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_working(&self, now: LocalTime, member: ServerId) -> bool {
+        self.as_leader().is_some_and(|leader| leader.is_working(&self.server, now, member))
+    }
+
+    /// Whether a member holds enough of this leader's log to become a voter.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_caught_up(&self, now: LocalTime, member: ServerId) -> bool {
+        self.as_leader()
+            .is_some_and(|leader| leader.check_caught_up(&self.server, now, member, Round::ZERO).is_ok())
+    }
+
     /// Whether this server leads, and has committed and applied an entry of its own term.
     #[must_use]
     pub fn is_established(&self) -> bool {

@@ -32,6 +32,11 @@ pub enum ServerError {
     /// An invariant did not hold, or the state machine panicked on a committed command.
     #[error("panicked: {0}")]
     Panicked(String),
+    /// The server has stopped without leaving the cluster.
+    #[error(
+        "this server has stopped, but is still a member, because no leader removed it in time; the leader replaces and removes it when it has been gone for a while"
+    )]
+    StillMember,
     /// The server was shut down.
     #[error("shut down")]
     ShutDown,

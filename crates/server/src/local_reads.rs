@@ -19,7 +19,8 @@ pub struct MachineReader(mpsc::Sender<Request>);
 
 impl MachineReader {
     /// Waits until the server has applied the entry `from`. Then calls `read` with the index of the last
-    /// applied entry and the state machine. Returns `None` if the server has stopped, or `read` has panicked.
+    /// applied entry and the state machine. Returns `None` if the server has stopped, if its leader has given it
+    /// no copy, or if `read` has panicked.
     ///
     /// `read` runs on the thread of consensus. So it should only clone a shared pointer.
     pub async fn read<T: Send + 'static>(
@@ -30,6 +31,13 @@ impl MachineReader {
         let (answer, answered) = oneshot::channel();
         self.0.send((from, Box::new(Pending { read, answer }))).await.ok()?;
         answered.await.ok()
+    }
+
+    /// Returns whether the server has stopped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.0.is_closed()
     }
 }
 
@@ -90,8 +98,11 @@ impl LocalReads {
             let Ok(request) = self.requests.try_recv() else { break };
             self.add(request);
         }
-        if engine.is_lent() {
+        if self.waiting.is_empty() || engine.is_lent() {
             return;
+        }
+        if engine.lacks_copy() {
+            return self.waiting.clear();
         }
         let (applied, _) = engine.table().applied();
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= applied) {

@@ -1,19 +1,23 @@
 //! Writes the engine's notices to the log.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use atomix_engine::{DiskChange, Notice, Role};
-use atomix_protocol::LocalTime;
+use atomix_engine::{DiskChange, Engine, Notice, Role, Step};
 use atomix_protocol::access::Denial;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::slow_call::SlowCall;
+use atomix_protocol::status::Status;
 use atomix_protocol::text::brief;
+use atomix_protocol::{Address, LocalTime, ServerId};
 use tracing::{debug, error, info, warn};
 
 /// Most lines about refused clients in one period. A client without rights must not fill the disk with them.
 const DENIALS: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(10);
+const FIRST_REMINDER: Duration = Duration::from_secs(5);
+const REMINDER: Duration = Duration::from_secs(30);
 /// The reason of a denial that concerns no path.
 const NO_RULE: &str =
     "no rule names this client, or its request is unknown: an operator adds rules with `atomix permit add`";
@@ -25,6 +29,10 @@ pub(crate) struct NoticeLog {
     logged: u32,
     /// Denials left out since the last one that was logged.
     suppressed: u64,
+    /// The voters that were logged last.
+    voters: BTreeSet<ServerId>,
+    /// When to log next why this server is in no cluster.
+    next_reminder: Option<LocalTime>,
 }
 
 impl NoticeLog {
@@ -39,6 +47,29 @@ impl NoticeLog {
                 (None, denial) => denial.to_string(),
             };
             info!(server, term, client, host, suppressed, "a client was refused: {reason}");
+        }
+    }
+
+    /// Logs the voters of the configuration in use, if they have changed. During a change, the former ones count too.
+    pub(crate) fn follow_voters(&mut self, engine: &Engine) {
+        let Some(raft) = engine.raft() else { return };
+        let configuration = raft.configuration();
+        let voters = configuration.voters().chain(configuration.outgoing_voters.iter().flatten().copied());
+        let voters: BTreeSet<ServerId> = voters.collect();
+        if voters != self.voters {
+            self.voters = voters;
+            let voters = Vec::from_iter(self.voters.iter().map(ToString::to_string)).join(",");
+            info!(server = raft.server().0, term = raft.term().0, voters, "the voters have changed");
+        }
+    }
+
+    /// Logs why a server with seeds is in no cluster yet: after a few seconds, and then twice a minute.
+    pub(crate) fn follow_wait(&mut self, now: LocalTime, status: &Status) {
+        if status.server.is_some() || !status.notice.starts_with(Status::NO_VOTE_YET) {
+            self.next_reminder = None;
+        } else if *self.next_reminder.get_or_insert(now + FIRST_REMINDER) <= now {
+            self.next_reminder = Some(now + REMINDER);
+            warn!("{}", status.notice);
         }
     }
 
@@ -156,6 +187,41 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
                 term, "the servers listed at the start differ from the current configuration, which applies"
             )
         }
+        other => log_roles(server, term, other),
+    }
+}
+
+/// Logs a notice about voters that come and go.
+fn log_roles(server: u64, term: u64, notice: &Notice) {
+    match notice {
+        Notice::Step { step, promoted, demoted } => {
+            let named = |id, address: &Option<Address>| {
+                format!("server {id} at {}", brief(address.clone().unwrap_or_default()))
+            };
+            let promotion =
+                step.promote.map(|(id, kind)| format!("{} {}", named(id, promoted), Step::fate(Some(kind))));
+            let demotion =
+                step.demote.map(|(id, kind)| format!("{} {}", named(id, demoted), Step::fate(kind)));
+            let change = Vec::from_iter(promotion.into_iter().chain(demotion)).join(", and ");
+            info!(server, term, "{change}, because {}", step.reason)
+        }
+        Notice::Voter { server: member, address, is_lost: true, tolerance } => {
+            warn!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter does not answer")
+        }
+        Notice::Voter { server: member, address, is_lost: false, tolerance } => {
+            info!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter answers again")
+        }
+        Notice::StopTakesMajority => warn!(
+            server,
+            term,
+            "this stop takes the majority away: the cluster serves again when enough of its voters have restarted"
+        ),
+        Notice::Leaving { has_left: true, .. } => info!(server, term, "this server has left the cluster"),
+        Notice::Leaving { is_last: true, .. } => {
+            info!(server, term, "this server stays a member, because no other one can take its vote")
+        }
+        // The end of the server reports this.
+        Notice::Leaving { .. } => {}
         other => log_disk(server, term, other),
     }
 }

@@ -20,6 +20,7 @@ use crate::worker::no_thread;
 pub(crate) struct Report {
     latest: Arc<Mutex<Latest>>,
     outlet: Outlet,
+    remark: Remark,
 }
 
 /// The receiving side.
@@ -30,6 +31,19 @@ pub(crate) struct Receivers {
     pub(crate) ended: watch::Receiver<Option<ServerError>>,
     /// Completes when the report is dropped, and the other channels have closed.
     pub(crate) finished: oneshot::Receiver<()>,
+    pub(crate) remark: Remark,
+}
+
+/// A text that the program adds to the notice of each status in its process.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Remark(Arc<Mutex<Option<String>>>);
+
+impl Remark {
+    /// Sets or removes the text.
+    pub fn set(&self, text: Option<String>) {
+        *self.0.lock() = text;
+    }
 }
 
 #[derive(Clone)]
@@ -71,10 +85,16 @@ impl Report {
             }
             None => Outlet::Direct(channels),
         };
-        Ok((Report { latest: latest.clone(), outlet }, Receivers { latest, statuses, ended, finished }))
+        let remark = Remark::default();
+        let report = Report { latest: latest.clone(), outlet, remark: remark.clone() };
+        Ok((report, Receivers { latest, statuses, ended, finished, remark }))
     }
 
-    pub(crate) fn publish(&self, status: Status) {
+    pub(crate) fn publish(&self, mut status: Status) {
+        if let Some(remark) = &*self.remark.0.lock() {
+            let separator = if status.notice.is_empty() { "" } else { "; " };
+            status.notice = format!("{}{separator}{remark}", status.notice);
+        }
         self.change(|latest| latest.status = status);
     }
 

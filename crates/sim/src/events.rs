@@ -93,6 +93,7 @@ struct Fields {
     term: u64,
     session: u64,
     is_leader: bool,
+    voters: Vec<u64>,
 }
 
 impl Visit for Fields {
@@ -115,6 +116,9 @@ impl Visit for Fields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "voters" {
+            self.voters = value.split(',').filter_map(|id| id.parse().ok()).collect();
+        }
         self.is_leader |= (field.name(), value) == ("role", "leader");
         self.record_debug(field, &format_args!("{value}"));
     }
@@ -135,6 +139,10 @@ impl State {
                 } else if !fields.is_leader {
                     self.leader.take_if(|leader| *leader == machine);
                 }
+            }
+            "the voters have changed" => {
+                self.machines[machine].server = Some(fields.server);
+                self.machines[machine].voters.clone_from(&fields.voters);
             }
             "session opened" => _ = self.sessions.insert(fields.session, life),
             "session expired" => {

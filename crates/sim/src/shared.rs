@@ -19,6 +19,7 @@ use crate::faults::{PendingCrash, Trap};
 use crate::journal::Journal;
 use crate::network::{Network, Packet};
 use crate::runtime::Parts;
+use crate::world::AfterStop;
 
 pub(crate) type Random = Xoshiro256PlusPlus;
 /// Microseconds since the run began.
@@ -81,6 +82,8 @@ pub(crate) struct State {
     pub(crate) leader: Option<usize>,
     /// The process of each session that has not expired.
     pub(crate) sessions: BTreeMap<u64, Life>,
+    /// When an instance has last lost its data.
+    pub(crate) last_loss: Time,
     pub(crate) traps: Vec<Trap>,
     pub(crate) journal: Journal,
 }
@@ -118,6 +121,12 @@ pub(crate) struct Machine {
     pub(crate) pending_crash: Option<PendingCrash>,
     /// Id of the machine's server in the cluster, once it has one.
     pub(crate) server: Option<u64>,
+    /// The servers that its server has last taken for voters.
+    pub(crate) voters: Vec<u64>,
+    /// Whether the present process is asked to stop.
+    pub(crate) stop: watch::Sender<bool>,
+    /// Set from that request until the process has ended.
+    pub(crate) after_stop: Option<AfterStop>,
     /// Time at which the program starts again, while it is down.
     pub(crate) restart: Option<Time>,
     /// Draws for the devices: delays, and what a power cut leaves.
@@ -183,6 +192,9 @@ impl State {
             drift_until: 0,
             pending_crash: None,
             server: None,
+            voters: Vec::new(),
+            stop: watch::Sender::default(),
+            after_stop: None,
             restart: None,
             devices,
             host,

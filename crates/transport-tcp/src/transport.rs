@@ -128,6 +128,18 @@ impl Transport for TcpTransport {
         Ok(Box::new(TcpFrameListener { socket, address, options: self.options.clone() }))
     }
 
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        if address.parse::<SocketAddr>().is_ok() {
+            return Ok(vec![address.into()]);
+        }
+        match self.names.find(address, look_up).await {
+            Ok(found) => Ok(found.iter().map(ToString::to_string).collect()),
+            Err(error) => {
+                Err(TransportError::Unreachable { address: address.into(), reason: error.to_string() })
+            }
+        }
+    }
+
     async fn is_shared(&self, address: &str) -> bool {
         if address.parse::<SocketAddr>().is_ok() {
             return false;

@@ -116,6 +116,9 @@ impl TlsTransport {
     }
 }
 
+/// Stands between a resolved address and the name that it was found for.
+const NAMED: &str = " as ";
+
 #[async_trait]
 impl Transport for TlsTransport {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
@@ -125,7 +128,8 @@ impl Transport for TlsTransport {
         };
         let store = self.store.clone();
         let endpoint = self.endpoint;
-        let name = expected_name(endpoint, host(address)).map_err(failed)?;
+        let (target, named) = address.split_once(NAMED).unwrap_or((address, address));
+        let name = expected_name(endpoint, host(named)).map_err(failed)?;
         // The first flight is ready before the connection exists, because a busy listener drops silent
         // connections.
         let is_anonymous = self.is_anonymous;
@@ -134,8 +138,7 @@ impl Transport for TlsTransport {
             .run(move || store.refresh().dial(endpoint, name, is_anonymous))
             .await
             .map_err(failed)?;
-        let mut handshake =
-            Handshake::new(self.inner.connect(address).await?, endpoint, self.workers.clone());
+        let mut handshake = Handshake::new(self.inner.connect(target).await?, endpoint, self.workers.clone());
         match timeout(HANDSHAKE_TIME, handshake.dial(tls))
             .await
             .unwrap_or_else(|_| Err(Cause::TIMEOUT.with("")))
@@ -159,6 +162,12 @@ impl Transport for TlsTransport {
             Some(_) => return Ok(Box::new(TlsListener::start(self.inner.listen(address).await?, self.clone()))),
         };
         Err(TransportError::CannotListen { address: address.into(), reason })
+    }
+
+    /// Each address keeps the name, which the certificate there must have.
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        let named = |found: String| if found == address { found } else { format!("{found}{NAMED}{address}") };
+        Ok(self.inner.resolve(address).await?.into_iter().map(named).collect())
     }
 
     async fn is_shared(&self, address: &str) -> bool {

@@ -41,6 +41,17 @@ pub trait Transport: Send + Sync + 'static {
         false
     }
 
+    /// Looks up the servers that an address stands for now, and returns an address for each. A server that has
+    /// started from seeds calls this every few seconds. By default an address stands for one server.
+    ///
+    /// A transport that wraps another one should pass on that one's answer.
+    ///
+    /// # Errors
+    /// [`TransportError::Unreachable`] if the lookup fails.
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        Ok(vec![address.into()])
+    }
+
     /// Returns the length of the longest frame that the connections carry; 4 MiB by default. A server sends
     /// no longer reply.
     fn frame_bytes(&self) -> usize {

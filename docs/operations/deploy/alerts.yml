@@ -20,6 +20,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} knows no leader. Read its notice in `atomix status`."
+      - alert: AtomixNextFailureStops
+        expr: atomix_failure_tolerance == 0 and atomix_voters_missing > 0 and atomix_is_leader == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} survives no further failure. Start the missing voter, or another instance."
       - alert: AtomixDiskFailed
         expr: atomix_disk_failed == 1
         labels: {severity: critical}

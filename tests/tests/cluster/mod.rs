@@ -8,5 +8,6 @@ mod new_kinds;
 mod older_data;
 mod restart;
 mod rollbacks;
+mod seeds;
 mod threads;
 mod two_releases;

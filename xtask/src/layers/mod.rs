@@ -48,6 +48,8 @@ const DRIVER: &str =
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
 const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
+const SERVICE: &str =
+    "axum clap metrics-exporter-prometheus strsim thiserror tokio toml tower-service tracing";
 const TASKS: &str =
     "atomix cli etcd harness macros protocol server storage storage-file testkit transport xtask";
 
@@ -80,11 +82,12 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
-    ("atomix", AllBut("cli etcd http sim storage-redb testkit tests xtask"), Full(DRIVER)),
+    ("atomix", AllBut("cli etcd http service sim storage-redb testkit tests xtask"), Full(DRIVER)),
     ("http", Only("atomix protocol transport"), Full(HTTP)),
     ("etcd", Only("atomix http"), Full(ETCD)),
-    ("cli", Only("atomix etcd http"), Any),
-    ("testkit", AllBut("atomix cli etcd http sim tests xtask"), Any),
+    ("service", Only("atomix http"), Full(SERVICE)),
+    ("cli", Only("atomix etcd http service"), Any),
+    ("testkit", AllBut("atomix cli etcd http service sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
     ("xtask", Only("harness"), Any),
     ("product-tasks", Only(TASKS), Any),

@@ -3,8 +3,9 @@
 //! | task | with a path | with a stream |
 //! |---|---|---|
 //! | write a backup | [`Atomix::back_up`], [`Atomix::save_backup`] | [`Atomix::back_up_to`] |
-//! | check a backup | | [`verify`] |
+//! | check a backup | | [`verify`]; [`check`] if the program may lack a kind |
 //! | make a new cluster | [`restore`] | [`restore_from`] |
+//! | the same in a storage of your own | [`restore_between`], from another storage | [`restore_into`] |
 //!
 //! ```no_run
 //! # async fn example(atomix: atomix::Atomix) -> Result<(), Box<dyn std::error::Error>> {
@@ -26,9 +27,11 @@ mod destination;
 mod error;
 mod format;
 mod locked_file;
+mod own_storage;
 mod restoring;
 mod writing;
 
 pub use self::destination::Saved;
 pub use self::error::BackupError;
-pub use self::restoring::{Summary, restore, restore_from, verify};
+pub use self::own_storage::{restore_between, restore_into};
+pub use self::restoring::{Checked, Summary, check, restore, restore_from, verify};

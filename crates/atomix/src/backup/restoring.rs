@@ -9,6 +9,7 @@ use atomix_protocol::EntryId;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_resource::Registry;
 use atomix_server::{Remains, ServerError};
+use atomix_session::table::Restored;
 use atomix_storage_file::{ReadOnlyStorage, UnfinishedDirectory};
 
 use super::{BackupError, format};
@@ -63,7 +64,40 @@ pub fn verify(
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<Summary, BackupError> {
     let (remains, meta) = read(&mut backup)?;
-    let version = remains.needed_version(&mut register(families())).map_err(|error| match error {
+    summarize(remains, &meta, register(families()))
+}
+
+/// What [`check`] has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Checked {
+    /// This program can restore the backup.
+    Restorable(Summary),
+    /// The checksums are right, but the backup has resources of these kinds, which this program lacks. No state
+    /// was decoded.
+    UnknownKinds(Vec<String>),
+}
+
+/// Does the same as [`verify`], but also accepts a backup with kinds of resources that this program lacks.
+///
+/// # Errors
+/// If the backup is not whole, or this program can't read its state for another reason.
+pub fn check(
+    mut backup: impl Read,
+    register: impl FnOnce(Registry) -> Registry,
+) -> Result<Checked, BackupError> {
+    let (remains, meta) = read(&mut backup)?;
+    let registry = register(families());
+    let parts = remains.snapshot.as_ref().and_then(|(_, bytes)| Restored::split(bytes).ok());
+    let unknown = parts.map(|(_, resources)| registry.unknown_kinds(resources)).unwrap_or_default();
+    if unknown.is_empty() {
+        summarize(remains, &meta, registry).map(Checked::Restorable)
+    } else {
+        Ok(Checked::UnknownKinds(unknown.into_iter().collect()))
+    }
+}
+
+fn summarize(remains: Remains, meta: &SnapshotMeta, mut registry: Registry) -> Result<Summary, BackupError> {
+    let version = remains.needed_version(&mut registry).map_err(|error| match error {
         ServerError::Restore(reason) => BackupError::Unreadable(reason),
         error => BackupError::Unreadable(error.to_string()),
     })?;
@@ -135,7 +169,7 @@ pub fn restore_from(
     })
 }
 
-fn read(backup: &mut dyn Read) -> Result<(Remains, SnapshotMeta), BackupError> {
+pub(super) fn read(backup: &mut dyn Read) -> Result<(Remains, SnapshotMeta), BackupError> {
     let mut state = Vec::new();
     let meta = format::read(backup, &mut state)?;
     Ok((Remains { snapshot: Some((meta.clone(), state.into())), entries: Vec::new() }, meta))

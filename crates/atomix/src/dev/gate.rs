@@ -166,6 +166,10 @@ impl Transport for ServerSide {
         self.network.0.addresses(written)
     }
 
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        self.network.0.resolve(address).await
+    }
+
     async fn is_shared(&self, address: &str) -> bool {
         self.network.0.is_shared(address).await
     }

@@ -1,5 +1,9 @@
 //! Findings about the members: which answer, which keep up, and how many may fail.
 
+use std::collections::BTreeSet;
+
+use atomix_protocol::autopilot::Outlook;
+
 use super::evidence::Evidence;
 use super::words::count;
 use super::{Finding, ServerReport, Severity, Subject, disks};
@@ -17,6 +21,44 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
             Err(reason) => findings.push(unreachable(evidence, server, reason)),
         }
     }
+    findings.extend(evidence.servers.iter().filter_map(|server| next_change(evidence, server)));
+    findings.extend(zones(evidence));
+}
+
+/// Returns the leader's view of a member whose role it chooses.
+fn outlook<'a>(evidence: &'a Evidence, server: &ServerReport) -> Option<&'a Outlook> {
+    let id = server.member.as_ref()?.id;
+    let mut outlooks = evidence.leader()?.setup.as_ref()?.outlooks.iter();
+    outlooks.find(|outlook| outlook.server == id && outlook.is_managed)
+}
+
+fn next_change(evidence: &Evidence, server: &ServerReport) -> Option<Finding> {
+    let Outlook { server: id, next, .. } = outlook(evidence, server).filter(|it| !it.next.is_empty())?;
+    let problem = format!("{} (server {id}) {next}, unless a member comes or goes", server.address);
+    Some(Finding::new(
+        Severity::Advice,
+        Subject::NextChange,
+        &problem,
+        "the leader makes this change by itself",
+    ))
+}
+
+/// Reports a zone without which the voters have no majority, if the members have several zones.
+fn zones(evidence: &Evidence) -> Option<Finding> {
+    let zone_of =
+        |server| outlook(evidence, server).map(|it| it.zone.as_str()).filter(|zone| !zone.is_empty());
+    let zones: BTreeSet<&str> = evidence.servers.iter().filter_map(zone_of).collect();
+    let all = evidence.voters().count();
+    let voters_in = |zone| evidence.voters().filter(|voter| zone_of(voter) == Some(zone)).count();
+    let zone = zones.iter().copied().find(|zone| zones.len() > 1 && all - voters_in(zone) <= all / 2)?;
+    let problem =
+        format!("the zone {zone} has {} of {all} voters, so the cluster stops with it", voters_in(zone));
+    Some(Finding::new(
+        Severity::Advice,
+        Subject::Tolerance,
+        &problem,
+        "run instances in at least three zones",
+    ))
 }
 
 /// Returns the number of voters that may fail now. `None` if too few are ready.
@@ -77,9 +119,22 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
         return Finding::new(Severity::Warning, Subject::Unreachable, &problem, remedy);
     };
     let problem = format!("{address} (server {id}) does not answer: {reason}");
+    if outlook(evidence, server).is_some() {
+        // After a deployment, the former instances stay in the list for a while.
+        let is_voter = server.member.as_ref().is_some_and(|member| member.kind == MemberKind::Voter);
+        let (severity, remedy) = if is_voter {
+            (
+                Severity::Warning,
+                "start it again, or start another instance, which the leader puts in its place",
+            )
+        } else {
+            (Severity::Advice, "start it again, or wait until the leader removes it")
+        };
+        return Finding::new(severity, Subject::Unreachable, &problem, remedy);
+    }
     let is_replaced = |other: &ServerReport| other.member.is_none() && other.address == *address;
     let remedy = if evidence.servers.iter().any(is_replaced) {
-        "start it with its own data directory; if that is lost, start it with an empty one and `--join`"
+        "start it with its own data directory; if that is lost, start it with an empty one and `--join`, or its seeds"
             .into()
     } else if evidence.leader().is_some() {
         format!(

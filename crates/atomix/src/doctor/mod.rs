@@ -32,6 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_client::ClientOptions;
+#[doc(hidden)]
+pub use atomix_protocol::autopilot::Outlook;
 pub use atomix_protocol::setup::Setup;
 use atomix_transport::Transport;
 

@@ -152,6 +152,8 @@ pub enum Subject {
     SlowCall,
     /// The code of a resource does not return.
     HungResource,
+    /// The leader is about to change the role of a member.
+    NextChange,
 }
 
 impl fmt::Display for Subject {
@@ -180,6 +182,7 @@ impl fmt::Display for Subject {
             Subject::DifferingCopy => "differing-copy",
             Subject::SlowCall => "slow-call",
             Subject::HungResource => "hung-resource",
+            Subject::NextChange => "next-change",
         })
     }
 }

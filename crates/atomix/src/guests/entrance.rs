@@ -92,6 +92,10 @@ mod listening {
             self.inner.addresses(written)
         }
 
+        async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+            self.inner.resolve(address).await
+        }
+
         async fn is_shared(&self, address: &str) -> bool {
             self.inner.is_shared(address).await
         }

@@ -1,47 +1,47 @@
-//! The settings of a replica, and its start.
+//! The settings of a replica.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_client::{ClientOptions, read_addresses};
+use atomix_client::ClientOptions;
 use atomix_protocol::{Address, MemberKind};
-use atomix_resource::{Registry, StateMachine};
-use atomix_server::{Server, ServerOptions};
+use atomix_resource::Registry;
+use atomix_server::ServerOptions;
 use atomix_storage::Storage;
 use atomix_transport::Transport;
-use parking_lot::Mutex;
 
 use super::Replica;
-use crate::atomix::check_command_bytes;
+use super::launch::{no_seeds, no_servers_to_join};
 use crate::families::families;
-use crate::guests::Ways;
-use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses, Limit};
+use crate::{AccessToken, Credentials, Error, Host, IntoAddresses, Limit};
 
 /// Settings of a [`Replica`], and its start.
 ///
-/// Begin with [`Replica::builder`], and set a [`data_dir`](Self::data_dir). Then
-/// [`bootstrap`](Self::bootstrap) a cluster, or [`join`](Self::join) one. All other settings have defaults.
+/// Begin with [`Replica::builder`], and set a [`data_dir`](Self::data_dir). Then [`start`](Self::start) it from
+/// seeds. For members with fixed roles, [`bootstrap`](Self::bootstrap) a cluster, or [`join`](Self::join) one. All
+/// other settings have defaults.
 ///
 /// | subject | main settings |
 /// |---|---|
 /// | addresses | [`advertise`](Self::advertise), [`client_address`](Self::client_address) |
 /// | resources of your own | [`registry`](Self::registry) |
-/// | role in the cluster | [`member_kind`](Self::member_kind), [`priority`](Self::priority) |
+/// | automatic roles | [`voters`](Self::voters), [`zone`](Self::zone), [`replace_after`](Self::replace_after) |
+/// | a fixed role | [`member_kind`](Self::member_kind), [`priority`](Self::priority) |
 /// | timing | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
 /// | security | `tls`, [`token`](Self::token), [`require_auth`](Self::require_auth), [`limit`](Self::limit) |
 /// | the replica's own client | [`session_timeout`](Self::session_timeout), [`recover`](Self::recover) |
 /// | other devices | [`storage`](Self::storage), [`transport`](Self::transport), [`host`](Self::host) |
 #[must_use]
 pub struct ReplicaBuilder {
-    server: ServerOptions,
-    client: ClientOptions,
-    data_dir: Option<PathBuf>,
-    segment_bytes: Option<u64>,
-    registry: Registry,
-    credentials: Credentials,
-    storage: Option<Box<dyn Storage>>,
+    pub(super) server: ServerOptions,
+    pub(super) client: ClientOptions,
+    pub(super) data_dir: Option<PathBuf>,
+    pub(super) segment_bytes: Option<u64>,
+    pub(super) registry: Registry,
+    pub(super) credentials: Credentials,
+    pub(super) storage: Option<Box<dyn Storage>>,
 }
 
 impl ReplicaBuilder {
@@ -137,7 +137,7 @@ impl ReplicaBuilder {
     /// Sets the shortest pause between two comparisons of all members' copies of the resources. The leader's
     /// setting counts. The default is one minute, and zero switches the comparison off.
     ///
-    /// A copy that differs from the majority's is replaced. [`Atomix::doctor`] reports each difference.
+    /// A copy that differs from the majority's is replaced. [`Atomix::doctor`](crate::Atomix::doctor) reports each difference.
     pub fn compare_interval(mut self, interval: Duration) -> Self {
         self.server.compare_interval = interval;
         self
@@ -201,6 +201,52 @@ impl ReplicaBuilder {
     /// Sets another address for clients than for servers.
     pub fn client_address(mut self, address: impl Into<Address>) -> Self {
         self.server.client_address = Some(address.into());
+        self
+    }
+
+    /// Sets the number of voters of a cluster that [starts](Self::start) from seeds, from 1 to 7. The default is
+    /// 3. The highest number among the members counts.
+    pub fn voters(mut self, voters: usize) -> Self {
+        self.server.voters = voters;
+        self
+    }
+
+    /// Sets how many members without a vote keep a copy of the data, in a cluster that [starts](Self::start) from
+    /// seeds. The default is 2, and the leader's setting counts. With 64, all members have a copy, as
+    /// [local reads](Replica::local_reader) need.
+    pub fn standbys(mut self, standbys: usize) -> Self {
+        self.server.standbys = standbys;
+        self
+    }
+
+    /// Sets the longest wait of [`Replica::shutdown`] for the successor of this replica's vote. The default is 20
+    /// seconds. Choose more than a new instance needs to copy the data.
+    pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
+        self.server.hand_over_timeout = timeout;
+        self
+    }
+
+    /// Sets the failure domain of a replica that [starts](Self::start) from seeds, such as its rack or its
+    /// availability zone. The leader spreads voters and standbys over the zones.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.server.zone = zone.into();
+        self
+    }
+
+    /// Sets the time after which a standby replaces a voter that does not answer, in a cluster that
+    /// [starts](Self::start) from seeds. The default is 30 seconds, and the leader's setting counts.
+    ///
+    /// The standby must have answered for a fifth of this time. After ten times this time, a silent member without
+    /// a vote leaves the list.
+    pub fn replace_after(mut self, time: Duration) -> Self {
+        self.server.replace_after = time;
+        self
+    }
+
+    /// Forbids a replica that [starts](Self::start) from seeds to form a new cluster. Set it after the first start,
+    /// if the seeds may at some time name only empty instances.
+    pub fn expect_cluster(mut self) -> Self {
+        self.server.expects_cluster = true;
         self
     }
 
@@ -320,6 +366,40 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Starts the server from seeds, which may be the same on each instance and at each start. A seed is the
+    /// address of an instance, or a DNS name with the addresses of several, which the server looks up again every
+    /// two seconds. A load balancer is no seed.
+    ///
+    /// The server forms the cluster, joins it, or returns to it. The leader chooses its role, and keeps the number
+    /// of [voters](Self::voters). The replica's client [recovers](Self::recover). The call returns when the server
+    /// has recovered its data and listens.
+    ///
+    /// A new cluster forms only when all seeds, and all servers that they know of, have answered that they are
+    /// empty. So there is only one cluster, as long as the seeds of each empty instance name an instance that has
+    /// data, if there is one. Before the first start, the seeds of any two instances must have a running instance
+    /// in common.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), atomix::Error> {
+    /// use atomix::Replica;
+    ///
+    /// let replica = Replica::builder("10.0.0.7:8701").data_dir("data").start("shop.internal:8701").await?;
+    /// replica.ready().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
+    /// the address.
+    pub async fn start<A>(mut self, seeds: impl IntoAddresses<A>) -> Result<Replica, Error> {
+        self.server.seeds = seeds.into_addresses();
+        if self.server.seeds.is_empty() {
+            return Err(no_seeds());
+        }
+        self.recover().launch().await
+    }
+
     /// Starts the server as one of those listed. At the first start, they form a cluster together. Later
     /// starts use the stored configuration. The call returns when the server has recovered and listens.
     ///
@@ -328,7 +408,7 @@ impl ReplicaBuilder {
     /// the address.
     pub async fn bootstrap<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Replica, Error> {
         self.server.bootstrap = servers.into_addresses();
-        self.start().await
+        self.launch().await
     }
 
     /// Starts the server as a new member of an existing cluster, which it reaches at any of these addresses.
@@ -364,60 +444,7 @@ impl ReplicaBuilder {
         if self.server.join.is_empty() {
             return Err(no_servers_to_join());
         }
-        self.start().await
-    }
-
-    async fn start(mut self) -> Result<Replica, Error> {
-        check_command_bytes(self.server.command_bytes)?;
-        let (transport, renewal) = self.credentials.renewable()?;
-        let read = |written: &[Address]| read_addresses(&*transport, written);
-        self.server.bootstrap = read(&self.server.bootstrap)?;
-        let joins = !self.server.join.is_empty();
-        self.server.join = read(&self.server.join)?;
-        if joins && self.server.join.is_empty() {
-            return Err(no_servers_to_join());
-        }
-        let own = &mut self.server.address;
-        let listen = &mut self.server.listen;
-        let client = &mut self.server.client_address;
-        for address in [Some(own), listen.as_mut(), client.as_mut()].into_iter().flatten() {
-            match &read(std::slice::from_ref(address))?[..] {
-                [read] => *address = read.clone(),
-                _ => return Err(Error::Settings(format!("`{address}` is not one address"))),
-            }
-        }
-        let storage = match (self.storage, &self.data_dir) {
-            (Some(storage), None) => storage,
-            (None, Some(path)) => open_directory(path.clone(), self.segment_bytes).await?,
-            (Some(_), Some(_)) => {
-                return Err(Error::Settings("a data directory and a storage: choose one".into()));
-            }
-            (None, None) => return Err(Error::Settings("no data directory was given".into())),
-        };
-        let asked = self.server.address.clone();
-        let mut servers = [self.server.bootstrap.as_slice(), &self.server.join].concat();
-        let mut ways = Ways::of(&renewal);
-        let (listening, door) = ways.with_door(transport.clone());
-        self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
-        let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
-        let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
-        // The replica's own server comes first, with the address at which it really listens.
-        servers.retain(|address| *address != asked);
-        servers.insert(0, server.address().clone());
-        let mut client_options = self.client;
-        client_options.servers = servers;
-        // After a restart, the server knows its cluster.
-        client_options.cluster = server.status().cluster;
-        ways.entrance = door.map(|door| (server.address().clone(), door));
-        let atomix = Atomix::lazy(client_options.clone(), transport.clone(), ways);
-        Ok(Replica {
-            server,
-            data_dir: self.data_dir,
-            client_options,
-            transport,
-            atomix: Mutex::new(atomix),
-            renewal,
-        })
+        self.launch().await
     }
 }
 
@@ -429,40 +456,4 @@ impl fmt::Debug for ReplicaBuilder {
             .field("data_dir", &self.data_dir)
             .finish_non_exhaustive()
     }
-}
-
-fn no_servers_to_join() -> Error {
-    Error::Settings("no servers to join through were given".into())
-}
-
-#[cfg(feature = "file")]
-async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box<dyn Storage>, Error> {
-    use atomix_host::files::{Need, obstacle};
-    use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
-    let folder = path.clone();
-    let opening = tokio::task::spawn_blocking(move || {
-        let mut options = FileOptions::default();
-        if let Some(bytes) = segment_bytes {
-            options.segment_bytes = bytes;
-        }
-        let storage = FileStorage::open(Box::new(FolderDisk::open(&folder)?), options);
-        // The storage opens some files only later, and would then report a failed disk.
-        if storage.is_ok()
-            && let Some((file, cause)) = obstacle(&folder, Need::WriteDirectory)
-            && atomix_storage_file::is_reserved(&file)
-        {
-            tracing::warn!("this server will stop when it needs a file that it can't use: {cause}");
-        }
-        storage
-    });
-    match opening.await {
-        Ok(Ok(storage)) => Ok(Box::new(storage)),
-        Ok(Err(error)) => Err(Error::opening(Some(&path), error)),
-        Err(error) => Err(Error::Stopped(error.to_string())),
-    }
-}
-
-#[cfg(not(feature = "file"))]
-async fn open_directory(_path: PathBuf, _segment_bytes: Option<u64>) -> Result<Box<dyn Storage>, Error> {
-    Err(Error::Settings("no storage: give one, or enable the feature `file`".into()))
 }

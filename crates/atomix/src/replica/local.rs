@@ -39,7 +39,8 @@ impl LocalReader {
     /// Returns the replica's present copy of the resource at `path`.
     ///
     /// # Errors
-    /// [`Error::Stopped`] if the server has stopped.
+    /// [`Error::Stopped`] if the server has stopped. [`Error::Refused`] while it has no copy, because the cluster has
+    /// enough [standbys](crate::ReplicaBuilder::standbys).
     pub async fn read<R: Resource>(&self, path: &str) -> Result<LocalState<R>, Error> {
         self.read_from(path, Index::ZERO).await
     }
@@ -48,14 +49,22 @@ impl LocalReader {
     /// cut off never gets the entry, so give the wait a time limit.
     ///
     /// # Errors
-    /// [`Error::Stopped`] if the server has stopped.
+    /// [`Error::Stopped`] if the server has stopped. [`Error::Refused`] while it has no copy, because the cluster has
+    /// enough [standbys](crate::ReplicaBuilder::standbys).
     pub async fn read_from<R: Resource>(&self, path: &str, index: Index) -> Result<LocalState<R>, Error> {
         let path = path.to_owned();
         let read = self.0.read(index, move |index, machine| {
             let registry = machine.for_local_reads().and_then(|machine| machine.downcast_ref::<Registry>());
             LocalState { index, state: registry.and_then(|registry| SharedState::of(registry, &path)) }
         });
-        read.await.ok_or_else(|| Error::Stopped("it no longer answers local reads".into()))
+        match read.await {
+            Some(state) => Ok(state),
+            None if self.0.is_stopped() => Err(Error::Stopped("it no longer answers local reads".into())),
+            None => Err(Error::Refused(
+                "this replica has no copy of the data: read through its client, or raise the setting `standbys`"
+                    .into(),
+            )),
+        }
     }
 }
 

@@ -1,7 +1,9 @@
 //! A server in this process, with its client.
 
 mod builder;
+mod launch;
 mod local;
+mod own_client;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -15,13 +17,13 @@ use atomix_protocol::status::Status;
 use atomix_resource::Joinable;
 use atomix_server::Server;
 use atomix_transport::Transport;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 pub use self::builder::ReplicaBuilder;
 pub use self::local::{LocalReader, LocalState};
+use self::own_client::OwnClient;
 use crate::credentials::Renewal;
 use crate::{AccessToken, Atomix, AtomixBuilder, Error};
 
@@ -42,20 +44,21 @@ const SILENCE: Duration = Duration::from_secs(3);
 ///
 /// let replica = Replica::builder("127.0.0.1:8701")
 ///     .data_dir("data/1")
-///     .bootstrap(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"])
+///     .start(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"])
 ///     .await?; // it has recovered its data, and listens
 /// replica.ready().await?; // it has caught up with a leader
 ///
 /// let users = replica.atomix().map::<String, u32>("/users").await?;
 /// users.put("ada", &36).await?;
 ///
-/// replica.shutdown().await?; // if it leads, it hands over first
+/// replica.shutdown().await?; // it hands over its vote and its leadership first
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// The first start of a cluster needs all listed servers. Later, a majority is enough. A further server
-/// [joins](ReplicaBuilder::join) a running cluster.
+/// All instances [start](ReplicaBuilder::start) with the same seeds, and the leader chooses which of them vote. The
+/// first start of a cluster needs all seeds. Later, a majority of the voters is enough. The crate `atomix-service`
+/// adds settings from a file and the environment, probes, metrics and signals.
 ///
 /// # Stopping
 ///
@@ -70,8 +73,9 @@ pub struct Replica {
     data_dir: Option<PathBuf>,
     client_options: ClientOptions,
     transport: Arc<dyn Transport>,
-    atomix: Mutex<Atomix>,
+    client: OwnClient,
     renewal: Renewal,
+    longest_hand_over: Duration,
 }
 
 impl Replica {
@@ -99,8 +103,9 @@ impl Replica {
 
     async fn served(&self) -> Result<(), Error> {
         loop {
-            self.server.ready().await.map_err(|error| Error::stopped(self.data_dir.as_deref(), error))?;
+            // A client that has ended keeps the server from being ready, so it is replaced first.
             let atomix = self.atomix();
+            self.server.ready().await.map_err(|error| Error::stopped(self.data_dir.as_deref(), error))?;
             tokio::select! {
                 error = self.failed() => return Err(error),
                 session = atomix.session() => match session {
@@ -131,12 +136,9 @@ impl Replica {
     /// client.
     #[must_use]
     pub fn atomix(&self) -> Atomix {
-        let mut atomix = self.atomix.lock();
-        if atomix.is_over() {
-            *atomix =
-                Atomix::lazy(self.client_options.clone(), self.transport.clone(), atomix.ways().clone());
-        }
-        atomix.clone()
+        self.client.get(|ended| {
+            Atomix::lazy(self.client_options.clone(), self.transport.clone(), ended.ways().clone())
+        })
     }
 
     /// Returns a builder for a further client with the settings and the rights of [`Replica::atomix`], and
@@ -156,6 +158,9 @@ impl Replica {
     ///
     /// A server that has ended is not ready, knows no leader, and has the reason in [`Status::notice`]. Its
     /// role is `stopped`, or `failed` after a failure of its disk, or `removed` after its removal.
+    ///
+    /// A replica that has [started](ReplicaBuilder::start) from seeds is also not ready while its client has ended
+    /// for good, or can't recover because the program keeps a lost guard.
     #[must_use]
     pub fn status(&self) -> Status {
         self.server.status()
@@ -201,6 +206,13 @@ impl Replica {
         Ok(())
     }
 
+    /// Returns the longest wait of a stop for the successor of a vote.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn longest_hand_over(&self) -> Duration {
+        self.longest_hand_over
+    }
+
     /// Waits until the server stops by itself, and returns the reason, such as a failed disk, a duplicate
     /// identity or a panic. After a disk failure, the server still answers status requests, until it is shut
     /// down or dropped.
@@ -211,6 +223,10 @@ impl Replica {
     /// Closes the client's session and stops the server. If the server leads, another one takes over first.
     /// When the call returns, the address and the data directory are free.
     ///
+    /// A voter that has [started](ReplicaBuilder::start) from seeds also hands its vote to a standby, and
+    /// [waits](ReplicaBuilder::hand_over_timeout) for one that still copies the state. Without a standby it stays a
+    /// voter. The log has a warning if the stop takes the majority away.
+    ///
     /// # Errors
     /// The reason, if the server has already stopped by itself.
     pub async fn shutdown(self) -> Result<(), Error> {
@@ -218,6 +234,19 @@ impl Replica {
         let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
         let Replica { server, data_dir, .. } = self;
         server.shutdown().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
+    }
+
+    /// As [`Replica::shutdown`], but the server also leaves the cluster. Without a standby, the cluster then has one
+    /// voter less. The last member stays. If the server starts again, it sets its data aside and joins as a new
+    /// member.
+    ///
+    /// # Errors
+    /// If the replica has not [started](ReplicaBuilder::start) from seeds, or no leader has removed it in time. The
+    /// server has stopped in each case.
+    pub async fn leave(self) -> Result<(), Error> {
+        let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
+        let Replica { server, data_dir, .. } = self;
+        server.leave().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
     }
 }
 

@@ -13,7 +13,6 @@ mod revocation;
 mod serve;
 mod session;
 mod shards;
-pub(crate) mod sources;
 mod tasks;
 mod txn;
 mod upgrade;
@@ -180,7 +179,7 @@ about the size in a snapshot; in memory a resource needs more.")]
     /// Writes the state of a running cluster to a file, or checks such a backup
     #[command(override_usage = "\
 atomix backup [OPTIONS] --cluster <HOST:PORT,...> <FILE>
-       atomix backup verify <BACKUP>")]
+       atomix backup verify [--allow-unknown-kinds] <BACKUP>")]
     #[command(mut_arg("cluster", |cluster| cluster.required(false).required_unless_present("verified")))]
     #[command(after_help = "\
 Examples:
@@ -191,13 +190,17 @@ Examples:
 The cluster continues to serve. The file has every write that was acknowledged before the command began. An existing file is replaced when the
 backup is complete and verified. If runs overlap, the later state stays. A copy of a running server's data directory is no backup.
 
-`verify` needs no cluster. It exits with 0 if this program can restore the backup, and with 6 otherwise.")]
+`verify` needs no cluster. It exits with 0 if this program can restore the backup, and with 6 otherwise. If the backup has kinds of resources
+that this program lacks, `verify` still compares the checksums, and names the kinds.")]
     Backup {
         /// The file to write, or - for standard output
         file: PathBuf,
         /// After `verify`: the backup to check, or - for standard input
         #[arg(value_name = "BACKUP")]
         verified: Option<PathBuf>,
+        /// After `verify`: exit with 0 if the checksums are right, also if this program lacks kinds of resources
+        #[arg(long, requires = "verified")]
+        allow_unknown_kinds: bool,
         #[command(flatten)]
         cluster: Cluster,
     },

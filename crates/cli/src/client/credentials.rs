@@ -1,21 +1,22 @@
 //! Certificates and tokens, from flags and from the environment.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use atomix::tls::TlsFiles;
 use atomix::{AccessToken, Credentials, Transport};
+use atomix_service::internal::sources::{from_environment, token};
+use atomix_service::internal::variables::Reader;
 
 use crate::args::Identity;
-use crate::args::sources::{from_environment, read_text};
 use crate::exit::{Result, bail, failure};
-use crate::server::config::variables::{self, Reader};
+use crate::server::config::warn_of_variables;
 
 impl Identity {
     /// Returns a transport that shows the certificate and the token of this client.
     pub(crate) fn transport(&self) -> Result<Arc<dyn Transport>> {
         if self.reads_environment {
-            variables::warn(Reader::Client);
+            warn_of_variables(Reader::Client);
         }
         let file = self.path(self.token_file.as_ref(), "token-file");
         transport(self.tls()?, if self.reads_environment { token(file.as_deref())? } else { None })
@@ -47,29 +48,4 @@ pub(crate) fn transport(tls: Option<TlsFiles>, token: Option<AccessToken>) -> Re
     let credentials = tls.into_iter().fold(Credentials::new(), Credentials::tls);
     let credentials = token.into_iter().fold(credentials, Credentials::token);
     credentials.transport().map_err(|error| failure!(Usage, "{error}"))
-}
-
-/// Reads the token in a file. Without a file, returns the token in `ATOMIX_TOKEN`.
-pub(crate) fn token(file: Option<&Path>) -> Result<Option<AccessToken>> {
-    let (place, text) = match (file, from_environment("token")) {
-        (Some(file), _) => {
-            // A user may have given the secret instead of a path.
-            let is_path = file.exists() || file.to_string_lossy().contains(['/', '.']);
-            let place =
-                if is_path { format!("the token file {}", file.display()) } else { "the token file".into() };
-            let text = read_text(file).map_err(|problem| failure!(Usage, "{place}: {problem}"))?;
-            (place, text)
-        }
-        (None, Some(text)) => ("ATOMIX_TOKEN".into(), text.to_string_lossy().into_owned()),
-        (None, None) => return Ok(None),
-    };
-    let token = AccessToken::new(&text);
-    let problem = match token.expose() {
-        "" => "is empty",
-        secret if secret.len() > AccessToken::LONGEST || secret.contains('\n') => {
-            "contains more than a token"
-        }
-        _ => return Ok(Some(token)),
-    };
-    bail!(Usage, "{place} {problem}: put the standard output of `atomix permit token add` into it")
 }

@@ -10,6 +10,7 @@
 //! | (g) | A client watches a map while the leader is killed. | The client receives each change once. |
 //! | (h) | Three members of a group run tasks for each other, and one is killed. | Each answered task ran once. |
 //! | (i) | Three clients publish to a topic, and send requests over a message bus. | All receive the same messages. |
+//! | (j) | The servers switch to seeds, and each is replaced by one with an empty disk. | The new ones vote, and no write is lost. |
 //!
 //! Clients that are killed or stopped are processes of their own: [`holder`] and [`member`]. The other
 //! clients run in the demo's process.

@@ -1,9 +1,10 @@
 //! What stands for etcd's API in a build without it.
 
 use atomix::{Registry, Replica};
+use atomix_service::internal::Flags;
 
 use super::ABSENT;
-use crate::args::{Etcd, Settings};
+use crate::args::Etcd;
 use crate::exit::{Result, failure};
 
 pub(crate) fn register(registry: Registry) -> Registry {
@@ -18,11 +19,11 @@ pub(crate) async fn run(Etcd::Import(_): Etcd) -> Result {
 pub(crate) enum Listener {}
 
 impl Listener {
-    pub(crate) fn bind(_: &Settings, _has_tls: bool) -> Result<Option<Self>> {
+    pub(crate) fn bind(_: &Flags, _has_tls: bool) -> Result<Option<Self>> {
         Ok(None)
     }
 
-    pub(crate) fn serve(self, _: &Replica, _: &Settings) -> Result<Self> {
+    pub(crate) fn serve(self, _: &Replica, _: &Flags) -> Result<Self> {
         match self {}
     }
 

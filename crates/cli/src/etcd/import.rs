@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use atomix_etcd::{COMMAND_BYTES, Import, ImportError, Progress};
+use atomix_service::internal::set;
 
 use crate::args::{Etcd, EtcdImport};
 use crate::client::session;
 use crate::exit::{Failure, Result, failure, note, say};
-use crate::server::serve::set;
 
 /// Shortest time between two lines of progress.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -4,11 +4,9 @@ use std::net::TcpListener;
 
 use atomix::Replica;
 use atomix_etcd::{Gateway, GatewayBuilder};
+use atomix_service::internal::{Flags, check_exposure, request_threads, set};
 
-use crate::args::Settings;
 use crate::exit::{Result, failure};
-use crate::server::http::{check_exposure, request_threads};
-use crate::server::serve::set;
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::etcd";
@@ -17,7 +15,7 @@ const LOG_TARGET: &str = "atomix_cli::etcd";
 pub(crate) struct Listener(TcpListener);
 
 impl Listener {
-    pub(crate) fn bind(args: &Settings, has_tls: bool) -> Result<Option<Self>> {
+    pub(crate) fn bind(args: &Flags, has_tls: bool) -> Result<Option<Self>> {
         let Some(address) = &args.etcd_listen else { return Ok(None) };
         let listener = TcpListener::bind(address)
             .map_err(|error| failure!("can't listen at {address}: {error}; choose another --etcd-listen"))?;
@@ -27,7 +25,7 @@ impl Listener {
         Ok(Some(Listener(listener)))
     }
 
-    pub(crate) fn serve(self, replica: &Replica, args: &Settings) -> Result<Gateway> {
+    pub(crate) fn serve(self, replica: &Replica, args: &Flags) -> Result<Gateway> {
         let builder =
             set(Gateway::builder(replica), args.etcd_advertise.as_deref(), GatewayBuilder::advertise);
         let builder = set(builder, args.etcd_quota, GatewayBuilder::quota);

@@ -14,6 +14,7 @@ use atomix::{
     BusError, DirectoryProblem, Effect, Error, GroupError, HasEffect, LockError, MapError, MessageError,
     NotDone, QueueError, ResourceError, StreamEnd, ValueError, WatchEnd,
 };
+use atomix_service::ServiceError;
 
 use crate::output::text;
 
@@ -205,6 +206,16 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<ServiceError> for Failure {
+    fn from(error: ServiceError) -> Self {
+        match error {
+            ServiceError::Replica(error) => error.into(),
+            ServiceError::Settings(message) => Failure::new(Exit::Usage, message),
+            error => Failure::new(Exit::Refused, error.to_string()),
+        }
+    }
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Failure::new(Exit::Refused, error.to_string())
@@ -319,7 +330,7 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
             "nothing is lost: start the program that wrote it; or correct the type of the state, for example with `#[serde(default)]` at \
              a field that can be missing"
         }
-        DirectoryProblem::OtherCluster => "check --data-dir, and --bootstrap or --join",
+        DirectoryProblem::OtherCluster => "check --data-dir, and --seeds, --bootstrap or --join",
         _ => "choose another --data-dir",
     };
     advice.into()

@@ -10,6 +10,7 @@ use atomix::{
     Counters, DifferentClusters, Error, Index, Member, MemberKind, Status, Transport, cluster_counters_over,
     cluster_status_over, parse_addresses,
 };
+pub(crate) use atomix_service::internal::values::kind_in_words;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -182,16 +183,6 @@ pub(crate) fn member_as_json(member: &Member) -> Value {
         "kind": kind_in_words(member.kind),
         "priority": member.priority,
     })
-}
-
-/// Returns the name of a kind of members.
-pub(crate) fn kind_in_words(kind: MemberKind) -> &'static str {
-    match kind {
-        MemberKind::Voter => "voter",
-        MemberKind::Learner => "learner",
-        MemberKind::Reserve => "reserve",
-        MemberKind::Leaving => "leaving",
-    }
 }
 
 fn as_json(answer: &Answer) -> Value {

@@ -47,7 +47,7 @@ pub struct Cluster {
 #[derive(Debug)]
 struct Server {
     address: String,
-    /// `--bootstrap` or `--join` for `atomix serve`.
+    /// `--bootstrap`, `--join` or `--seeds` for `atomix serve`.
     entry: Vec<String>,
     process: Option<Child>,
 }
@@ -133,6 +133,20 @@ impl Cluster {
         let server = self.servers.len() - 1;
         self.start_server(server)?;
         Ok(server)
+    }
+
+    /// Starts a server from seeds, with the running servers and itself as the seeds. The number after the last one
+    /// adds a server.
+    pub(crate) fn start_from_seeds(&mut self, server: usize) -> io::Result<()> {
+        if server == self.size() {
+            let address = free_addresses(1)?.remove(0);
+            self.servers.push(Server { address, entry: Vec::new(), process: None });
+        }
+        let seeds =
+            self.servers.iter().filter(|other| other.process.is_some()).chain([&self.servers[server]]);
+        let seeds = Vec::from_iter(seeds.map(|seed| seed.address.as_str())).join(",");
+        self.servers[server].entry = vec!["--seeds".into(), seeds];
+        self.start_server(server)
     }
 
     /// Starts a server that is not running, with its usual arguments.

@@ -7,17 +7,17 @@ use atomix::guests::Reception;
 use atomix::resource::Registry;
 use atomix::{Address, Cluster, Error};
 use atomix_http::{Controls, Gateway, GatewayBuilder};
+use atomix_service::internal::sources::from_environment;
+use atomix_service::internal::variables::Reader;
+use atomix_service::internal::{Admin, Health, Http, bind, check_exposure, set};
 
 use crate::args::Dev;
-use crate::args::sources::from_environment;
 use crate::exit::{Result, failure, note, say};
 use crate::process::signals::{ENDINGS, Signals};
-use crate::server::admin::{Admin, Health};
-use crate::server::config::variables::{self, Reader};
-use crate::server::http::{self, Http};
+use crate::server::config::warn_of_variables;
 use crate::server::logging::Log;
 use crate::server::reload::Hangups;
-use crate::server::serve::{allow_many_files, set};
+use crate::server::serve::allow_many_files;
 
 /// The address of the HTTP API, unless it is taken.
 const HTTP: &str = "127.0.0.1:8700";
@@ -25,7 +25,7 @@ const HTTP: &str = "127.0.0.1:8700";
 /// Runs a cluster until a signal ends it.
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
     let mut hangups = Hangups::listen()?;
-    variables::warn(Reader::Dev);
+    warn_of_variables(Reader::Dev);
     let _log = Log::start(
         from_environment("log").map(|filter| filter.to_string_lossy().into_owned()).as_deref(),
         "warn",
@@ -34,10 +34,10 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     let mut signals = Signals::to(ENDINGS)?;
     let health = Health::new();
     let admin = args.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
-    let listener = args.http.as_deref().map(http::bind).transpose()?;
+    let listener = args.http.as_deref().map(bind).transpose()?;
     if !args.no_http {
         // A program with its own recorder serves its metrics itself.
-        _ = health.record();
+        _ = Health::record();
     }
     let place = args.data_dir.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
     let builder = Cluster::dev(args.servers).port(args.port.unwrap_or(0)).registry(register);
@@ -92,7 +92,7 @@ fn serve_http(
         Some(listener) => listener,
         None => TcpListener::bind(HTTP).or_else(|_| TcpListener::bind("127.0.0.1:0"))?,
     };
-    http::check_exposure(&listener, "the HTTP API", false)?;
+    check_exposure(&listener, "the HTTP API", false)?;
     let hosts = args.http.iter().chain(&args.http_host).map(String::as_str);
     let gateway = hosts.fold(gateway, GatewayBuilder::host).build();
     let http = Http::start(listener, None, health)?;

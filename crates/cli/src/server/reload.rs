@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::{future, io};
 
-use atomix::Replica;
+use atomix_service::Service;
+use atomix_service::internal::{HTTPS, Origin, TLS, ValidSettings, Values};
 use tokio::signal::unix::{self, SignalKind};
 use tracing::{error, info, warn};
 
 use crate::exit::{Result, failure};
 use crate::process::signals;
-use crate::server::config::{HTTPS, Origin, TLS, ValidSettings, Values};
-use crate::server::http::Certificates;
 use crate::server::logging::Log;
 
 /// The name of this module in the log, by which operators filter.
@@ -40,34 +39,42 @@ impl Hangups {
 /// Applies changed settings to a running server.
 #[derive(Debug)]
 pub(crate) struct Reloader<'a> {
-    pub(crate) replica: &'a Replica,
-    pub(crate) log: &'a Log,
-    pub(crate) origin: Origin,
+    log: &'a Log,
+    origin: Origin,
     /// The settings at the start.
-    pub(crate) values: Values,
-    pub(crate) has_tls: bool,
-    pub(crate) has_token: bool,
-    /// The certificates of the HTTP address, if it serves HTTPS.
-    pub(crate) certificates: Option<Certificates>,
+    values: Values,
+    has_tls: bool,
+    has_token: bool,
 }
 
-impl Reloader<'_> {
+impl<'a> Reloader<'a> {
+    pub(crate) fn new(settings: &ValidSettings, log: &'a Log) -> Self {
+        let ValidSettings { origin, values, tls, token, .. } = settings;
+        Reloader {
+            log,
+            origin: origin.clone(),
+            values: values.clone(),
+            has_tls: tls.is_some(),
+            has_token: token.is_some(),
+        }
+    }
+
     /// Reloads at each signal.
-    pub(crate) async fn reload_at(&self, mut hangups: Hangups) -> Infallible {
+    pub(crate) async fn reload_at(&self, service: &Service, mut hangups: Hangups) -> Infallible {
         loop {
             hangups.next().await;
-            if let Err(failure) = self.reload().await {
+            if let Err(failure) = self.reload(service).await {
                 error!(target: LOG_TARGET, "SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
             }
         }
     }
 
-    async fn reload(&self) -> Result {
+    async fn reload(&self, service: &Service) -> Result {
         let origin = self.origin.clone();
         // A slow disk must not block consensus, which runs on this thread.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
-        let ValidSettings { tls, https, token, settings, values, .. } = loaded?;
-        let filter = match self.log.parse(settings.log.as_deref()) {
+        let ValidSettings { tls, https, token, flags, values, .. } = loaded?;
+        let filter = match self.log.parse(flags.log.as_deref()) {
             Ok(filter) => Some(filter),
             // The server has started with this filter, so it must not keep new certificates out.
             Err(_) if self.values.get("log") == values.get("log") => None,
@@ -79,11 +86,11 @@ impl Reloader<'_> {
         let mut reloaded = Vec::new();
         // Only this step can still fail, so it comes first. The files for HTTPS are checked already.
         if let Some(files) = tls.clone().filter(|_| self.has_tls) {
-            self.replica.replace_tls(files).await?;
+            service.replica().replace_tls(files).await?;
             changed.retain(|name| !TLS.contains(name));
             reloaded.push("the certificates");
         }
-        if let Some(certificates) = self.certificates.clone() {
+        if let Some(certificates) = service.certificates() {
             let https = https.filter(|_| self.values.contains_key(HTTPS[0]));
             let has_own = https.is_some();
             let replacing = tokio::task::spawn_blocking(move || certificates.replace(tls, https));
@@ -94,7 +101,7 @@ impl Reloader<'_> {
             }
         }
         if let Some(token) = token.filter(|_| self.has_token) {
-            self.replica.replace_token(token)?;
+            service.replica().replace_token(token)?;
             changed.remove("token-file");
             reloaded.push("the token");
         }

@@ -9,6 +9,7 @@ mod member_names;
 mod member_safeguards;
 mod members;
 mod permit;
+mod seeds;
 mod sizes;
 mod tls;
 mod upgrade;

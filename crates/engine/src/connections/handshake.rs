@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::identity::{self, Remote};
 use super::{Connections, probing, relayed, token_check};
+use crate::autopilot::removal;
 use crate::forming::{Forming, bootstrap};
 use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
@@ -75,6 +76,12 @@ impl Connections {
                 return node.refuse(id, RefusalReason::ForeignCluster, detail);
             }
             return access::deny(node, id, denial);
+        }
+        // The certificate of a removed server fits no record, so this check comes first.
+        if dialed.is_none()
+            && let Some(detail) = removal::verdict(node, &hello)
+        {
+            return refuse_remote(node, forming, id, &hello, RefusalReason::NotAMember, &detail);
         }
         if let Some(detail) =
             access::certificate_mismatch(node, id, hello.role, hello.server, hello.incarnation)
@@ -149,6 +156,7 @@ impl Connections {
         if dialed {
             node.peers.outgoing.insert(server, id);
             node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
+            node.send_profile(id);
             node.send(id, &node.levels.announcement(node.options.program, node.options.hold));
             node.levels.changed();
             node.consensus(atomix_raft::Input::LinkOpened { to: server });
@@ -289,8 +297,10 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     if let Some(address) = &dialed {
         node.peers.slow_down(address);
         let needs_operator = matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version);
+        // A server with seeds learns from the leader what its removal means, and logs that.
+        let is_explained_later = node.options.autopilot.is_some() && detail.contains(identity::WAS_REMOVED);
         // Each dial meets the same refusal, so only a new reason is logged.
-        if needs_operator && node.peers.refused(address, &detail) {
+        if needs_operator && node.peers.refused(address, &detail) && !is_explained_later {
             node.notice(Notice::Rejected { address: address.clone(), detail: detail.clone() });
         }
     }
@@ -298,6 +308,11 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     let is_unfit = node.joins() && matches!(node.links.stage(id), Some(LinkStage::Forming(_)));
     node.close(id);
     match (refusal.reason, dialed) {
+        (_, Some(_)) if let Some(reason) = removal::reason_to_stop(node, refusal) => node.stop(reason),
+        (RefusalReason::WrongRole, Some(address)) if detail == identity::THIS_SERVER => {
+            node.peers.met_this_server(&address, node.options.autopilot.is_some());
+            forming.discover(node);
+        }
         (RefusalReason::Version, _) if is_unfit => node.stop(StopReason::Outdated(detail)),
         (RefusalReason::DuplicateIdentity, _) => node.stop(StopReason::DuplicateIdentity(detail)),
         (RefusalReason::ForeignCluster, Some(address)) => forming.met_foreign(node, &address),
@@ -312,6 +327,10 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
     if crowded || long {
         return node.reject(id, "too many levels of resource kinds, or too long names".into());
+    }
+    // The server may have restarted with a fixed role. A profile would have come before its levels.
+    if node.links.link(id).is_some_and(|link| !link.has_profile) {
+        node.note_profile(from, None);
     }
     node.levels.hear(from, id, kinds, node.options.program);
 }

@@ -9,6 +9,11 @@ use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
+/// The refusal with which a server answers its own handshake.
+pub(super) const THIS_SERVER: &str = "that is this very server";
+/// A part of the refusal that any member gives to a removed one.
+pub(super) const WAS_REMOVED: &str = "it was removed";
+
 /// What the other end of a link is to this server.
 pub(super) enum Remote {
     Client,
@@ -79,7 +84,7 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Objection> {
         return Ok(());
     }
     if hello.boot_nonce == node.options.boot_nonce {
-        return Err((RefusalReason::WrongRole, "that is this very server".into()));
+        return Err((RefusalReason::WrongRole, THIS_SERVER.into()));
     }
     // Each of the two processes refuses the other. If this one knows a leader, it takes part in the cluster,
     // and the other one has to stop. Otherwise neither stops, since the copy of a directory could end the
@@ -106,7 +111,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
             Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
             // Ids are never reused, so this one belonged to a member that was removed.
             None if server.0 < next => refused(format!(
-                "server {server} is no member of configuration {index}: it was removed, and must join with an empty directory to come back; with TLS, also add it with `atomix member add`"
+                "server {server} is no member of configuration {index}: {WAS_REMOVED}, and must join with an empty directory to come back; with TLS, also add it with `atomix member add`"
             )),
             None => Ok(Remote::Member(server)),
         };

@@ -1,12 +1,14 @@
 //! Frames, deadlines and ends of links: each goes to the part that it concerns.
 
 use atomix_protocol::LinkId;
+use atomix_protocol::autopilot::Message;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::introduction::{Introduction, QueryCount};
+use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::setup::Setup;
 use atomix_protocol::upgrade::UpgradeAction;
@@ -25,7 +27,7 @@ use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
 use crate::reads::waiting::Read;
-use crate::{access, overview, sessions, setup};
+use crate::{access, autopilot, overview, sessions, setup};
 
 impl Engine {
     /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
@@ -64,6 +66,9 @@ impl Engine {
         match (&link.stage, frame) {
             (LinkStage::Client(_), Frame::Request(request)) => self.on_request(id, request),
             (LinkStage::Peer(peer), Frame::Peer(message)) => {
+                if matches!(message, PeerMessage::Configure(_)) {
+                    node.roster.configured_by = Some((peer.server, node.now));
+                }
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
             }
             // Until it is decided which process stays, no frame of this one counts.
@@ -116,7 +121,7 @@ impl Engine {
         let is_client = matches!(link.stage, LinkStage::Client(_));
         let peer = node.links.peer(id).map(|peer| peer.server);
         if is_client && Setup::is_request(bytes) {
-            setup::on_request(node, id);
+            setup::on_request(node, &self.members.presences, id);
         } else if is_client && let Some(action) = UpgradeAction::decode(bytes) {
             match (access::authorize(node, id, Action::Manage), &mut self.leader) {
                 (Err(denial), _) => access::deny(node, id, denial),
@@ -143,8 +148,36 @@ impl Engine {
             if let Some(leader) = &mut self.leader {
                 leader.on_checksums(from, report);
             }
+        } else if let Some(message) = Message::decode(bytes) {
+            return self.on_autopilot(id, message);
         } else {
             return crate::elections::on_frame(node, id, bytes);
+        }
+        true
+    }
+
+    /// Handles a message of a server that has started from seeds. Returns whether it belongs on its link.
+    fn on_autopilot(&mut self, id: LinkId, message: Message) -> bool {
+        let node = &mut self.node;
+        let Some(link) = node.links.link_mut(id) else { return false };
+        match (&link.stage, link.dialed.is_some(), message) {
+            (&LinkStage::Peer(peer), false, Message::Profile(profile)) => {
+                link.has_profile = true;
+                autopilot::on_profile(node, &mut self.members, id, peer.server, profile)
+            }
+            (LinkStage::Peer(_), true, Message::Release) => self.autopilot.on_release(),
+            (LinkStage::Forming(_), false, Message::Profile(_)) => link.has_profile = true,
+            (LinkStage::Forming(_), false, Message::Discover(asker)) => {
+                self.forming.on_discover(node, id, asker)
+            }
+            (LinkStage::Forming(_), true, Message::Discovered(answer)) => {
+                self.forming.on_discovered(node, id, answer)
+            }
+            (LinkStage::Forming(_), true, Message::ListIsFull(leader)) => {
+                self.forming.on_full_list(node, leader)
+            }
+            (LinkStage::Contested(_), ..) => {}
+            _ => return false,
         }
         true
     }

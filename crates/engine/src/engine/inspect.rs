@@ -32,10 +32,10 @@ impl Engine {
         self.driver_counters = counters;
     }
 
-    /// Returns whether this server is still transferring its leadership, and should not be shut down yet.
+    /// Returns whether this server is still handing over its vote or its leadership, and should not be shut down yet.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        self.members.is_handing_over()
+        self.autopilot.is_departing() || self.members.is_handing_over()
     }
 
     /// Returns whether a snapshot is due after a panic, or to replace damaged files. This server should not
@@ -43,6 +43,12 @@ impl Engine {
     #[must_use]
     pub fn owes_snapshot(&mut self) -> bool {
         self.snapshots.is_owed(&mut self.node)
+    }
+
+    /// Returns whether this server is ready without a copy of the state, so that its state machine is out of date.
+    #[must_use]
+    pub fn lacks_copy(&self) -> bool {
+        self.node.is_managed_reserve() || self.forming.leader_of_full_list(&self.node).is_some()
     }
 
     /// Returns consensus, for checkers; `None` before the server has a configuration.

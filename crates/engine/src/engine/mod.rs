@@ -8,11 +8,13 @@ mod inspect;
 mod postponing;
 mod turn;
 
+use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{Index, LinkId, LocalTime, Term};
 use atomix_session::{RestoreError, StateMachine};
 
 use self::calls::Calls;
 use self::postponing::Postponed;
+use crate::autopilot::Autopilot;
 use crate::checksums::Checksums;
 use crate::connections::{Connections, probing};
 use crate::digests::OwnDigests;
@@ -26,6 +28,7 @@ use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
 use crate::repair::Reading;
+use crate::restore::RetiredState;
 use crate::sizes::Measuring;
 use crate::snapshots::{self, Snapshots, backups};
 use crate::storage::Recovered;
@@ -37,6 +40,7 @@ pub struct Engine {
     connections: Connections,
     forming: Forming,
     members: Members,
+    autopilot: Autopilot,
     /// Set while this server leads, as far as consensus has reported.
     leader: Option<Leader>,
     /// The term in which this server was elected during a call. Its `Leader` needs the state.
@@ -78,6 +82,7 @@ impl Engine {
             connections: Connections::default(),
             forming,
             members: Members::default(),
+            autopilot: Autopilot::default(),
             leader: None,
             elected: None,
             calls: Calls::default(),
@@ -89,6 +94,15 @@ impl Engine {
             checksums: Checksums::default(),
             driver_counters: Vec::new(),
         })
+    }
+
+    /// Takes the place of an engine that has stopped in the same driver. Its links are closed, and their ids are
+    /// not used again.
+    pub fn succeed(&mut self, earlier: Engine) {
+        self.node.outputs.extend(earlier.node.links.ids().into_iter().map(Output::Close));
+        self.node.links.continue_after(&earlier.node.links);
+        self.node.options.join.clone_from(&earlier.node.options.join);
+        self.node.push(Output::Retire(RetiredState(Box::new(earlier))));
     }
 
     /// Returns an id for a connection that was accepted.
@@ -162,10 +176,9 @@ impl Engine {
                 }
             }
             Input::TooLate(read) => self.reads.read_again(node, read),
-            Input::HandOver => {
-                node.disk.repair.hurry();
-                self.members.on_hand_over(node);
-            }
+            Input::HandOver => self.depart(Intent::Stop),
+            Input::Leave => self.depart(Intent::Leave),
+            Input::Seeds(seeds) => self.forming.on_seeds(node, seeds),
             Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
             Input::Damaged(reading, damage) => self.on_damaged(reading, damage),
             Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),
@@ -180,6 +193,11 @@ impl Engine {
                 }
             }
         }
+    }
+
+    fn depart(&mut self, intent: Intent) {
+        self.node.disk.repair.hurry();
+        self.autopilot.depart(&mut self.node, &mut self.members, intent);
     }
 
     /// Ends a batch of inputs or of calls, and returns the outputs in order.
@@ -207,6 +225,7 @@ impl Engine {
             node.peers.next_dial(),
             self.forming.next_deadline(),
             self.members.next_deadline(node),
+            self.autopilot.next_deadline(),
             self.reads.next_deadline(),
             disk_watch::next_deadline(node),
             if node.is_lent() { Some(node.call_watch.next_look()) } else { self.next_deadline_of_state() },
@@ -241,6 +260,7 @@ impl Engine {
         let node = &mut self.node;
         self.forming.repeat_join(node);
         self.members.report_address(node);
+        self.autopilot.on_time(node, &mut self.members);
         probing::dial_due(node);
         disk_watch::on_time(node);
         if node.is_lent() {

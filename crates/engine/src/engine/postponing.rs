@@ -71,6 +71,8 @@ pub(super) fn needs_state(input: &Input) -> bool {
         | Input::ChunkWritten { .. }
         | Input::TooLate(_)
         | Input::HandOver
+        | Input::Leave
+        | Input::Seeds(_)
         | Input::DiskFailed(_)
         | Input::Room(_)
         | Input::Space(_) => false,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use atomix_protocol::autopilot::Message;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::UPGRADES;
@@ -36,13 +37,13 @@ impl Forming {
         match (recovered.identity, configuration) {
             // A joining server takes a new incarnation at each start. An earlier join request may have been
             // granted and undone since. A server that is behind would then give this one a place that it no
-            // longer has.
-            (identity, None) if identity.is_none() || node.joins() => {
+            // longer has. A server that starts from seeds recovers from that, and may be one of the first voters.
+            (identity, None) if identity.is_none() || (node.joins() && node.options.autopilot.is_none()) => {
                 node.identity = Identity { incarnation: node.options.fresh_incarnation };
                 let batch = WriteBatch { identity: Some(node.identity), ..WriteBatch::default() };
                 node.write_own(batch);
             }
-            (_, None) => find_cluster(node),
+            (_, None) => self.find_cluster(node),
             (identity, Some(configuration)) => {
                 let non_member = match node.own_record(&configuration) {
                     Some(_) if identity.is_some() => {
@@ -72,10 +73,18 @@ impl Forming {
         }
     }
 
+    /// Connects to the listed servers, to form a cluster with them or to join theirs.
+    fn find_cluster(&mut self, node: &mut Node) {
+        node.membership = Membership::Empty { outside_of: None };
+        node.update_targets();
+        consider_forming(node);
+        self.discover(node);
+    }
+
     /// A write from before there is consensus is durable: the incarnation, or the first configuration.
     pub(crate) fn on_own_write(&mut self, node: &mut Node) {
         match core::mem::replace(&mut node.membership, Membership::Empty { outside_of: None }) {
-            Membership::Fresh => find_cluster(node),
+            Membership::Fresh => self.find_cluster(node),
             Membership::Adopting(adoption) => self.on_adopted(node, adoption),
             other => node.membership = other,
         }
@@ -191,6 +200,8 @@ impl Forming {
             node.send(from, &Frame::Bootstrap(BootstrapMessage::Formed { incarnation }));
         }
         node.membership = Membership::Member { recovered: false };
+        node.roster.discovered.clear();
+        node.roster.join_addresses.retain(|_| node.options.autopilot.is_none());
         become_member(node, configuration, Recovered::default());
         // A new cluster has no leader to wait for. The pre-vote reaches each member when its link opens.
         if formed_here && let Some(raft) = &mut node.raft {
@@ -213,18 +224,12 @@ fn fill_in(node: &Node, configuration: &mut Configuration) {
     }
 }
 
-/// Connects to the listed servers, to form a cluster with them or to join theirs.
-fn find_cluster(node: &mut Node) {
-    node.membership = Membership::Empty { outside_of: None };
-    node.update_targets();
-    consider_forming(node);
-}
-
 /// Sends what a server without a common cluster has to know, and repeats it until the link ends. Each end
 /// closes the link when it becomes a member.
 pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link(id) else { return };
     let (Some(address), LinkStage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
+    let are_both_empty = hello.cluster.is_none() && matches!(node.membership, Membership::Empty { .. });
     let (message, join) = match (&node.membership, &node.roster.committed) {
         (Membership::Empty { outside_of }, _) => {
             // Only the cluster that this server has chosen gets a join request.
@@ -249,6 +254,11 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     };
     if join.is_some() && link.feature_level >= UPGRADES && !node.levels.own.is_empty() {
         node.send(id, &node.levels.announcement(node.options.program, None));
+    }
+    if join.is_some() {
+        node.send_profile(id);
+    } else if are_both_empty && node.options.autopilot.is_some() {
+        node.send_autopilot(id, &Message::Discover(node.options.address.clone()));
     }
     for message in message.into_iter().chain(join) {
         node.send(id, &Frame::Bootstrap(message));
@@ -290,7 +300,12 @@ fn consider_forming(node: &mut Node) {
     if incarnations.iter().collect::<BTreeSet<_>>().len() < list.len() {
         return;
     }
-    let configuration = first_configuration(node, list, &incarnations);
+    form(node, list.into_iter().zip(incarnations).collect());
+}
+
+/// Forms a cluster with these voters.
+pub(super) fn form(node: &mut Node, voters: Vec<(Address, Incarnation)>) {
+    let configuration = first_configuration(node, voters);
     adopt(node, Adoption { configuration, from: None, formed_here: true });
 }
 
@@ -308,13 +323,12 @@ pub(crate) fn known_empty(node: &Node, address: &Address) -> Option<Incarnation>
     node.peers.targets.get(address)?.empty
 }
 
-fn first_configuration(node: &Node, list: Vec<Address>, incarnations: &[Incarnation]) -> Configuration {
+fn first_configuration(node: &Node, voters: Vec<(Address, Incarnation)>) -> Configuration {
     let members: Vec<Member> = (1..)
-        .zip(list)
-        .zip(incarnations)
-        .map(|((id, address), incarnation)| Member {
+        .zip(voters)
+        .map(|(id, (address, incarnation))| Member {
             id: ServerId(id),
-            incarnation: *incarnation,
+            incarnation,
             client_address: if address == node.options.address {
                 node.options.client_address.clone()
             } else {
@@ -376,7 +390,7 @@ fn compare_list(node: &mut Node) {
     let listed: BTreeSet<&Address> = node.options.bootstrap.iter().collect();
     let joins_elsewhere = node.joins() && !node.options.join.iter().any(|address| members.contains(address));
     let lists_others = !listed.is_empty() && listed != members;
-    if joins_elsewhere || lists_others {
+    if (joins_elsewhere || lists_others) && node.options.autopilot.is_none() {
         node.notice(Notice::BootstrapDiffers);
     }
 }

@@ -23,7 +23,9 @@ impl Forming {
             *address == node.options.address
                 || configuration.members.iter().any(|member| member.peer_address == *address)
         };
-        if node.options.bootstrap.iter().chain(&node.options.join).all(known) {
+        // The name of the seeds may not have the other restored servers yet.
+        let may_lack_seeds = node.options.autopilot.is_some() && self.is_restored_alone(node);
+        if !may_lack_seeds && node.options.bootstrap.iter().chain(&node.options.join).all(known) {
             return;
         }
         self.check_until = Some(node.now + ASKING);

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::{self, Frame};
-use atomix_protocol::{Configuration, EntryKind, LinkId, MemberKind};
+use atomix_protocol::{Configuration, EntryKind, LinkId, MemberKind, ServerId};
 
 use super::{Forming, REPEAT};
 use crate::node::Node;
@@ -15,8 +15,21 @@ use crate::storage::Recovered;
 
 /// Time after which a server that has not joined dials a listed address anew.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a leader's word counts that the list of members is full. It covers an election.
+pub(crate) const FULL_LIST_TIME: Duration = Duration::from_secs(3);
 
 impl Forming {
+    pub(crate) fn on_full_list(&mut self, node: &Node, leader: ServerId) {
+        self.full_list = Some((leader, node.now));
+    }
+
+    /// Returns the leader, if this server stays outside only because the list of members is full.
+    pub(crate) fn leader_of_full_list(&self, node: &Node) -> Option<ServerId> {
+        let (leader, heard) = self.full_list?;
+        let is_outside = matches!(node.membership, Membership::Empty { outside_of: Some(_) });
+        (is_outside && node.now.since(heard) < FULL_LIST_TIME).then_some(leader)
+    }
+
     /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower
     /// role reports that it does not ask.
     pub(crate) fn resume_joining(&mut self, node: &mut Node, interrupted: bool) {
@@ -107,5 +120,7 @@ pub(crate) fn lacks_wanted_role(node: &Node) -> bool {
 
 fn wants_more_than(node: &Node, kind: MemberKind) -> bool {
     use MemberKind::{Learner, Reserve, Voter};
-    matches!((kind, node.options.kind), (Learner | Reserve, Voter) | (Reserve, Learner))
+    let is_lower = matches!((kind, node.options.kind), (Learner | Reserve, Voter) | (Reserve, Learner));
+    // The leader chooses the role of a server that has started from seeds.
+    is_lower && node.options.autopilot.is_none()
 }

@@ -3,12 +3,14 @@
 
 pub(crate) mod bootstrap;
 mod check;
+pub(crate) mod discovery;
 pub(crate) mod joining;
 mod restored;
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 
-use atomix_protocol::{Index, LocalTime};
+use atomix_protocol::{Address, Index, LocalTime, ServerId};
 
 /// Time after which a message about forming or joining a cluster is sent again.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
@@ -30,6 +32,12 @@ pub(crate) struct Forming {
     restored_at: Option<Index>,
     /// Whether this restored server waits for all listed servers before it leads for the first time.
     awaits_listed: bool,
+    /// The empty servers that have asked this empty one, and when each has last done so.
+    askers: BTreeMap<Address, LocalTime>,
+    /// When this empty server has last looked at all answers.
+    discovered_at: LocalTime,
+    /// The last leader that had no room for this server, and when it said so.
+    full_list: Option<(ServerId, LocalTime)>,
 }
 
 impl Forming {

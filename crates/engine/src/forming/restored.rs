@@ -48,7 +48,8 @@ impl Forming {
     pub(super) fn lead_if_listed_are_empty(&mut self, node: &mut Node) {
         // One answer at a shared address says nothing about the other servers there.
         let has_shared_address = !node.options.shared_addresses.is_empty();
-        if !has_shared_address && node.peers.not_connected(&node.options).next().is_none() {
+        let are_all_empty = node.peers.not_connected(&node.options).next().is_none();
+        if !has_shared_address && are_all_empty && lacking_servers(node) == 0 {
             self.awaits_listed = false;
             self.check_until = None;
             if let Some(raft) = &mut node.raft {
@@ -84,12 +85,26 @@ impl Forming {
         if let Some((address, refused)) = refusal {
             return Some(format!("this restored server does not lead; {address} refuses it: {refused}"));
         }
+        if node.options.autopilot.is_some() {
+            let missing = Vec::from_iter(missing.into_iter().map(Address::as_str)).join(", ");
+            let missing =
+                if missing.is_empty() { format!("{} more", lacking_servers(node)) } else { missing };
+            return Some(format!(
+                "this restored server leads when all seeds have shown that they are empty, and there are as many servers as voters; missing: {missing}; start them with empty directories"
+            ));
+        }
         let missing: Vec<&str> = missing.into_iter().map(Address::as_str).collect();
         Some(format!(
             "this restored server leads when all listed servers have shown that they are empty; missing: {}; start them with empty directories and --join, or list only this server in --bootstrap",
             missing.join(", ")
         ))
     }
+}
+
+/// Returns how many more servers must start, because a cluster that starts from seeds begins with all its voters.
+fn lacking_servers(node: &Node) -> usize {
+    let voters = node.options.autopilot.as_ref().map_or(1, |settings| usize::from(settings.voters));
+    voters.saturating_sub(1 + node.peers.connected(&node.options))
 }
 
 /// Stops this server, because a listed one belongs to another cluster. Both could grant the same lock.

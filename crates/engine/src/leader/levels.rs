@@ -41,7 +41,12 @@ pub(super) fn compare(node: &Node) -> Comparison {
     };
     let announced = |member: &Member| node.levels.others.get(&member.id);
     let is_gone = |member: &Member| announced(member).is_none() && is_replaced(&member);
-    let holds_state = |member: &&Member| member.kind != MemberKind::Reserve && !is_gone(member);
+    // The leader may give a copy to a reserve member that has started from seeds, at any time.
+    let may_get_state = |member: &Member| {
+        announced(member).is_some() && node.roster.profiles.get(&member.id).is_some_and(Option::is_some)
+    };
+    let holds_state =
+        |member: &&Member| (member.kind != MemberKind::Reserve || may_get_state(member)) && !is_gone(member);
     let others = || members.iter().filter(holds_state).filter(|member| member.id != own);
     let connected = || others().filter_map(announced);
 

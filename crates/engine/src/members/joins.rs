@@ -4,24 +4,33 @@
 //! A server whose directory was wiped joins in the same way, under a new id. The change that gives it the
 //! vote removes its old record.
 
+use atomix_protocol::autopilot::Message;
 use atomix_protocol::change::{Change, ChangeRefused, NewMember};
-use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKind, ServerId};
+use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKind, ServerId, limits};
 
 use super::requests::Purpose;
 use super::{Members, fitness, moved};
-use crate::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::Notice;
+use crate::{access, autopilot};
 
 impl Members {
     /// Handles a join request: from a server without a cluster, or from a member that wants a higher role or
     /// has moved. Only the leader acts on it. What the leader can't do yet is requested again.
-    pub(crate) fn on_join(&mut self, node: &mut Node, id: LinkId, joining: NewMember) {
-        if let Some(change) = requested_change(node, id, &joining)
-            && self.waiting_on(id) == 0
-        {
-            self.request(node, id, change, Purpose::Join(joining.peer_address));
+    pub(crate) fn on_join(&mut self, node: &mut Node, id: LinkId, mut joining: NewMember) {
+        let has_seeds = node.links.link(id).is_some_and(|link| link.has_profile);
+        if has_seeds && let Some(kind) = autopilot::role_of_newcomer(node, &self.presences) {
+            joining.kind = kind;
+        }
+        let Some(change) = requested_change(node, id, &joining) else { return };
+        let members = node.configuration().map_or(0, |configuration| configuration.members.len());
+        let is_full = members + change.add.len() > limits::MEMBERS + change.remove.len();
+        if let Some(leader) = node.server().filter(|_| has_seeds && is_full) {
+            node.roster.turned_away = Some(node.now);
+            node.send_autopilot(id, &Message::ListIsFull(leader));
+        } else if self.waiting_on(id) == 0 {
+            self.request(node, change, Purpose::Join { link: id, address: joining.peer_address });
         }
     }
 }

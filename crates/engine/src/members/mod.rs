@@ -5,6 +5,7 @@ pub(crate) mod fitness;
 mod joins;
 mod moved;
 mod operators;
+pub(crate) mod presence;
 mod requests;
 pub(crate) mod retired;
 
@@ -12,6 +13,7 @@ use atomix_protocol::client::{ClientResponse, ManageOutcome, Managed};
 use atomix_protocol::{Configuration, Index, LinkId, LocalTime, ServerId, Term};
 use atomix_raft::Role;
 
+use self::presence::Presences;
 use self::requests::ChangeRequest;
 use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
@@ -24,6 +26,7 @@ const GRACE: u32 = 10;
 /// Changes of members that are under way.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
+    pub(crate) presences: Presences,
     /// Changes that wait for a round, oldest first.
     requests: Vec<ChangeRequest>,
     /// Operators that wait for a change. The change is complete with a configuration of that index.
@@ -72,6 +75,9 @@ impl Members {
             }
         }
         node.roster.committed = Some(configuration.clone());
+        let exists =
+            |id: &ServerId| configuration.member(*id).is_some() || id.0 >= configuration.next_server_id;
+        node.roster.profiles.retain(|id, _| exists(id));
 
         // A server whose program lacked a level may have been removed.
         node.levels.changed();

@@ -86,9 +86,15 @@ pub(crate) fn on_new_address(node: &mut Node, server: ServerId, new: &NewMember)
         return false;
     }
     let dialed = node.peers.outgoing.get(&server).and_then(|link| node.links.link(*link)?.dialed.clone());
+    // A seed may be another name of the new address, as an IP address is of a host name.
+    let is_new_seed = |dialed: &Address| {
+        node.options.autopilot.is_some()
+            && node.options.join.contains(dialed)
+            && *dialed != record.peer_address
+    };
     match dialed {
         // This server reaches the member there, so the others can too.
-        Some(dialed) if dialed == new.peer_address => {
+        Some(dialed) if dialed == new.peer_address || is_new_seed(&dialed) => {
             if node.is_established() && node.unnoted_configuration().is_none() {
                 relocate(node, server, new);
             }

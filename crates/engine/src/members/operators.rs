@@ -1,5 +1,6 @@
 //! Changes of the configuration and of the leader, as operators request them.
 
+use atomix_protocol::autopilot::Intent;
 use atomix_protocol::change::{ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
 use atomix_protocol::{LinkId, ServerId, Term};
@@ -25,9 +26,11 @@ impl Members {
                 ManageOutcome::ChangeRefused(ChangeRefused::Busy)
             }
             ManageAction::Transfer(_) if busy => ManageOutcome::TransferRefused(TransferRefused::Pending),
-            ManageAction::Plan(change) => return self.request(node, id, change, Purpose::Plan { ticket }),
+            ManageAction::Plan(change) => {
+                return self.request(node, change, Purpose::Plan { link: id, ticket });
+            }
             ManageAction::Change(change) => {
-                return self.request(node, id, change, Purpose::Change { ticket });
+                return self.request(node, change, Purpose::Change { link: id, ticket });
             }
             ManageAction::Transfer(to) => match transfer(node, to) {
                 Ok(term) => {
@@ -49,7 +52,13 @@ impl Members {
     /// This server is to be shut down. It transfers its leadership first, so that the cluster does not have
     /// to wait for an election timeout.
     pub(crate) fn on_hand_over(&mut self, node: &mut Node) {
-        let is_transferring = matches!(transfer(node, None), Ok(_) | Err(TransferRefused::Pending));
+        // If another voter stops too, it would have to hand over again.
+        let others = node.configuration().into_iter().flat_map(|configuration| configuration.voters());
+        let (staying, stopping): (Vec<_>, Vec<_>) = others
+            .filter(|voter| node.peers.reaches(*voter))
+            .partition(|voter| node.intent_of(*voter) == Intent::Stay);
+        let successor = staying.first().copied().filter(|_| !stopping.is_empty());
+        let is_transferring = matches!(transfer(node, successor), Ok(_) | Err(TransferRefused::Pending));
         node.stats.handed_over_at_shutdown += u64::from(is_transferring);
         self.shutdown_until =
             is_transferring.then(|| node.now + node.options.raft.election_timeout.1 * SHUTDOWN_WAIT);
@@ -109,7 +118,7 @@ impl Members {
     }
 
     pub(crate) fn waiting_on(&self, link: LinkId) -> usize {
-        let requests = self.requests.iter().filter(|request| request.link == link).count();
+        let requests = self.requests.iter().filter(|request| request.purpose.link() == Some(link)).count();
         let changes = self.changes.iter().filter(|waiting| waiting.link == link).count();
         requests + changes + self.transfers.iter().filter(|waiting| waiting.link == link).count()
     }

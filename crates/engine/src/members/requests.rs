@@ -9,14 +9,16 @@ use atomix_protocol::{Address, EntryId, LinkId, LocalTime, Round, Term};
 use atomix_raft::Role;
 
 use super::{Members, OperatorRequest, joins, retired};
+use crate::autopilot::policy::Step;
+use crate::autopilot::removal;
 use crate::node::Node;
+use crate::output::Notice;
 
 /// A change that is neither logged nor refused yet.
 #[derive(Debug)]
 pub(super) struct ChangeRequest {
-    pub(super) link: LinkId,
     change: Change,
-    purpose: Purpose,
+    pub(super) purpose: Purpose,
     /// The first round after the request, and its term.
     round: (Term, Round),
     /// When the leader decides without the servers that have not answered the round.
@@ -27,11 +29,25 @@ pub(super) struct ChangeRequest {
 #[derive(Debug)]
 pub(super) enum Purpose {
     /// An operator wants to know what the change would do.
-    Plan { ticket: u64 },
+    Plan { link: LinkId, ticket: u64 },
     /// An operator wants the change.
-    Change { ticket: u64 },
+    Change { link: LinkId, ticket: u64 },
     /// The server at this address joins, or wants a higher role.
-    Join(Address),
+    Join { link: LinkId, address: Address },
+    /// This leader's policy wants the change.
+    Step(Step),
+}
+
+impl Purpose {
+    /// Returns the link on which the request has come.
+    pub(super) fn link(&self) -> Option<LinkId> {
+        match self {
+            Purpose::Plan { link, .. } | Purpose::Change { link, .. } | Purpose::Join { link, .. } => {
+                Some(*link)
+            }
+            Purpose::Step(_) => None,
+        }
+    }
 }
 
 impl ChangeRequest {
@@ -57,26 +73,28 @@ impl ChangeRequest {
 
 impl Members {
     /// Takes a request for a change. A change that leaves the voters alone needs no answer to the round.
-    pub(super) fn request(&mut self, node: &mut Node, link: LinkId, change: Change, purpose: Purpose) {
+    pub(super) fn request(&mut self, node: &mut Node, change: Change, purpose: Purpose) {
         let now = node.now;
         let round = node.raft.as_mut().and_then(|raft| Some((raft.term(), raft.begin_round(now).ok()?)));
         let deadline = now + node.options.raft.election_timeout.1;
         // A server that does not lead refuses at once, so it needs no round.
-        self.requests.push(ChangeRequest {
-            link,
-            change,
-            purpose,
-            round: round.unwrap_or_default(),
-            deadline,
-        });
+        self.requests.push(ChangeRequest { change, purpose, round: round.unwrap_or_default(), deadline });
         self.decide_requests(node);
+    }
+
+    pub(crate) fn request_step(&mut self, node: &mut Node, change: Change, step: Step) {
+        self.request(node, change, Purpose::Step(step));
+    }
+
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
     }
 
     /// Starts or refuses the changes for which the leader has heard enough.
     pub(crate) fn decide_requests(&mut self, node: &mut Node) {
         for request in core::mem::take(&mut self.requests) {
             // The requester has disconnected, and nothing is logged yet.
-            if node.links.link(request.link).is_none() {
+            if request.purpose.link().is_some_and(|link| node.links.link(link).is_none()) {
                 continue;
             }
             match request.verdict(node) {
@@ -87,20 +105,27 @@ impl Members {
     }
 
     fn decide(&mut self, node: &mut Node, request: ChangeRequest, plan: Result<Plan, ChangeRefused>) {
-        let ChangeRequest { link, change, purpose, .. } = request;
-        let (ticket, outcome) = match purpose {
-            Purpose::Plan { ticket } => {
+        let ChangeRequest { change, purpose, .. } = request;
+        let (link, ticket, outcome) = match purpose {
+            Purpose::Plan { link, ticket } => {
                 let departed = node.roster.departed_with(&change).map(ChangeRefused::AlreadyMember);
                 let plan = plan.map(|plan| Plan { refused: plan.refused.clone().or(departed), ..plan });
-                (ticket, plan.map(Box::new).map_or_else(ManageOutcome::ChangeRefused, ManageOutcome::Planned))
+                (
+                    link,
+                    ticket,
+                    plan.map(Box::new).map_or_else(ManageOutcome::ChangeRefused, ManageOutcome::Planned),
+                )
             }
-            Purpose::Change { ticket } => match plan.and_then(|_| start(node, &change)) {
+            Purpose::Change { link, ticket } => match plan.and_then(|_| start_for_operator(node, &change)) {
                 Ok(EntryId { term, index }) => {
                     return self.changes.push(OperatorRequest { link, ticket, term, awaits: index });
                 }
-                Err(refused) => (ticket, ManageOutcome::ChangeRefused(refused)),
+                Err(refused) => (link, ticket, ManageOutcome::ChangeRefused(refused)),
             },
-            Purpose::Join(address) => {
+            // The policy asks again for a step that is refused.
+            Purpose::Step(_) if plan.is_err() => return,
+            Purpose::Step(step) => return start_step(node, &change, step),
+            Purpose::Join { link, address } => {
                 let started = plan.and_then(|_| start(node, &change));
                 return joins::report(node, link, address, &change, started);
             }
@@ -113,13 +138,38 @@ impl Members {
     }
 }
 
+/// Starts a step of the policy. It retires no address, because a member that it removes may join again.
+fn start_step(node: &mut Node, change: &Change, step: Step) {
+    let address_of = |server| node.record(server).map(|member| member.peer_address.clone());
+    let promoted = step.promote.and_then(|(server, _)| address_of(server));
+    let demoted = step.demote.and_then(|(server, _)| address_of(server));
+    if check_departed(node, change).is_ok()
+        && let Some(raft) = &mut node.raft
+        && raft.change(node.now, change).is_ok()
+    {
+        node.notice(Notice::Step { step, promoted, demoted });
+    }
+}
+
+fn start_for_operator(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
+    check_departed(node, change)?;
+    removal::record(node, change)?;
+    retired::change(node, change)
+}
+
 /// Starts a change. Returns the entry of its first configuration.
 fn start(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
+    check_departed(node, change)?;
+    retired::change(node, change)
+}
+
+/// Checks that a change adds no member that was removed lately.
+fn check_departed(node: &Node, change: &Change) -> Result<(), ChangeRefused> {
     if let Some(index) = node.unnoted_configuration() {
         return Err(ChangeRefused::Pending(index));
     }
     if let Some(earlier_id) = node.roster.departed_with(change) {
         return Err(ChangeRefused::AlreadyMember(earlier_id));
     }
-    retired::change(node, change)
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{Address, Member, ServerId};
 
 use super::Node;
@@ -23,13 +24,17 @@ impl Node {
         // The value is whether a member should answer at the address.
         let mut wanted: BTreeMap<Address, bool> = BTreeMap::new();
         let has_left = match &self.membership {
-            Membership::NonMember(non_member) => non_member.was_removed,
+            // A server that has started from seeds asks the leader whether it may join again.
+            Membership::NonMember(non_member) => {
+                non_member.was_removed
+                    && (self.options.autopilot.is_none() || self.roster.intent != Intent::Stay)
+            }
             Membership::Failed(_) => true,
             _ => false,
         };
         if !has_left {
             let listed = self.options.bootstrap.iter().chain(&self.options.join);
-            let listed = listed.chain(&self.roster.join_addresses);
+            let listed = listed.chain(&self.roster.join_addresses).chain(&self.roster.discovered);
             wanted.extend(listed.map(|address| (address.clone(), false)));
             let configurations = self.configuration().into_iter().chain(&self.roster.committed);
             let members = configurations.flat_map(|configuration| &configuration.members);
@@ -51,6 +56,7 @@ impl Node {
     /// Notes the address at which a member answered. If the member is connected at no other address, it is
     /// dialled there until the configuration names that address.
     pub(crate) fn note_address(&mut self, server: ServerId, address: &Address) {
+        self.peers.note_server(address, server);
         // A configuration that is too old to name the member does not name its address either.
         if self.record(server).is_some_and(|record| record.peer_address == *address) {
             if self.roster.moved.remove(&server).is_some() {

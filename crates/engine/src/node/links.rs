@@ -33,6 +33,8 @@ pub(crate) struct Link {
     pub(crate) feature_level: u32,
     /// The levels of a server that wants to join, if it has reported them.
     pub(crate) joiner_levels: Option<BTreeMap<String, u16>>,
+    /// Whether the server that has dialled has shown that it has started from seeds.
+    pub(crate) has_profile: bool,
     /// Probes sent since the last frame arrived.
     pub(crate) unanswered: u32,
     /// Set if a member has introduced the client of this link. `origin` is then the client's.
@@ -195,6 +197,10 @@ pub(crate) struct Links {
 }
 
 impl Links {
+    pub(crate) fn continue_after(&mut self, earlier: &Links) {
+        self.last = earlier.last;
+    }
+
     pub(crate) fn next_id(&mut self) -> LinkId {
         self.last += 1;
         LinkId(self.last)
@@ -209,6 +215,7 @@ impl Links {
             account: None,
             feature_level: 0,
             joiner_levels: None,
+            has_profile: false,
             unanswered: 0,
             relayed: None,
             deadline: None,

@@ -1,8 +1,9 @@
 //! What this server is in its cluster, and what it knows of the members beside the configuration that
 //! consensus uses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::autopilot::{Intent, Profile};
 use atomix_protocol::change::Change;
 use atomix_protocol::status::Status;
 use atomix_protocol::{
@@ -83,6 +84,17 @@ pub(crate) struct Roster {
     pub(crate) join_addresses: Vec<Address>,
     /// Members that answer at another address than the configuration names.
     pub(crate) moved: BTreeMap<ServerId, Address>,
+    /// Addresses that this empty server has learned from other empty ones.
+    pub(crate) discovered: BTreeSet<Address>,
+    /// The members that have connected since this server started, with their profiles if they have started from
+    /// seeds.
+    pub(crate) profiles: BTreeMap<ServerId, Option<Profile>>,
+    /// When this leader has last told a server that the list of members is full.
+    pub(crate) turned_away: Option<LocalTime>,
+    /// What this server is about to do.
+    pub(crate) intent: Intent,
+    /// The last leader that has sent this reserve member the configuration, and when it did.
+    pub(crate) configured_by: Option<(ServerId, LocalTime)>,
 }
 
 impl Roster {

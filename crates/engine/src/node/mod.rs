@@ -13,6 +13,7 @@ pub(crate) mod links;
 pub(crate) mod membership;
 mod pacing;
 mod peers;
+mod profiles;
 mod sending;
 pub(crate) mod traffic;
 
@@ -20,7 +21,8 @@ use atomix_protocol::change::NewMember;
 use atomix_protocol::client::ClientResponse;
 use atomix_protocol::upgrade::HoldStatus;
 use atomix_protocol::{
-    Address, Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, ServerId, Term, WriteBatch,
+    Address, Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, MemberKind, ServerId, Term,
+    WriteBatch,
 };
 use atomix_raft::{Raft, Refused, Role};
 use atomix_session::table::{Limits, Table};
@@ -42,6 +44,9 @@ use crate::output::{Notice, Output, StopReason};
 use crate::readiness::Lag;
 use crate::stats::Stats;
 use crate::storage::{Disk, Recovered};
+
+/// Heartbeats after which a reserve member forgets a silent leader. A leader writes to it with every 20th.
+const RESERVE_SILENCE: u32 = 60;
 
 /// The shared state of one server.
 pub(crate) struct Node {
@@ -208,9 +213,25 @@ impl Node {
         }
     }
 
-    /// Returns whether this server was started to join a cluster.
+    /// Returns whether this server was started to join a cluster, or from seeds.
     pub(crate) fn joins(&self) -> bool {
-        !self.options.join.is_empty()
+        !self.options.join.is_empty() || self.options.autopilot.is_some()
+    }
+
+    /// Returns whether this server has started from seeds, and is a member without a copy.
+    pub(crate) fn is_managed_reserve(&self) -> bool {
+        let own = || self.configuration()?.member(self.server()?);
+        self.options.autopilot.is_some() && own().is_some_and(|own| own.kind == MemberKind::Reserve)
+    }
+
+    /// Returns the leader, also to a managed member that takes no part in consensus.
+    pub(crate) fn known_leader(&self) -> Option<ServerId> {
+        if !self.is_managed_reserve() {
+            return self.raft.as_ref()?.leader();
+        }
+        let (leader, heard) = self.roster.configured_by?;
+        let is_recent = self.now.since(heard) < self.options.raft.heartbeat * RESERVE_SILENCE;
+        (is_recent && self.peers.reaches(leader)).then_some(leader)
     }
 
     /// Returns the record that this server requests.
@@ -219,7 +240,7 @@ impl Node {
             incarnation: self.identity.incarnation,
             peer_address: self.options.address.clone(),
             client_address: self.options.client_address.clone(),
-            kind: self.options.kind,
+            kind: if self.options.autopilot.is_some() { MemberKind::Learner } else { self.options.kind },
             priority: self.options.priority,
         }
     }

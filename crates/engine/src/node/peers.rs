@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use atomix_protocol::autopilot::Discovery;
 use atomix_protocol::{Address, ClusterId, Incarnation, LinkId, LocalTime, ServerId};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -38,6 +39,16 @@ pub(crate) struct Target {
     refused: Option<String>,
     /// The incarnation of the server there, if it reported on the current link that its directory is empty.
     pub(crate) empty: Option<Incarnation>,
+    /// The incarnation and the answer on the current link, if that empty server has started from seeds.
+    pub(crate) discovered: Option<(Incarnation, Discovery)>,
+    /// The address that the last such server has advertised.
+    pub(crate) advertised: Option<Address>,
+    /// Whether the last answer there came from this very server.
+    pub(crate) is_this_server: bool,
+    /// Whether the address leads to no other server, as each address of the seeds does.
+    is_only_this_server: bool,
+    /// The member that has last answered there.
+    server: Option<ServerId>,
 }
 
 /// The other servers.
@@ -106,6 +117,7 @@ impl Peers {
         if let Some(target) = self.targets.get_mut(address) {
             target.open_since = Some(now);
             target.cluster = cluster;
+            target.is_this_server = false;
             target.asked = true;
         }
     }
@@ -124,6 +136,19 @@ impl Peers {
             target.next_dial = None;
         }
         target.member
+    }
+
+    pub(crate) fn note_server(&mut self, address: &Address, server: ServerId) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.server = Some(server);
+        }
+    }
+
+    pub(crate) fn met_this_server(&mut self, address: &Address, is_seed: bool) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.is_this_server = true;
+            target.is_only_this_server = is_seed;
+        }
     }
 
     pub(crate) fn met_foreign(&mut self, address: &Address) {
@@ -151,7 +176,13 @@ impl Peers {
     /// Returns the other listed servers with which this one has no completed handshake now.
     pub(crate) fn not_connected<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Address> {
         let listed = options.bootstrap.iter().chain(&options.join);
-        listed.filter(|address| self.targets.get(*address).is_some_and(|target| target.open_since.is_none()))
+        let is_missing = |target: &Target| target.open_since.is_none() && !target.is_this_server;
+        listed.filter(move |address| self.targets.get(*address).is_some_and(is_missing))
+    }
+
+    /// Returns how many of the other listed servers have a completed handshake now.
+    pub(crate) fn connected(&self, options: &Options) -> usize {
+        self.listed(options).filter(|target| target.open_since.is_some()).count()
     }
 
     /// Returns how many of the other listed servers belonged to a cluster when they last answered, and
@@ -164,7 +195,8 @@ impl Peers {
     /// Returns the other servers that are listed.
     fn listed<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Target> {
         let is_listed = |address| options.bootstrap.contains(address) || options.join.contains(address);
-        self.targets.iter().filter(move |(address, _)| is_listed(address)).map(|(_, target)| target)
+        let listed = self.targets.iter().filter(move |(address, _)| is_listed(address));
+        listed.map(|(_, target)| target).filter(|target| !target.is_this_server)
     }
 
     /// Returns the addresses at which another cluster answers.
@@ -199,6 +231,7 @@ impl Peers {
         };
         target.link = None;
         target.empty = None;
+        target.discovered = None;
         target.asked = true;
         let open_since = target.open_since.take();
         if open_since.is_some_and(|since| now.since(since) >= STABLE) {
@@ -227,10 +260,15 @@ impl Peers {
         self.targets.values().filter_map(|target| target.next_dial).min()
     }
 
+    /// Returns an address to dial now. It skips the second address of a member that is reached, because the member
+    /// would take the new link for a replacement, and close the present one.
     pub(crate) fn take_due(&mut self, now: LocalTime) -> Option<(Address, &mut Target)> {
-        let (address, target) =
-            self.targets.iter_mut().find(|(_, target)| target.next_dial.is_some_and(|at| at <= now))?;
-        target.next_dial = None;
-        Some((address.clone(), target))
+        let Peers { targets, outgoing, .. } = self;
+        targets.iter_mut().find_map(|(address, target)| {
+            target.next_dial.take_if(|at| *at <= now)?;
+            let is_reached = target.server.is_some_and(|server| outgoing.contains_key(&server));
+            let is_needed = target.member || !(is_reached || target.is_only_this_server);
+            is_needed.then(|| (address.clone(), target))
+        })
     }
 }

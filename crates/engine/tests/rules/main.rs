@@ -2,12 +2,14 @@
 //! Tests are named by rule.
 
 mod access;
+mod autopilot;
 mod bootstrap;
 mod certificates;
 mod chaos;
 mod clients;
 mod damaged_files;
 mod damaged_log;
+mod discovery;
 mod events;
 mod expiry;
 mod expulsions;

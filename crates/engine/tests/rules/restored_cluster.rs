@@ -115,3 +115,20 @@ fn i2_one_foreign_server_behind_a_shared_address_stops_no_member() {
         assert_eq!(is_misplaced(&rig), stops);
     }
 }
+
+/// Each instance may have restored the backup, and the name of the seeds may not have the others yet.
+#[test]
+fn u1_a_restored_server_with_seeds_waits_for_as_many_servers_as_voters() {
+    let mut rig = SingleServer::with(restored(), Vec::new(), |options| {
+        options.join = list(&[1]);
+        options.autopilot = Some(crate::support::seeds::settings());
+    });
+    assert!(!leads(&mut rig));
+    for server in [2, 3] {
+        assert!(!wrong_cluster::leads(&mut rig));
+        assert!(rig.engine.status(rig.now).notice.contains(&format!("missing: {} more", 4 - server)));
+        rig.step(Input::Seeds(list(&[1, 2, 3][..server])));
+        answers_empty(&mut rig, server as u64);
+    }
+    assert!(leads(&mut rig));
+}

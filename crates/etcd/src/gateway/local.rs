@@ -19,6 +19,8 @@ use crate::store::Store;
 pub(super) const CALL_TIME: Duration = Duration::from_secs(7);
 /// Longest wait of a local read for the writes that this gateway has acknowledged.
 const OWN_WRITES: Duration = Duration::from_secs(1);
+/// Pause between two reads at a server without a copy.
+const NO_COPY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The store before a client has created it.
 static EMPTY: LazyLock<Store> = LazyLock::new(Store::default);
@@ -80,7 +82,13 @@ impl Local {
 
     /// Waits for a copy that contains the entry `index`.
     pub(super) async fn reach(&self, index: Index) -> Result<View> {
-        self.reader.read_from(PATH, index).await.map(View).map_err(|_| refusals::stopped())
+        loop {
+            match self.reader.read_from(PATH, index).await {
+                // The server has no copy until the leader makes it a standby again.
+                Err(atomix::Error::Refused(_)) => tokio::time::sleep(NO_COPY_PAUSE).await,
+                read => return read.map(View).map_err(|_| refusals::stopped()),
+            }
+        }
     }
 
     /// As [`Local::reach`], within the time of a call.

@@ -16,6 +16,8 @@ interface Member {
   server: number;
   address: string;
   kind: string;
+  zone: string | null;
+  next: string | null;
   status: ServerStatus | null;
   error: string | null;
 }

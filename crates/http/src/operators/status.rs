@@ -45,6 +45,13 @@ struct ClusterMember {
     address: String,
     /// `voter`, `learner`, `reserve` or `leaving`.
     kind: &'static str,
+    /// Its failure domain. `null` if it has none, and for a caller without the right `manage` at `/`.
+    #[schema(required)]
+    zone: Option<String>,
+    /// The leader's next change of its role, such as `becomes a voter in 12s`. `null` if none is due, and for a
+    /// caller without that right.
+    #[schema(required)]
+    next: Option<String>,
     /// Its answer. `null` if the gateway does not reach it.
     #[schema(required)]
     status: Option<ServerStatus>,
@@ -94,8 +101,8 @@ struct ServerStatus {
 ))]
 async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterStatus>> {
     let readings = caller.survey().read().await;
-    let newest = caller.survey().newest(&readings).ok_or_else(|| unanswered(&readings))?;
-    let newest = &newest.status;
+    let answer = caller.survey().newest(&readings).ok_or_else(|| unanswered(&readings))?;
+    let newest = &answer.status;
     #[cfg(unix)]
     let controls = caller.shared.controls.is_some();
     #[cfg(not(unix))]
@@ -105,7 +112,7 @@ async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterS
         leader: newest.leader.map(|leader| leader.0),
         term: newest.term.0,
         joint: newest.joint,
-        members: newest.members.iter().map(|member| member_of(member, &readings, newest)).collect(),
+        members: newest.members.iter().map(|member| member_of(member, &readings, &answer)).collect(),
         controls,
     }))
 }
@@ -121,7 +128,8 @@ fn unanswered(readings: &BTreeMap<Address, Reading>) -> Problem {
     Problem::new(Code::Unavailable, format!("no server answers: {reasons}"))
 }
 
-fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &Status) -> ClusterMember {
+fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &Answer) -> ClusterMember {
+    let Answer { status: newest, outlooks, .. } = newest;
     let direct = readings.get(&member.client_address);
     let mut answers = direct.into_iter().chain(readings.values()).flatten();
     let answer = answers.find(|answer| answer.status.incarnation == member.incarnation);
@@ -138,10 +146,14 @@ fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &St
         MemberKind::Leaving => "leaving",
     };
     let status = answer.map(|answer| status_of(answer, leader));
-    ClusterMember { server: member.id.0, address: member.client_address.to_string(), kind, status, error }
+    let outlook = outlooks.iter().find(|outlook| outlook.server == member.id);
+    let zone = outlook.map(|outlook| outlook.zone.clone()).filter(|zone| !zone.is_empty());
+    let next = outlook.map(|outlook| outlook.next.clone()).filter(|next| !next.is_empty());
+    let address = member.client_address.to_string();
+    ClusterMember { server: member.id.0, address, kind, zone, next, status, error }
 }
 
-fn status_of(Answer { status, gauges, version, at }: &Answer, leader: Option<&Status>) -> ServerStatus {
+fn status_of(Answer { status, gauges, version, at, .. }: &Answer, leader: Option<&Status>) -> ServerStatus {
     ServerStatus {
         age_ms: millis(at.elapsed()),
         role: status.role.clone(),

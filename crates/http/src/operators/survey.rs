@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use atomix::doctor::Outlook;
 use atomix::{Address, Error, Status, StatusLink, Transport, with_relays};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -33,6 +34,8 @@ pub(super) struct Answer {
     pub(super) status: Status,
     pub(super) gauges: BTreeMap<String, u64>,
     pub(super) version: Option<String>,
+    /// The zones and next changes of all members, if this server leads and chooses their roles.
+    pub(super) outlooks: Vec<Outlook>,
     pub(super) at: Instant,
 }
 
@@ -198,11 +201,17 @@ impl Link {
     async fn ask(mut self, asker: &Asker) -> Result<(Answer, Option<Self>), Error> {
         let status = self.link.status().await?;
         let at = Instant::now();
-        let gauges = self.link.counters().await?.into_iter().collect();
+        let gauges: BTreeMap<String, u64> = self.link.counters().await?.into_iter().collect();
+        let has_outlooks = status.role == "leader" && gauges.get("automatic_roles") == Some(&1);
+        let mut outlooks = Vec::new();
         let mut is_open = true;
-        if self.version.is_none() && asker.may_manage.load(Ordering::Relaxed) {
+        if (self.version.is_none() || has_outlooks) && asker.may_manage.load(Ordering::Relaxed) {
             match self.link.setup().await {
-                Ok(setup) => self.version = Some(setup.map(|setup| setup.version)),
+                Ok(None) => self.version = Some(None),
+                Ok(Some(setup)) => {
+                    self.version = Some(Some(setup.version));
+                    outlooks = setup.outlooks;
+                }
                 // A server without a leader closes the connection, and names no denial.
                 Err(_) => {
                     asker.may_manage.store(false, Ordering::Relaxed);
@@ -210,7 +219,7 @@ impl Link {
                 }
             }
         }
-        let answer = Answer { status, gauges, version: self.version.clone().flatten(), at };
+        let answer = Answer { status, gauges, version: self.version.clone().flatten(), outlooks, at };
         Ok((answer, is_open.then_some(self)))
     }
 }

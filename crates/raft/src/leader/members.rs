@@ -49,7 +49,7 @@ impl Leader {
     ///
     /// The server must answer, and must hold the whole log of an election timeout ago. That equals the last
     /// of the rounds of §4.2.1, completed within an election timeout.
-    pub(super) fn check_caught_up(
+    pub(crate) fn check_caught_up(
         &self,
         server: &Server,
         now: LocalTime,

@@ -1,6 +1,6 @@
 //! The state of a registry in a snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{self, Write};
 
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::Registry;
 use super::machine::{Kind, unshared};
 use super::releases::Origins;
 use super::state::{Instance, Slot, State};
@@ -193,6 +194,27 @@ impl State {
         let size = StateSize::new(0, state.len());
         self.add_resource(id, Slot { path: path.into(), kind: kind.name, machine, size });
         Ok(())
+    }
+}
+
+impl Registry {
+    /// Returns the kinds of the resources in a registry's snapshot that this registry lacks. It decodes no state,
+    /// and stops at bytes that it can't read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unknown_kinds(&self, mut snapshot: Bytes) -> BTreeSet<String> {
+        let mut unknown = BTreeSet::new();
+        for name in [INSTANCES, TIMERS, ENDING, RELEASES, RESOURCES] {
+            if has_next(name, &snapshot) {
+                _ = read_part(name, &mut snapshot);
+            }
+        }
+        while let Ok((_, body)) = read_part(RESOURCE, &mut snapshot)
+            && let Ok((ResourceHeader { kind, .. }, _)) = codec::take_from_bytes(&body)
+        {
+            unknown.extend((!self.kinds.contains_key(kind.as_str())).then_some(kind));
+        }
+        unknown
     }
 }
 

@@ -121,6 +121,11 @@ impl World {
             }
             Fault::FullDisk => state().fill_disk(machine, (detail % 4096) as usize, until),
             Fault::EndSession => state().end_session(machine, until),
+            Fault::ReplaceInstance
+            | Fault::ScaleOut
+            | Fault::Restart
+            | Fault::LoseInstance
+            | Fault::LoseDisk => self.change_instances(injection),
             Fault::ChangeLeader => self.hand_over(machine, drawn_until.unwrap_or(NEVER)),
         }
     }

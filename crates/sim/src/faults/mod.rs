@@ -1,6 +1,7 @@
 //! The kinds of faults, and their choice by the seed.
 
 mod effects;
+mod instances;
 mod scripted;
 
 use std::time::Duration;
@@ -70,10 +71,22 @@ pub enum Fault {
     /// Some commands, queries and timers of resources take up to three seconds at a server. Its heartbeats and
     /// keep-alives go on.
     SlowResources,
+    /// One more [instance](World::instances) starts. After the time, the instance that the fault names is asked to
+    /// stop for good. That is one step of a deployment.
+    ReplaceInstance,
+    /// Up to three more instances start. After the time, all of them are asked to stop for good at once.
+    ScaleOut,
+    /// An instance is asked to stop, and starts again after the time.
+    Restart,
+    /// An instance dies for good, and a new one starts after the time.
+    LoseInstance,
+    /// An instance crashes, and starts again with an empty disk.
+    LoseDisk,
 }
 
 impl Fault {
-    /// All faults under which guards keep their promises: all but [`Fault::PauseVm`].
+    /// All faults under which guards keep their promises, and which need no [instances](World::instances): all but
+    /// [`Fault::PauseVm`] and [`Fault::OF_INSTANCES`].
     pub const USUAL: &[Fault] = &[
         Fault::Pause,
         Fault::PauseAtCall,
@@ -93,23 +106,33 @@ impl Fault {
         Fault::SlowResources,
     ];
 
+    /// The faults that add, stop and destroy [instances](World::instances). A drawn fault destroys the data of an
+    /// instance only if the cluster can survive that.
+    pub const OF_INSTANCES: &[Fault] =
+        &[Fault::ReplaceInstance, Fault::ScaleOut, Fault::Restart, Fault::LoseInstance, Fault::LoseDisk];
+
+    fn needs_instances(self) -> bool {
+        Fault::OF_INSTANCES.contains(&self)
+    }
+
     fn needs_server(self) -> bool {
         self.hits_server() || matches!(self, Fault::Blackout | Fault::ChangeLeader)
     }
 
     fn hits_server(self) -> bool {
-        matches!(self, Fault::SlowDisk | Fault::FullDisk | Fault::SlowResources)
+        self.needs_instances() || matches!(self, Fault::SlowDisk | Fault::FullDisk | Fault::SlowResources)
     }
 }
 
 impl World {
-    /// Lets this much time pass under the [usual faults](Fault::USUAL). The seed draws one every 2.5 seconds
-    /// on average. Afterwards all faults are over, but the cluster may still need time to recover.
+    /// Lets this much time pass under the [usual faults](Fault::USUAL), and [those of
+    /// instances](Fault::OF_INSTANCES) if there are any. The seed draws one every 2.5 seconds on average. Afterwards
+    /// all faults are over, but the cluster may still need time to recover.
     ///
     /// Meanwhile all machines are busy: their timers fire up to a [tick](crate::Simulation::tick) late.
     #[track_caller]
     pub fn run_with_faults(&mut self, time: Duration) {
-        self.run_with(Fault::USUAL, time);
+        self.run_with(&[Fault::USUAL, Fault::OF_INSTANCES].concat(), time);
     }
 
     /// As [`World::run_with_faults`], with these kinds of faults. A kind that is listed twice is drawn more
@@ -176,6 +199,8 @@ impl World {
         let servers = state().servers.clone();
         let can_hit = |machine: &usize| match (self.slots[*machine].kind, fault) {
             (Kind::Visitor | Kind::Service, _) => false,
+            _ if self.slots[*machine].program.is_none() => false,
+            _ if fault.needs_instances() && self.service.is_none() => false,
             (Kind::Server, Fault::PauseAtCall | Fault::EndSession | Fault::StallTasks | Fault::StallMain) => {
                 false
             }

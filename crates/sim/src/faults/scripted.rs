@@ -43,6 +43,10 @@ impl World {
             has_cluster || !fault.needs_server(),
             "{fault:?} needs a cluster: call `cluster` or `replicas` first"
         );
+        assert!(
+            self.service.is_some() || !fault.needs_instances(),
+            "{fault:?} needs a service: call `instances` first"
+        );
         let has_server = state().servers.contains(&machine);
         assert!(has_server || !fault.hits_server(), "`{name}` runs no server, so {fault:?} can't hit it");
         let until = state().now + micros(time);

@@ -15,7 +15,7 @@ use rand::RngExt;
 
 use self::socket::{Backlog, Segment, Socket};
 pub use self::stream::{Listener, Stream};
-pub(crate) use self::transport::Frames;
+pub(crate) use self::transport::{Frames, SEEDS};
 use crate::shared::{Event, MILLISECOND, State, Time};
 
 /// Stands for every other machine in a cut, also for one that is added later.

@@ -7,18 +7,30 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use atomix_transport::{Connection, FrameReceiver, FrameSender, Listener, Transport, TransportError};
 use bytes::Bytes;
+use rand::RngExt;
 
 use super::socket::{End, Port};
-use crate::shared::Life;
+use crate::Process;
+use crate::shared::{Life, state};
 
 /// Longest frame, as over TCP.
 const FRAME_BYTES: usize = 4 << 20;
+
+/// The name that stands for all servers. No machine can have it.
+pub(crate) const SEEDS: &str = "*servers:8701";
 
 pub(crate) struct Frames(pub(crate) Life);
 
 #[async_trait]
 impl Transport for Frames {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let mut found = self.resolve(address).await?;
+        let chosen = if found.len() > 1 {
+            state().machines[self.0.machine].devices.random_range(0..found.len())
+        } else {
+            0
+        };
+        let address = &if found.is_empty() { address.into() } else { found.swap_remove(chosen) };
         let connected = End::connect(self.0, address).await.map(connection);
         connected.map_err(|error| TransportError::Unreachable {
             address: address.into(),
@@ -33,6 +45,10 @@ impl Transport for Frames {
                 Err(TransportError::CannotListen { address: address.into(), reason: error.to_string() })
             }
         }
+    }
+
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        Ok(if address == SEEDS { Process { life: self.0 }.servers() } else { vec![address.into()] })
     }
 
     fn frame_bytes(&self) -> usize {

@@ -1,5 +1,6 @@
 //! The machines of a run, as the test sets them up and lets time pass.
 
+mod instances;
 mod scheduler;
 mod wall_clock;
 
@@ -14,6 +15,7 @@ use atomix::ReplicaBuilder;
 use rand::RngExt;
 use tracing::Dispatch;
 
+pub(crate) use self::instances::AfterStop;
 use self::scheduler::LiveProcess;
 use crate::runtime::Main;
 use crate::shared::{Offset, Random, SECOND, Time, micros, state, stream};
@@ -28,6 +30,8 @@ type Program = Rc<dyn Fn(Process) -> Main>;
 pub struct World {
     /// One for each machine.
     pub(crate) slots: Vec<Slot>,
+    /// The program of the instances, and how many have started so far.
+    pub(crate) service: Option<(Program, usize)>,
     pub(crate) case: Case,
     /// Draws for the faults. They have their own stream, so that a changed program meets the same faults.
     pub(crate) faults: Random,
@@ -69,6 +73,7 @@ impl World {
         let tick = micros(settings.tick).clamp(1, SECOND);
         World {
             slots: Vec::new(),
+            service: None,
             case,
             faults,
             test,
@@ -131,7 +136,10 @@ impl World {
 
     #[track_caller]
     fn add_servers(&mut self, names: impl IntoIterator<Item: AsRef<str>>, kind: Kind, program: &Program) {
-        assert!(state().servers.is_empty(), "a world has one cluster: call `cluster` or `replicas` once");
+        assert!(
+            state().servers.is_empty(),
+            "a world has one cluster: call `cluster`, `replicas` or `instances` once"
+        );
         for name in names {
             let machine = self.add(name.as_ref(), kind, Some(program.clone()));
             state().servers.push(machine);

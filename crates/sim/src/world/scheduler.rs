@@ -92,6 +92,8 @@ impl World {
     pub(super) fn start(&mut self, machine: usize) {
         let slot = &self.slots[machine];
         let Some(program) = slot.program.clone().filter(|_| slot.running.is_none()) else { return };
+        let earlier_signal = std::mem::take(&mut state().machines[machine].stop);
+        drop(earlier_signal);
         let (life, seed, next_tick) = {
             let state = &mut *state();
             state.machines[machine].has_power = true;
@@ -116,11 +118,15 @@ impl World {
             state.machines[machine].restart.take_if(|due| *due <= now).is_some()
         };
         if is_due {
+            // A crash may have ended a process that was asked to stop.
+            if state().machines[machine].after_stop.is_some() {
+                return self.follow_stop(machine);
+            }
             self.start(machine);
         }
     }
 
-    fn run_process(&mut self, machine: usize) {
+    pub(super) fn run_process(&mut self, machine: usize) {
         let Some(running) = &mut self.slots[machine].running else { return };
         {
             let mut state = state();
@@ -179,6 +185,7 @@ impl World {
         // Unlike a kill, a return runs the destructors. That of a client closes its session.
         self.drop_process(machine);
         state().end_life(machine, false);
+        self.follow_stop(machine);
     }
 
     fn step_thread(&mut self, thread: usize) {

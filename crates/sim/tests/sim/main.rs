@@ -2,6 +2,7 @@
 
 mod dev_cluster;
 mod faults;
+mod instances;
 mod network;
 mod replay;
 mod reports;

@@ -1,5 +1,6 @@
 //! The parts of the demo, one after another on the same cluster.
 
+mod deployment;
 mod group;
 mod holders;
 mod messages;
@@ -19,5 +20,6 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     holders::elected(stage).await?;
     watch::run(stage).await?;
     group::run(stage).await?;
-    messages::run(stage).await
+    messages::run(stage).await?;
+    deployment::run(stage).await
 }

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use atomix::backup::BackupError;
+use atomix::backup::{BackupError, Checked, Summary, restore_between, restore_from, restore_into};
 use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
@@ -15,7 +15,9 @@ use self::stream::Stream;
 use crate::args::Cluster;
 use crate::client::session;
 use crate::exit::{Failure, Result, bail, denial, failure, note, say};
+use crate::output::text::message;
 use crate::process::signals;
+use crate::server::storages::Storages;
 
 /// The name of standard input or standard output.
 const STANDARD: &str = "-";
@@ -26,12 +28,13 @@ const VERIFY: &str = "verify";
 pub(crate) async fn run(
     file: &Path,
     verified: Option<&Path>,
+    allows_unknown_kinds: bool,
     cluster: &Cluster,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result {
     match verified {
         None => write(file, cluster).await,
-        Some(backup) if file.as_os_str() == VERIFY => verify(backup, register),
+        Some(backup) if file.as_os_str() == VERIFY => verify(backup, allows_unknown_kinds, register),
         Some(_) => bail!(Usage, "too many files: use `atomix backup FILE` or `atomix backup verify FILE`"),
     }
 }
@@ -71,7 +74,7 @@ fn not_written(error: Error) -> Failure {
     }
 }
 
-fn verify(backup: &Path, register: impl FnOnce(Registry) -> Registry) -> Result {
+fn verify(backup: &Path, allows_unknown_kinds: bool, register: impl FnOnce(Registry) -> Registry) -> Result {
     let name = name_of(backup);
     if is_directory(backup) {
         bail!(
@@ -79,22 +82,50 @@ fn verify(backup: &Path, register: impl FnOnce(Registry) -> Registry) -> Result 
             "{name} is a directory, not a backup: `atomix log verify {name}` checks a data directory"
         );
     }
-    let summary = atomix::backup::verify(open(backup)?, register).map_err(|error| refused(backup, error))?;
+    match atomix::backup::check(open(backup)?, register).map_err(|error| refused(backup, error))? {
+        Checked::Restorable(summary) => print_summary(&name, &summary),
+        Checked::UnknownKinds(kinds) => {
+            let finding = format!(
+                "{name}: the checksums are right, but this program does not know these kinds of resources: {}",
+                message(kinds.join(", "))
+            );
+            let remedy = "use the program that the servers ran";
+            if !allows_unknown_kinds {
+                bail!(DataDirectory, "{finding}; {remedy}, or accept that with --allow-unknown-kinds");
+            }
+            say!("{finding}; to restore it, {remedy}");
+        }
+    }
+    Ok(())
+}
+
+fn print_summary(name: &str, summary: &Summary) {
     let cluster = summary.cluster();
     let index = summary.index();
     let bytes = summary.state_bytes();
     say!("{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes");
     say!("{name}: Atomix {} or later can restore it", summary.version());
-    Ok(())
 }
 
 /// Runs `atomix restore`.
-pub(crate) fn restore(source: &Path, data_dir: &Path, register: impl FnOnce(Registry) -> Registry) -> Result {
-    let last = if is_directory(source) {
-        atomix::restore(source, data_dir, register).map_err(|error| not_restored(error, source))?
-    } else {
-        atomix::backup::restore_from(open(source)?, data_dir, register)
-            .map_err(|error| refused(source, error))?
+pub(crate) fn restore(
+    source: &Path,
+    data_dir: &Path,
+    register: impl FnOnce(Registry) -> Registry,
+    storages: Storages<'_>,
+) -> Result {
+    let unusable = |error| refused(source, error);
+    let last = match (storages, is_directory(source)) {
+        (Storages::Own(own), true) => {
+            restore_between(own(source)?, own(data_dir)?, register).map_err(unusable)?
+        }
+        (Storages::Own(own), false) => {
+            restore_into(open(source)?, own(data_dir)?, register).map_err(unusable)?
+        }
+        (_, true) => {
+            atomix::restore(source, data_dir, register).map_err(|error| not_restored(error, source))?
+        }
+        (_, false) => restore_from(open(source)?, data_dir, register).map_err(unusable)?,
     };
     let directory = data_dir.display();
     let last = last.index;
@@ -103,6 +134,7 @@ pub(crate) fn restore(source: &Path, data_dir: &Path, register: impl FnOnce(Regi
     );
     say!("start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}");
     say!("restore on no other machine: start the other servers with empty directories and --join");
+    say!("servers with --seeds keep their settings: the empty ones join this one");
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use atomix::doctor::Outlook;
 use atomix::{Member, MemberKind, Status};
 use serde_json::{Value, json};
 
@@ -24,10 +25,23 @@ fn remedy_for(view: &View, member: &Member) -> Option<String> {
     remedy(answer, &view.answers).filter(|_| view.of_member(member).is_none())
 }
 
-pub(super) fn as_json(view: &View) -> Value {
+fn outlook_of<'a>(member: &Member, outlooks: &'a [Outlook]) -> Option<&'a Outlook> {
+    outlooks.iter().find(|outlook| outlook.server == member.id)
+}
+
+fn unless_empty(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+pub(super) fn as_json(view: &View, outlooks: &[Outlook]) -> Value {
     let status = &view.status;
     let members = view.configuration.members.iter().map(|member| {
         let mut value = member_as_json(member);
+        if let Some(Outlook { zone, is_managed, next, .. }) = outlook_of(member, outlooks) {
+            value["automatic"] = json!(is_managed);
+            value["zone"] = json!(unless_empty(zone));
+            value["next"] = json!(unless_empty(next));
+        }
         match view.of_member(member) {
             Some(status) => {
                 value["role"] = json!(status.role);
@@ -47,8 +61,10 @@ pub(super) fn as_json(view: &View) -> Value {
     })
 }
 
-pub(super) fn as_text(view: &View) -> String {
-    let mut table = Table::new(["server", "kind", "priority", "address", "role", "match", "behind"]);
+pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
+    let heads = ["server", "kind", "priority", "address", "role", "match", "behind"];
+    let mut table =
+        Table::new(heads.into_iter().chain(["zone", "next"].into_iter().filter(|_| !outlooks.is_empty())));
     let mut notes = String::new();
     for member in &view.configuration.members {
         let address = match (&member.client_address, &member.peer_address) {
@@ -65,8 +81,16 @@ pub(super) fn as_text(view: &View) -> String {
             row.push("unreachable".into());
             view.silence_of(member)
         };
+        let outlook = outlook_of(member, outlooks);
+        if let Some(Outlook { zone, is_managed, next, .. }) = outlook {
+            row.resize(heads.len(), "-".into());
+            let fixed = (!is_managed).then_some("keeps its fixed role");
+            row.extend([or_dash(unless_empty(zone)), or_dash(unless_empty(next).or(fixed))]);
+        }
         if !note.is_empty() {
-            let remedy = remedy_for(view, member).map(|remedy| format!("; {remedy}")).unwrap_or_default();
+            // The leader needs no operator for a member whose change is due.
+            let remedy = remedy_for(view, member).filter(|_| outlook.is_none_or(|it| it.next.is_empty()));
+            let remedy = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
             notes.push_str(&format!("server {}: {}{remedy}\n", member.id, message(note)));
         }
         table.row(row);

@@ -31,7 +31,8 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
     match args {
         Member::List(look) => {
             let view = operator.look().await?;
-            print_report(look.json, list::as_json(&view), list::as_text(&view));
+            let outlooks = operator.outlooks(&view).await;
+            print_report(look.json, list::as_json(&view, &outlooks), list::as_text(&view, &outlooks));
         }
         Member::Plan(args) => plan::run(operator, args).await?,
         Member::Add(args) => print_members(&add::run(operator, args).await?, args.options.json),

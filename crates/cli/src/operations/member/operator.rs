@@ -8,8 +8,9 @@ use atomix::admin::{
     Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, NewMember, Plan, TransferRefused,
     manage_cluster_over, manage_over,
 };
+use atomix::doctor::Outlook;
 use atomix::{
-    ClusterId, Error, Index, ServerId, Status, Term, Transport, cluster_counters_over,
+    ClusterId, Error, Index, ServerId, Status, StatusLink, Term, Transport, cluster_counters_over,
     newcomer_status_through,
 };
 use tokio::time::{sleep, timeout};
@@ -117,6 +118,19 @@ impl Operator {
             );
         }
         Ok(())
+    }
+
+    /// Returns the zones and the next changes of the members, if the leader chooses their roles. They need the right
+    /// `manage`.
+    pub(super) async fn outlooks(&self, view: &View) -> Vec<Outlook> {
+        let ask = async {
+            let mut link = StatusLink::open(&*self.with_relays, &view.leader()?.client_address).await.ok()?;
+            // Servers log each denial, so the request goes only to a leader that has an answer.
+            let counters = link.counters().await.ok()?;
+            counters.iter().find(|(name, value)| name == "automatic_roles" && *value > 0)?;
+            Some(link.setup().await.ok()??.outlooks)
+        };
+        timeout(STATUS_TIMEOUT, ask).await.ok().flatten().unwrap_or_default()
     }
 
     /// Returns whether there is time for another attempt.

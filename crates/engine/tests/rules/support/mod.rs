@@ -6,6 +6,7 @@ pub(crate) mod client_rig;
 pub(crate) mod disk;
 pub(crate) mod journal;
 pub(crate) mod operator;
+pub(crate) mod seeds;
 pub(crate) mod single_server;
 pub(crate) mod turns;
 pub(crate) mod users;

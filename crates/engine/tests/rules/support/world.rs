@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input, Notice, Options, Origin, Output, Recovered, Returned, StopReason};
+use atomix_engine::{
+    AutopilotOptions, Engine, Input, Notice, Options, Origin, Output, Recovered, Returned, StopReason,
+};
 use atomix_protocol::GroupId;
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::codec::Frame;
@@ -45,6 +47,8 @@ pub(crate) struct Server {
     pub(crate) list: Vec<Address>,
     /// The servers of the cluster to join, instead of a list.
     pub(crate) join: Vec<Address>,
+    /// Set if it starts from seeds, which are in `join`.
+    pub(crate) autopilot: Option<AutopilotOptions>,
     pub(crate) disk: Disk,
     /// Additional time of one sync. Term and vote need two.
     pub(crate) sync: Duration,
@@ -102,6 +106,7 @@ impl World {
             alias: None,
             list: list.clone(),
             join: Vec::new(),
+            autopilot: None,
             disk: Disk::default(),
             sync: Duration::ZERO,
             hangs: false,
@@ -162,6 +167,7 @@ impl World {
         server.stopped = None;
         let mut options = Options::new(server.address.clone(), server.list.clone());
         options.join.clone_from(&server.join);
+        options.autopilot.clone_from(&server.autopilot);
         options.fresh_incarnation = Incarnation(incarnation);
         options.fresh_cluster = ClusterId(cluster);
         options.boot_nonce = BootNonce(nonce as u64);

@@ -53,7 +53,7 @@ function roleOf({ status, server, kind }, cluster) {
  * @param {Conditions | undefined} conditions
  */
 function memberCard(member, cluster, conditions) {
-  const { server, address, status, error } = member;
+  const { server, address, zone, next, status, error } = member;
   const [role, tone] = roleOf(member, cluster);
   const condition =
     conditions?.data?.servers.find((known) => known.server === server)?.condition ?? "running";
@@ -64,14 +64,20 @@ function memberCard(member, cluster, conditions) {
     "section.card.member",
     { key: server, "data-server": server, "data-role": role },
     h("header", {}, h("h2", {}, `Server ${server}`), badge(role, tone)),
-    text([address, status?.version && `v${status.version}`].filter(Boolean).join(" · "), "muted small"),
+    text([address, zone, status?.version && `v${status.version}`].filter(Boolean).join(" · "), "muted small"),
     facts([
       ["Lag", lag === null ? "–" : counted(lag, "entry", "entries")],
       ["Commit", status ? count(status.commit_index) : "–"],
       ["Term", status ? count(status.term) : "–"],
       ["Disk sync", sync === undefined ? "–" : `${measure(sync / 1000)} ms`],
     ]),
-    h("div.state", {}, status && disk(status), note && h("p.small", {}, message(sentence(note)))),
+    h(
+      "div.state",
+      {},
+      status && disk(status),
+      note && h("p.small", {}, message(sentence(note))),
+      next && h("p.small", {}, message(sentence(`it ${next}`))),
+    ),
     conditions?.data && !conditions.error?.isFinal && controls(server, condition, conditions),
   );
 }

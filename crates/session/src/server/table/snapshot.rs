@@ -101,6 +101,17 @@ impl Restored {
     /// # Errors
     /// If the bytes are not a valid snapshot. The state of `machine` is then unspecified.
     pub fn read(snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<Self, RestoreError> {
+        let (restored, of_machine) = Self::split(snapshot)?;
+        machine.restore(of_machine)?;
+        Ok(restored)
+    }
+
+    /// Returns the sessions of a snapshot, and the state machine's part unread.
+    ///
+    /// # Errors
+    /// If the bytes are not a valid snapshot.
+    #[doc(hidden)]
+    pub fn split(snapshot: &Bytes) -> Result<(Self, Bytes), RestoreError> {
         let mut rest = snapshot.clone();
         let first = if mark::is_in_snapshot(snapshot) { MARKED_SESSIONS } else { SESSIONS };
         let sessions = take_part(&mut rest, first)?;
@@ -122,8 +133,7 @@ impl Restored {
         if let Some(bytes) = clients {
             state.read_clients(&bytes).ok_or_else(|| malformed("the list of clients is malformed"))?;
         }
-        machine.restore(of_machine)?;
-        Ok(Restored(state))
+        Ok((Restored(state), of_machine))
     }
 }
 

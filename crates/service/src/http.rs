@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use atomix::tls::{TlsFiles, TlsTransport};
+use atomix::{Credentials, Transport};
 use atomix_http::Gateway;
 use atomix_http::server::{ConnectionLimits, Https, Server, unavailable};
 use axum::Router;
@@ -17,9 +18,10 @@ use axum::routing::any;
 use tokio::runtime::Runtime;
 use tower_service::Service;
 
-use crate::client::credentials;
-use crate::exit::{Result, failure};
-use crate::server::admin::{Health, PROBES, threads};
+use crate::ServiceError;
+use crate::admin::threads;
+use crate::error::{Result, invalid};
+use crate::health::{Health, PROBES};
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::http";
@@ -32,7 +34,7 @@ pub(crate) type Identity = (PathBuf, PathBuf);
 
 /// The certificates of the HTTPS address.
 #[derive(Clone, Debug)]
-pub(crate) struct Certificates {
+pub struct Certificates {
     /// It reads the same files as the server's transport, which exists only after the recovery.
     cluster: Option<TlsTransport>,
     https: Https,
@@ -41,7 +43,7 @@ pub(crate) struct Certificates {
 impl Certificates {
     /// Reads and checks the files. Returns `None` for plain HTTP.
     pub(crate) fn open(cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result<Option<Self>> {
-        let inner = credentials::transport(None, None)?;
+        let inner = plain_transport()?;
         let cluster = cluster.map(|files| TlsTransport::new(inner, files)).transpose().map_err(usage)?;
         let https = match (&cluster, identity) {
             (cluster, Some((certificate, key))) => {
@@ -54,7 +56,7 @@ impl Certificates {
     }
 
     /// Uses these files for new connections. It blocks.
-    pub(crate) fn replace(&self, cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result {
+    pub fn replace(&self, cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result {
         if let Some((transport, files)) = self.cluster.as_ref().zip(cluster) {
             transport.replace(files).map_err(usage)?;
         }
@@ -64,13 +66,18 @@ impl Certificates {
     }
 }
 
-fn usage(error: atomix::tls::TlsError) -> crate::exit::Failure {
-    failure!(Usage, "{error}")
+/// Returns TCP without TLS.
+pub(crate) fn plain_transport() -> Result<Arc<dyn Transport>> {
+    Ok(Credentials::new().transport()?)
+}
+
+fn usage(error: atomix::tls::TlsError) -> ServiceError {
+    invalid!("{error}")
 }
 
 /// The server at the HTTP address. Until it has a gateway, it answers only probes.
 #[derive(Debug)]
-pub(crate) struct Http {
+pub struct Http {
     server: Server,
     site: &'static Site,
 }
@@ -84,13 +91,14 @@ struct Site {
 }
 
 /// Returns the listener for `--http`.
-pub(crate) fn bind(address: &str) -> Result<TcpListener> {
-    TcpListener::bind(address)
-        .map_err(|error| failure!("can't listen at {address}: {error}; choose another --http"))
+pub fn bind(address: &str) -> Result<TcpListener> {
+    TcpListener::bind(address).map_err(|error| {
+        ServiceError::System(format!("can't listen at {address}: {error}; choose another --http"))
+    })
 }
 
 /// Warns or refuses if other machines can use an API of a cluster without TLS.
-pub(crate) fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) -> Result {
+pub fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) -> Result {
     let address = listener.local_addr()?;
     if address.ip().to_canonical().is_loopback() {
         return Ok(());
@@ -99,20 +107,21 @@ pub(crate) fn check_exposure(listener: &TcpListener, api: &str, requires_auth: b
         "this server serves {api} at {address} for a cluster without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
     );
     if requires_auth {
-        return Err(failure!(Usage, "authentication is required, but {problem}"));
+        return Err(invalid!("authentication is required, but {problem}"));
     }
     tracing::warn!(target: LOG_TARGET, "{problem}");
     Ok(())
 }
 
 /// Starts the threads of one listener.
-pub(crate) fn request_threads(name: &str) -> Result<&'static Runtime> {
+pub fn request_threads(name: &str) -> Result<&'static Runtime> {
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     Ok(threads(name, (processors / 2).clamp(1, THREADS))?)
 }
 
 impl Http {
-    pub(crate) fn start(
+    /// Listens, and answers probes.
+    pub fn start(
         listener: TcpListener,
         certificates: Option<&Certificates>,
         health: &Arc<Health>,
@@ -127,12 +136,13 @@ impl Http {
         Ok(Http { server, site })
     }
 
-    pub(crate) fn url(&self) -> String {
+    /// Returns the URL of the address.
+    pub fn url(&self) -> String {
         self.server.url()
     }
 
     /// Serves `router`, which has the routes of `gateway`.
-    pub(crate) fn open(&self, gateway: Gateway, router: Router) {
+    pub fn open(&self, gateway: Gateway, router: Router) {
         let health = &self.site.health;
         let metrics = any(async move |method: Method| health.answer(&method, "/metrics"));
         let metrics = gateway.with_host_check(Router::new().route("/metrics", metrics));
@@ -141,7 +151,7 @@ impl Http {
     }
 
     /// Ends streams and waits, and answers the requests in flight. The cluster must still run for that.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         let stopped = self.server.stop();
         if let Some((gateway, _)) = self.site.api.get() {
             gateway.stop();

@@ -2,8 +2,8 @@
 
 use std::{env, fs};
 
-use super::Setting;
-use crate::args::sources::variable;
+use super::layers::Setting;
+use super::sources::variable;
 
 const HEAD: &str = "| setting | variable | unit | default | meaning |\n|---|---|---|---|---|\n";
 
@@ -21,7 +21,7 @@ fn the_page_lists_every_setting() {
     }
     assert!(
         page == expected,
-        "docs/operations/configuration.md is out of date: run `UPDATE=1 cargo test -p atomix-cli --lib the_page`"
+        "docs/operations/configuration.md is out of date: run `UPDATE=1 cargo test -p atomix-service --lib the_page`"
     );
 }
 
@@ -30,6 +30,7 @@ fn the_page_lists_every_setting() {
 fn no_variable_has_another_meaning() {
     for name in Setting::all().map(Setting::name) {
         let taken = ["port", "service", "cluster", "token", "path", "epoch", "task", "id"];
-        assert!(name == "token-file" || !name.split('-').any(|word| taken.contains(&word)), "{name}");
+        let is_checked = ["token-file", "expect-cluster"].contains(&name);
+        assert!(is_checked || !name.split('-').any(|word| taken.contains(&word)), "{name}");
     }
 }

@@ -5,20 +5,20 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{LayerValue, Setting};
-use crate::args::sources::read_text;
-use crate::exit::{Result, bail, failure};
+use super::layers::{LayerValue, Setting};
+use super::sources::read_text;
+use crate::error::{Result, invalid};
 
 /// Returns the settings in a file, in the order of its lines.
 pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
-    let text = read_text(path).map_err(|problem| failure!(Usage, "{}: {problem}", path.display()))?;
+    let text = read_text(path).map_err(|problem| invalid!("{}: {problem}", path.display()))?;
     let place = |offset| {
         format!("{}:{}", path.display(), 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count())
     };
     let table = DeTable::parse(&text).map_err(|error| {
         let place = place(error.span().map_or(0, |span| span.start));
         let advice = "write each setting once, as name = \"value\", with plain spaces and quotes";
-        failure!(Usage, "{place}: {}; {advice}", error.message())
+        invalid!("{place}: {}; {advice}", error.message())
     })?;
     let mut entries = Vec::from_iter(table.get_ref());
     entries.sort_by_key(|(key, _)| key.span().start);
@@ -29,18 +29,21 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
         let value = value.get_ref();
         if value.is_table() {
             let advice = "write each setting at the top, such as tls-ca = \"ca.pem\"";
-            bail!(Usage, "{source}: `{key}` is a section, and this file has none: {advice}");
+            return Err(invalid!("{source}: `{key}` is a section, and this file has none: {advice}"));
         }
-        let setting = find(key).map_err(|problem| failure!(Usage, "{source}: {problem}"))?;
+        let setting = find(key).map_err(|problem| invalid!("{source}: {problem}"))?;
         if let Some(earlier) = layer.iter().find(|given| given.setting.name() == setting.name()) {
-            bail!(Usage, "{source}: `{key}` is set at {} already: remove one of them", earlier.source);
+            return Err(invalid!(
+                "{source}: `{key}` is set at {} already: remove one of them",
+                earlier.source
+            ));
         }
         let values = match value {
             DeValue::Array(items) if setting.is_list() => items.iter().map(|item| item.get_ref()).collect(),
             value => vec![value],
         };
         let texts: Result<_, _> = values.into_iter().map(|value| as_text(setting, value, path)).collect();
-        let texts = texts.map_err(|problem| failure!(Usage, "{source}: `{key}` {problem}"))?;
+        let texts = texts.map_err(|problem| invalid!("{source}: `{key}` {problem}"))?;
         layer.push(LayerValue { setting, texts, source });
     }
     layer.retain(|given| !given.texts.is_empty());

@@ -7,17 +7,22 @@ use std::time::Duration;
 use atomix::tls::{Https, TlsError, TlsFiles, TlsTransport};
 use atomix::{AccessToken, parse_addresses};
 
-use super::{Layers, Origin, Values};
-use crate::args::Settings;
-use crate::args::sources::variable;
-use crate::client::credentials;
-use crate::exit::{Failure, Result};
-use crate::server::http::Identity;
+use super::flags::Flags;
+use super::layers::{Layers, Origin, Values};
+use super::sources::{self, variable};
+use crate::ServiceError;
+use crate::error::Result;
+use crate::http::{Identity, plain_transport};
 
 /// Settings that contradict `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
-pub(crate) const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
-pub(crate) const HTTPS: [&str; 2] = ["http-cert", "http-key"];
+/// Settings that need `seeds`.
+pub(super) const FOR_SEEDS: [&str; 6] =
+    ["voters", "standbys", "hand-over-timeout", "zone", "replace-after", "expect-cluster"];
+/// The settings for TLS.
+pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+/// The settings for a certificate of the HTTP address.
+pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
 /// Most servers that form a cluster.
 const VOTERS: usize = 7;
 /// Shortest session timeout that a server grants.
@@ -25,26 +30,38 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
 /// Settings with which a server can start.
 #[derive(Debug)]
-pub(crate) struct ValidSettings {
+pub struct ValidSettings {
     pub(crate) listen: String,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) tls: Option<TlsFiles>,
-    pub(crate) https: Option<Identity>,
-    pub(crate) token: Option<AccessToken>,
-    pub(crate) settings: Settings,
-    pub(crate) origin: Origin,
-    pub(crate) values: Values,
+    /// The place of the storage.
+    pub data_dir: PathBuf,
+    /// The files of the cluster's TLS.
+    pub tls: Option<TlsFiles>,
+    /// The files of the HTTP address.
+    pub https: Option<Identity>,
+    /// The server's token.
+    pub token: Option<AccessToken>,
+    /// All settings, parsed.
+    pub flags: Flags,
+    /// Their sources.
+    pub origin: Origin,
+    /// Their texts.
+    pub values: Values,
     /// Whether other machines can connect without TLS.
-    pub(super) is_open: bool,
+    pub is_open: bool,
 }
 
 impl Layers {
-    pub(super) fn check(&self) -> Result<ValidSettings> {
+    /// Checks the settings together.
+    pub fn check(&self) -> Result<ValidSettings> {
         let settings = self.parse()?;
         let listen = settings.listen.clone().ok_or_else(|| self.missing("listen", &[]))?;
         let data_dir = settings.data_dir.clone().ok_or_else(|| self.missing("data-dir", &[]))?;
         let own = settings.advertise.as_ref().unwrap_or(&listen);
-        self.check_lists(&settings, own)?;
+        if settings.seeds.is_empty() {
+            self.check_lists(&settings, own)?;
+        } else {
+            self.check_seeds(&settings)?;
+        }
         self.check_times(&settings)?;
         let tls = self.tls(&settings, own)?;
         // The server decides about a host name when it listens.
@@ -66,8 +83,8 @@ impl Layers {
             let problem = "the addresses are the same: give `admin` another port";
             return Err(self.refuse(&["admin", "listen"], problem));
         }
-        let token = credentials::token(settings.token_file.as_deref())
-            .map_err(|failure| self.refuse(&["token-file"], &failure.message))?;
+        let token = sources::token(settings.token_file.as_deref())
+            .map_err(|failure| self.refuse(&["token-file"], &failure.to_string()))?;
         let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
         Ok(ValidSettings {
             is_open,
@@ -76,19 +93,22 @@ impl Layers {
             tls,
             https,
             token,
-            settings,
+            flags: settings,
             origin: self.origin.clone(),
             values,
         })
     }
 
-    fn missing(&self, name: &str, needed_by: &[&str]) -> Failure {
-        let advice = format!("give --{name} or {}, or set it in the file of --config", variable(name));
+    fn missing(&self, name: &str, needed_by: &[&str]) -> ServiceError {
+        let advice = match self.origin.line {
+            Some(_) => format!("give --{name} or {}, or set it in the file of --config", variable(name)),
+            None => format!("set {}, or set it in the file that ATOMIX_CONFIG names", variable(name)),
+        };
         self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
     }
 
     /// Checks the settings of the HTTP address. Returns the files of its own certificate, if it has one.
-    fn http(&self, settings: &Settings) -> Result<Option<Identity>> {
+    fn http(&self, settings: &Flags) -> Result<Option<Identity>> {
         let Some(address) = &settings.http else {
             let dependent = ["http-host", HTTPS[0], HTTPS[1]];
             let is_needed = dependent.iter().any(|name| self.given.contains_key(name));
@@ -114,14 +134,14 @@ impl Layers {
         }
     }
 
-    fn check_etcd(&self, settings: &Settings) -> Result {
+    fn check_etcd(&self, settings: &Flags) -> Result {
         let Some(address) = &settings.etcd_listen else {
             let dependent = ["etcd-advertise", "etcd-quota", "etcd-retention"];
             let is_needed = dependent.iter().any(|name| self.given.contains_key(name));
             return if is_needed { Err(self.missing("etcd-listen", &dependent)) } else { Ok(()) };
         };
-        if !cfg!(feature = "etcd") {
-            return Err(self.refuse(&["etcd-listen"], crate::etcd::ABSENT));
+        if let Some(problem) = self.origin.lacks_etcd {
+            return Err(self.refuse(&["etcd-listen"], problem));
         }
         for (name, other) in
             [("listen", &settings.listen), ("admin", &settings.admin), ("http", &settings.http)]
@@ -144,12 +164,35 @@ impl Layers {
         }
     }
 
-    fn check_lists(&self, Settings { bootstrap, join, .. }: &Settings, own: &str) -> Result {
+    fn check_seeds(&self, settings: &Flags) -> Result {
+        if let Some(name) = ["bootstrap", "join", "as"].into_iter().find(|name| self.given.contains_key(name))
+        {
+            let problem =
+                format!("with `seeds`, the server finds its cluster and its role by itself: remove `{name}`");
+            return Err(self.refuse(&["seeds", name], &problem));
+        }
+        if parse_addresses(&settings.seeds)?.is_empty() {
+            return Err(self.refuse(&["seeds"], "no seeds are listed: name at least one server"));
+        }
+        let longest = settings.election_timeout.1;
+        if settings.replace_after.is_some_and(|time| time < longest) {
+            let problem =
+                format!("an election would replace voters: choose at least {}ms", longest.as_millis());
+            return Err(self.refuse(&["replace-after", "election-timeout"], &problem));
+        }
+        Ok(())
+    }
+
+    fn check_lists(&self, Flags { bootstrap, join, .. }: &Flags, own: &str) -> Result {
+        if FOR_SEEDS.iter().any(|name| self.given.contains_key(name)) {
+            return Err(self.missing("seeds", &FOR_SEEDS));
+        }
         let listed = parse_addresses(bootstrap.iter().chain(join))?;
         let others = listed.iter().filter(|address| address.as_str() != own).count();
         let problem = match FOR_JOINING.into_iter().find(|name| self.given.contains_key(name)) {
+            _ if bootstrap.is_empty() && join.is_empty() && self.origin.line.is_none() => return Err(self.missing("seeds", &[])),
             _ if bootstrap.is_empty() && join.is_empty() => {
-                "no servers are listed: set --bootstrap to form a new cluster, or --join to enter an existing one".into()
+                "no servers are listed: set --seeds; or, for fixed roles, set --bootstrap to form a new cluster, or --join to enter an existing one".into()
             }
             _ if bootstrap.is_empty() && others > 0 => return Ok(()),
             _ if bootstrap.is_empty() => "the list of servers to join names only this server, or none: name a member of the cluster".into(),
@@ -166,8 +209,8 @@ impl Layers {
         Err(self.refuse(&["bootstrap", "join"], &problem))
     }
 
-    fn check_times(&self, settings: &Settings) -> Result {
-        let Settings { heartbeat, election_timeout: (shortest, _), lease, .. } = *settings;
+    fn check_times(&self, settings: &Flags) -> Result {
+        let Flags { heartbeat, election_timeout: (shortest, _), lease, .. } = *settings;
         for (name, timeout) in [
             ("longest-session-timeout", settings.longest_session_timeout),
             ("reader-session-timeout", settings.reader_session_timeout),
@@ -191,14 +234,14 @@ impl Layers {
         Err(self.refuse(&[name, "election-timeout"], &problem))
     }
 
-    fn tls(&self, settings: &Settings, own: &str) -> Result<Option<TlsFiles>> {
+    fn tls(&self, settings: &Flags, own: &str) -> Result<Option<TlsFiles>> {
         let paths = [&settings.tls_ca, &settings.tls_cert, &settings.tls_key];
         let files = match paths {
             [Some(ca), Some(certificate), Some(key)] => TlsFiles::new(ca).identity(certificate, key),
             [None, None, None] => return Ok(None),
             _ => return Err(self.missing(TLS[paths.iter().take_while(|path| path.is_some()).count()], &TLS)),
         };
-        let tls = TlsTransport::new(credentials::transport(None, None)?, files.clone()).map_err(|error| {
+        let tls = TlsTransport::new(plain_transport()?, files.clone()).map_err(|error| {
             let is_meant = |path: &PathBuf| !matches!(&error, TlsError::File { file, .. } if !file.ends_with(&*path.to_string_lossy()));
             let meant = TLS.into_iter().zip(paths).filter(|(_, path)| path.as_ref().is_some_and(is_meant));
             self.refuse(&Vec::from_iter(meant.map(|(name, _)| name)), &error.to_string())
@@ -224,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_checks_use_the_numbers_of_the_server() {
-        let Settings { heartbeat, election_timeout, .. } = Layers::default().parse().expect("defaults");
+        let Flags { heartbeat, election_timeout, .. } = Layers::default().parse().expect("defaults");
         assert_eq!(
             (heartbeat, election_timeout, VOTERS, SESSION_TIMEOUT_MIN),
             (limits::HEARTBEAT, limits::ELECTION_TIMEOUT, limits::VOTERS, limits::SESSION_TIMEOUT_MIN)

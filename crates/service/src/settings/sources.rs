@@ -5,13 +5,16 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use atomix::AccessToken;
 use atomix::host::files::{self, Need};
+
+use crate::error::{Result, invalid};
 
 /// Longest file.
 const FILE_BYTES: u64 = 1 << 20;
 
 /// Reads a text in UTF-8 or UTF-16, without its byte order mark, and with `\n` at the ends of its lines.
-pub(crate) fn read_text(path: &Path) -> Result<String, String> {
+pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
     read.map_err(|error| match files::explain(&error, path, Need::Read) {
@@ -34,11 +37,36 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
 }
 
 /// Returns the name of a setting's variable.
-pub(crate) fn variable(name: &str) -> String {
+pub fn variable(name: &str) -> String {
     format!("ATOMIX_{}", name.to_uppercase().replace('-', "_"))
 }
 
 /// Returns the value of a setting's variable, unless it is empty.
-pub(crate) fn from_environment(name: &str) -> Option<OsString> {
+pub fn from_environment(name: &str) -> Option<OsString> {
     std::env::var_os(variable(name)).filter(|value| !value.is_empty())
+}
+
+/// Reads the token in a file. Without a file, returns the token in `ATOMIX_TOKEN`.
+pub fn token(file: Option<&Path>) -> Result<Option<AccessToken>> {
+    let (place, text) = match (file, from_environment("token")) {
+        (Some(file), _) => {
+            // A user may have given the secret instead of a path.
+            let is_path = file.exists() || file.to_string_lossy().contains(['/', '.']);
+            let place =
+                if is_path { format!("the token file {}", file.display()) } else { "the token file".into() };
+            let text = read_text(file).map_err(|problem| invalid!("{place}: {problem}"))?;
+            (place, text)
+        }
+        (None, Some(text)) => ("ATOMIX_TOKEN".into(), text.to_string_lossy().into_owned()),
+        (None, None) => return Ok(None),
+    };
+    let token = AccessToken::new(&text);
+    let problem = match token.expose() {
+        "" => "is empty",
+        secret if secret.len() > AccessToken::LONGEST || secret.contains('\n') => {
+            "contains more than a token"
+        }
+        _ => return Ok(Some(token)),
+    };
+    Err(invalid!("{place} {problem}: put the standard output of `atomix permit token add` into it"))
 }

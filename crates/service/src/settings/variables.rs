@@ -4,14 +4,15 @@
 //! shows the value, which may be a secret.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
 
-use super::{Layers, Setting};
-use crate::args::sources::{from_environment, variable};
-use crate::output::stderr;
-use crate::output::text::excerpt;
+use atomix::resource::text::shortened;
+
+use super::layers::{Layers, Setting};
+use super::sources::{from_environment, variable};
 
 const PREFIX: &str = "ATOMIX";
+/// Most characters of a name that a warning shows.
+const SHOWN: usize = 100;
 /// Most warnings of one process.
 const WARNINGS: usize = 20;
 
@@ -61,8 +62,8 @@ const ONLY_FLAGS: [(&str, &str); 2] = [("TIMEOUT", "--timeout"), ("SESSION_TIMEO
 
 /// The kind of command that reads the environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reader {
-    /// `atomix serve` and `atomix config check`.
+pub enum Reader {
+    /// `atomix serve`, `atomix config check`, and a program that embeds a server.
     Server,
     /// `atomix dev`, which has no settings but the log filter.
     Dev,
@@ -70,19 +71,16 @@ pub(crate) enum Reader {
     Client,
 }
 
-/// Writes the warnings to standard error. Only the first call has an effect.
-pub(crate) fn warn(reader: Reader) {
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-        let all = BTreeMap::from_iter(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
-        let is_set = |name: &str| from_environment(name).is_some();
-        tell(all.iter().filter_map(|(name, value)| warning(reader, name, value, &is_set)));
-    });
+/// Returns the warnings for the environment of this process.
+pub fn warnings(reader: Reader) -> Vec<String> {
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    let all = BTreeMap::from_iter(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
+    let is_set = |name: &str| from_environment(name).is_some();
+    all.iter().filter_map(|(name, value)| warning(reader, name, value, &is_set)).take(WARNINGS).collect()
 }
 
 /// Returns the warning for one variable. `is_set` takes a name without the prefix.
-fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> bool) -> Option<String> {
+pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> bool) -> Option<String> {
     let tidy = name.trim_matches(|c: char| !c.is_alphanumeric()).to_uppercase().replace(['-', '.'], "_");
     let (prefix, rest) = tidy.split_once('_')?;
     if value.is_empty() || strsim::damerau_levenshtein(prefix, PREFIX) > 1 || is_of_kubernetes(rest, value) {
@@ -92,7 +90,7 @@ fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> boo
     let settings = Vec::from_iter(settings.map(|name| name.to_uppercase().replace('-', "_")));
     let is_setting = settings.iter().any(|setting| setting == rest);
     let is_shared = OF_CLIENTS.contains(&rest);
-    let shown = excerpt(name);
+    let shown = shortened(name, SHOWN, 0);
     if name == variable(rest) && (is_setting || is_shared || OTHERS.contains(&rest)) {
         let is_ignored = reader == Reader::Dev && is_setting && !is_shared && rest != "LOG";
         return is_ignored
@@ -114,8 +112,8 @@ fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> boo
     Some(format!("{shown} has no effect: {advice}"))
 }
 
-/// Writes warnings for the known variables that a server's other settings make void.
-pub(super) fn warn_of_void(layers: &Layers) {
+/// Returns warnings for the known variables that a server's other settings make void.
+pub fn void(layers: &Layers) -> Vec<String> {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let source = |setting: &str| layers.given.get(setting).map(|given| &*given.source);
     let mut warnings = Vec::new();
@@ -130,18 +128,7 @@ pub(super) fn warn_of_void(layers: &Layers) {
     if is_set("ATOMIX_TOKEN") && source("token-file") == Some("ATOMIX_TOKEN_FILE") {
         warnings.push("ATOMIX_TOKEN has no effect beside ATOMIX_TOKEN_FILE: remove one of them".into());
     }
-    // A program that embeds the command line may have its own log, which reads that variable.
-    if is_set("RUST_LOG") && source("log").is_none() && !tracing::dispatcher::has_been_set() {
-        warnings.push("RUST_LOG has no effect: did you mean ATOMIX_LOG?".into());
-    }
-    tell(warnings.into_iter());
-}
-
-fn tell(warnings: impl Iterator<Item = String>) {
-    for warning in warnings.take(WARNINGS) {
-        stderr::tell(format_args!("warning: {warning}"));
-    }
-    stderr::flush();
+    warnings
 }
 
 /// Returns the known name that a user has probably meant.
@@ -228,17 +215,6 @@ mod tests {
             for reader in [Reader::Server, Reader::Dev, Reader::Client] {
                 assert_eq!(said(reader, assignment), "", "{reader:?}");
             }
-        }
-    }
-
-    #[test]
-    fn each_variable_of_a_flag_is_known() {
-        let mut commands = vec![crate::args::command_line()];
-        while let Some(command) = commands.pop() {
-            for name in command.get_arguments().filter_map(clap::Arg::get_env) {
-                assert_eq!(said(Reader::Server, name.to_str().unwrap()), "", "add it to OF_CLIENTS");
-            }
-            commands.extend(command.get_subcommands().cloned());
         }
     }
 

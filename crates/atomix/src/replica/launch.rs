@@ -1,0 +1,120 @@
+//! The start of a replica: its storage, its server and its client.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use atomix_client::read_addresses;
+use atomix_protocol::Address;
+use atomix_resource::StateMachine;
+use atomix_server::Server;
+use atomix_storage::Storage;
+
+use super::{OwnClient, Replica, ReplicaBuilder};
+use crate::atomix::check_command_bytes;
+use crate::guests::Ways;
+use crate::{Atomix, Error};
+
+impl ReplicaBuilder {
+    pub(super) async fn launch(mut self) -> Result<Replica, Error> {
+        check_command_bytes(self.server.command_bytes)?;
+        let (transport, renewal) = self.credentials.renewable()?;
+        let read = |written: &[Address]| read_addresses(&*transport, written);
+        self.server.bootstrap = read(&self.server.bootstrap)?;
+        let joins = !self.server.join.is_empty();
+        self.server.join = read(&self.server.join)?;
+        if joins && self.server.join.is_empty() {
+            return Err(no_servers_to_join());
+        }
+        let has_seeds = !self.server.seeds.is_empty();
+        self.server.seeds = read(&self.server.seeds)?;
+        if has_seeds && self.server.seeds.is_empty() {
+            return Err(no_seeds());
+        }
+        let own = &mut self.server.address;
+        let listen = &mut self.server.listen;
+        let client = &mut self.server.client_address;
+        for address in [Some(own), listen.as_mut(), client.as_mut()].into_iter().flatten() {
+            match &read(std::slice::from_ref(address))?[..] {
+                [read] => *address = read.clone(),
+                _ => return Err(Error::Settings(format!("`{address}` is not one address"))),
+            }
+        }
+        let storage = match (self.storage, &self.data_dir) {
+            (Some(storage), None) => storage,
+            (None, Some(path)) => open_directory(path.clone(), self.segment_bytes).await?,
+            (Some(_), Some(_)) => {
+                return Err(Error::Settings("a data directory and a storage: choose one".into()));
+            }
+            (None, None) => return Err(Error::Settings("no data directory was given".into())),
+        };
+        let asked = self.server.address.clone();
+        let mut servers = [self.server.bootstrap.as_slice(), &self.server.join, &self.server.seeds].concat();
+        let mut ways = Ways::of(&renewal);
+        let (listening, door) = ways.with_door(transport.clone());
+        self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
+        let longest_hand_over = if has_seeds { self.server.hand_over_timeout } else { Duration::ZERO };
+        let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
+        let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
+        // The replica's own server comes first, with the address at which it really listens.
+        servers.retain(|address| *address != asked);
+        servers.insert(0, server.address().clone());
+        let mut client_options = self.client;
+        client_options.servers = servers;
+        // After a restart, the server knows its cluster.
+        client_options.cluster = server.status().cluster;
+        ways.entrance = door.map(|door| (server.address().clone(), door));
+        let client = OwnClient::new(Atomix::lazy(client_options.clone(), transport.clone(), ways));
+        if has_seeds {
+            client.report_to(server.remark());
+        }
+        Ok(Replica {
+            server,
+            data_dir: self.data_dir,
+            client_options,
+            transport,
+            client,
+            renewal,
+            longest_hand_over,
+        })
+    }
+}
+
+pub(super) fn no_seeds() -> Error {
+    Error::Settings("no seeds were given: name at least one instance".into())
+}
+
+pub(super) fn no_servers_to_join() -> Error {
+    Error::Settings("no servers to join through were given".into())
+}
+
+#[cfg(feature = "file")]
+async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box<dyn Storage>, Error> {
+    use atomix_host::files::{Need, obstacle};
+    use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
+    let folder = path.clone();
+    let opening = tokio::task::spawn_blocking(move || {
+        let mut options = FileOptions::default();
+        if let Some(bytes) = segment_bytes {
+            options.segment_bytes = bytes;
+        }
+        let storage = FileStorage::open(Box::new(FolderDisk::open(&folder)?), options);
+        // The storage opens some files only later, and would then report a failed disk.
+        if storage.is_ok()
+            && let Some((file, cause)) = obstacle(&folder, Need::WriteDirectory)
+            && atomix_storage_file::is_reserved(&file)
+        {
+            tracing::warn!("this server will stop when it needs a file that it can't use: {cause}");
+        }
+        storage
+    });
+    match opening.await {
+        Ok(Ok(storage)) => Ok(Box::new(storage)),
+        Ok(Err(error)) => Err(Error::opening(Some(&path), error)),
+        Err(error) => Err(Error::Stopped(error.to_string())),
+    }
+}
+
+#[cfg(not(feature = "file"))]
+async fn open_directory(_path: PathBuf, _segment_bytes: Option<u64>) -> Result<Box<dyn Storage>, Error> {
+    Err(Error::Settings("no storage: give one, or enable the feature `file`".into()))
+}

@@ -1,0 +1,73 @@
+//! (j): a deployment that replaces every server, without a command of an operator.
+
+use atomix::{DistributedLong, MemberKind};
+use rustix::process::Signal;
+
+use crate::client::session;
+use crate::demo::stage::{Stage, WAIT, milliseconds};
+use crate::demo::tasks::{Log, Tasks};
+use crate::demo::writer::{Outcome, longest_pause, record, split};
+use crate::exit::Result;
+use crate::process::cluster::until;
+
+/// Acknowledgements between two steps.
+const STRETCH: usize = 10;
+
+pub(super) async fn run(stage: &mut Stage) -> Result {
+    stage.part("(j) a deployment replaces every server, under a stream of writes");
+    let atomix = stage.connect().await?;
+    let count = atomix.long("/demo/deployed").await?;
+    let mut writer = Tasks::new();
+    writer.running.spawn(write(writer.log.clone(), count.clone()));
+    let old = 0..stage.cluster.size();
+    for server in old.clone() {
+        writer.more(STRETCH).await?;
+        stop(stage, server).await?;
+        start(stage, server).await?;
+    }
+    stage.step("one after another, the servers were restarted with --seeds");
+    for server in old.clone() {
+        let new = stage.cluster.size();
+        start(stage, new).await?;
+        stop(stage, server).await?;
+        writer.more(STRETCH).await?;
+        stage.step(&format!(
+            "server {} started with an empty disk, and server {} stopped",
+            new + 1,
+            server + 1
+        ));
+    }
+    let writes = writer.finish().await?;
+    let [acknowledged, unknown] = split(&writes).map(Iterator::count);
+    let found = usize::try_from(count.get().await?).unwrap_or_default();
+    session::close(&atomix, WAIT).await;
+    let times = Vec::from_iter(writes.iter().filter(|write| write.is_acknowledged).map(|write| write.at));
+    let pause = milliseconds(longest_pause(&times, ..).unwrap_or_default());
+    let measured = format!("{found} of {acknowledged} writes, longest pause {pause}");
+    stage.check("no write was lost", &measured, (acknowledged..=acknowledged + unknown).contains(&found));
+    let leader = stage.cluster.leader(WAIT).await?;
+    let members = stage.cluster.status(leader).await.map(|status| status.members).unwrap_or_default();
+    let new = &stage.cluster.addresses()[old.end..];
+    let voters = Vec::from_iter(members.iter().filter(|member| member.kind == MemberKind::Voter));
+    let of_new = voters.iter().filter(|voter| new.contains(&voter.peer_address.to_string())).count();
+    let measured = format!("{of_new} of {} voters", voters.len());
+    stage.check("the new servers have the votes", &measured, of_new == old.len() && voters.len() == of_new);
+    Ok(())
+}
+
+async fn start(stage: &mut Stage, server: usize) -> Result {
+    stage.cluster.start_from_seeds(server)?;
+    until("a ready server", WAIT, async || stage.cluster.status(server).await?.is_ready().then_some(())).await
+}
+
+async fn stop(stage: &mut Stage, server: usize) -> Result {
+    stage.cluster.signal(server, Signal::TERM)?;
+    stage.cluster.ended(server, WAIT).await.map(drop)
+}
+
+async fn write(log: Log<Outcome<()>>, count: DistributedLong) -> Result {
+    while !log.is_closed() {
+        record(&log, (), count.increment_and_get().await)?;
+    }
+    Ok(())
+}

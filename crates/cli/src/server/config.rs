@@ -1,0 +1,101 @@
+//! The settings of `atomix serve`, and `atomix config check`.
+
+use std::ffi::OsStr;
+use std::path::Path;
+use std::sync::Once;
+
+use atomix_service::internal::sources::variable;
+use atomix_service::internal::variables::{self, Reader};
+use atomix_service::internal::{Layers, Origin, Setting, ValidSettings};
+use clap::ArgMatches;
+use serde_json::json;
+
+use crate::args::{Config, Serve};
+use crate::exit::{Result, note, print_report};
+use crate::output::stderr;
+use crate::output::table::Table;
+use crate::server::logging;
+
+/// Reads and checks the settings of `atomix serve`.
+pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
+    Ok(read_with_warnings(args.config.as_deref(), line)?.check()?)
+}
+
+/// Reads the settings, and warns of variables without effect. Such a variable may be the cause of a failure.
+fn read_with_warnings(file: Option<&Path>, line: &ArgMatches) -> Result<Layers> {
+    warn_of_variables(Reader::Server);
+    let lacks_etcd = (!cfg!(feature = "etcd")).then_some(crate::etcd::ABSENT);
+    let layers = Layers::read(Origin { file: file.map(Into::into), line: Some(line.clone()), lacks_etcd })?;
+    let mut warnings = variables::void(&layers);
+    // A program that embeds the command line may have its own log, which reads that variable.
+    let has_rust_log = std::env::var_os("RUST_LOG").is_some_and(|value| !value.is_empty());
+    if has_rust_log && layers.find("log").is_none() && !tracing::dispatcher::has_been_set() {
+        warnings.push("RUST_LOG has no effect: did you mean ATOMIX_LOG?".into());
+    }
+    tell(warnings);
+    Ok(layers)
+}
+
+/// Runs `atomix config check`.
+pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatches) -> Result {
+    let layers = read_with_warnings(file.as_deref().or(serve.config.as_deref()), line)?;
+    let checked = layers.check()?;
+    if let Some(Err(problem)) = checked.flags.log.as_deref().map(logging::parse) {
+        return Err(layers.refuse(&["log"], &problem).into());
+    }
+    if checked.is_open {
+        note(
+            "warning: without TLS, every process that reaches this server can read, change and remove everything",
+        );
+    }
+    let mut table = Table::new(["setting", "source", "value"]);
+    let mut settings = Vec::new();
+    for setting in Setting::all() {
+        let (source, value) = layers.find(setting.name()).unwrap_or_else(|| ("default", setting.help().1));
+        table.row([setting.name(), source, &value]);
+        let value = Some(value).filter(|value| source != "default" || value != "-");
+        settings.push(json!({ "setting": setting.name(), "source": source, "value": value }));
+    }
+    print_report(*json, json!({ "settings": settings }), table.to_string());
+    Ok(())
+}
+
+/// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the
+/// user's own cluster.
+pub(crate) fn unconfigured(program: impl AsRef<OsStr>) -> tokio::process::Command {
+    let mut command = tokio::process::Command::new(program);
+    for name in Setting::all().map(Setting::name).filter(|name| *name != "log").chain(["config", "token"]) {
+        command.env_remove(variable(name));
+    }
+    command
+}
+
+/// Writes warnings about variables that look like settings and have no effect. Only the first call does so.
+pub(crate) fn warn_of_variables(reader: Reader) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| tell(variables::warnings(reader)));
+}
+
+fn tell(warnings: Vec<String>) {
+    for warning in warnings {
+        stderr::tell(format_args!("warning: {warning}"));
+    }
+    stderr::flush();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_variable_of_a_flag_is_known() {
+        let mut commands = vec![crate::args::command_line()];
+        while let Some(command) = commands.pop() {
+            for name in command.get_arguments().filter_map(clap::Arg::get_env) {
+                let said = variables::warning(Reader::Server, &name.to_string_lossy(), "set", &|_| false);
+                assert_eq!(said, None, "add it to OF_CLIENTS");
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+}

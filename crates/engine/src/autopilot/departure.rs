@@ -1,0 +1,96 @@
+//! The graceful stop of this server. It asks the leader to take its vote, and waits for the answer.
+
+use atomix_protocol::autopilot::Intent;
+use atomix_protocol::{LinkId, LocalTime};
+
+use super::{Autopilot, may_go};
+use crate::members::Members;
+use crate::node::Node;
+use crate::node::membership::Membership;
+use crate::output::Notice;
+
+/// Longest wait for a leader: a multiple of the longest election timeout.
+const ELECTIONS: u32 = 5;
+
+/// A stop that waits for the leader.
+#[derive(Debug)]
+pub(super) struct Departing {
+    until: LocalTime,
+    next_request: LocalTime,
+    /// When this server has last known a leader.
+    led_at: LocalTime,
+    is_released: bool,
+}
+
+impl Autopilot {
+    /// Begins a graceful stop. A server with a fixed role hands over only its leadership.
+    pub(crate) fn depart(&mut self, node: &mut Node, members: &mut Members, intent: Intent) {
+        let Some(settings) = &node.options.autopilot else { return finish(node, members) };
+        let now = node.now;
+        let until = now + settings.hand_over_timeout;
+        self.departing = Some(Departing { until, next_request: now, led_at: now, is_released: false });
+        node.roster.intent = intent;
+    }
+
+    pub(crate) fn is_departing(&self) -> bool {
+        self.departing.is_some()
+    }
+
+    pub(crate) fn on_release(&mut self) {
+        self.departing.iter_mut().for_each(|departing| departing.is_released = true);
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
+        self.departing.as_ref().map(|departing| departing.next_request)
+    }
+
+    pub(super) fn continue_departure(&mut self, node: &mut Node, members: &mut Members) {
+        let Some(departing) = &mut self.departing else { return };
+        let now = node.now;
+        if node.known_leader().is_some() {
+            departing.led_at = now;
+        }
+        if departing.next_request <= now {
+            departing.next_request = now + node.options.raft.heartbeat;
+            // Any member may be the next leader.
+            let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
+            links.into_iter().for_each(|link| node.send_profile(link));
+            departing.is_released |= node.server().is_some_and(|own| may_go(node, members, own));
+        }
+        let is_member = matches!(node.membership, Membership::Member { .. });
+        let keeps_vote = node.raft.as_ref().is_some_and(|raft| raft.configuration().is_voter(raft.server()));
+        let elections = if keeps_vote || node.roster.intent == Intent::Leave { ELECTIONS } else { 1 };
+        let lacks_leader = now.since(departing.led_at) >= node.options.raft.election_timeout.1 * elections;
+        let is_in_vain = !is_member || lacks_leader || node.has_fixed_leader() || departing.until <= now;
+        if departing.is_released || is_in_vain {
+            let was_released = departing.is_released;
+            self.departing = None;
+            // A member without a log does not see its own removal.
+            let has_left = !is_member || (was_released && !keeps_vote);
+            if node.roster.intent == Intent::Leave {
+                node.notice(Notice::Leaving { has_left, is_last: was_released && keeps_vote });
+            }
+            finish(node, members);
+        }
+    }
+}
+
+/// Hands the leadership over, and reports a stop that takes the majority away.
+fn finish(node: &mut Node, members: &mut Members) {
+    if let Some(raft) = &node.raft {
+        let is_reached = |server| node.peers.reaches(server);
+        let has_majority = raft.is_majority(|server| server == raft.server() || is_reached(server));
+        let keeps_majority =
+            raft.is_majority(|server| is_reached(server) && node.intent_of(server) == Intent::Stay);
+        // The stop of a single server is no surprise.
+        let is_one_of_several = raft.configuration().members.len() > 1;
+        if has_majority
+            && !keeps_majority
+            && is_one_of_several
+            && raft.configuration().is_voter(raft.server())
+        {
+            node.notice(Notice::StopTakesMajority);
+        }
+    }
+    members.on_hand_over(node);
+}

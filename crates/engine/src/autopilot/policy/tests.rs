@@ -1,0 +1,174 @@
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+
+const LONG: Duration = Duration::from_secs(3_600);
+
+/// Reads members, whose ids count from 1. The first one leads. Each is a role (`V`, `L` or `R`) with remarks
+/// after colons. Without remarks, it is managed, stable and caught up.
+fn view(voters: usize, members: &str) -> View<'_> {
+    let member = |(id, text): (u64, _)| {
+        let mut words = str::split(text, ':');
+        let kind = match words.next() {
+            Some("V") => Voter,
+            Some("L") => Learner,
+            _ => Reserve,
+        };
+        let mut member = MemberView {
+            id: ServerId(id),
+            kind,
+            zone: "",
+            intent: Intent::Stay,
+            presence: Presence::Up(LONG),
+            is_managed: true,
+            is_leader: id == 1,
+            is_caught_up: kind != Reserve,
+            is_superseded: false,
+        };
+        for word in words {
+            match (word, word.parse()) {
+                (_, Ok(seconds)) => member.presence = Presence::Gone(Duration::from_secs(seconds)),
+                ("new", _) => member.presence = Presence::Up(Duration::ZERO),
+                ("recent", _) => member.presence = Presence::Up(LONG / 2),
+                ("behind", _) => member.is_caught_up = false,
+                ("stop", _) => member.intent = Intent::Stop,
+                ("leave", _) => member.intent = Intent::Leave,
+                ("fixed", _) => member.is_managed = false,
+                ("wiped", _) => member.is_superseded = true,
+                (zone, _) => member.zone = zone,
+            }
+        }
+        member
+    };
+    let goal = Goal { voters, standbys: 2, replace_after: Duration::from_secs(30) };
+    View { goal, members: (1..).zip(members.split(' ')).map(member).collect(), has_applicant: false }
+}
+
+/// Takes steps until none is due, and returns them.
+fn settle(view: &mut View) -> Vec<Step> {
+    let taken: Vec<Step> = core::iter::from_fn(|| view.take_step()).take(MOST_STEPS).collect();
+    assert!(taken.len() < MOST_STEPS, "the policy does not settle: {taken:?}");
+    taken
+}
+
+#[track_caller]
+fn check(voters: usize, members: &str, expected: &str) {
+    let word = |(id, kind): (ServerId, Option<MemberKind>)| match kind {
+        Some(kind) => format!("{id}{}", &format!("{kind:?}")[..1]),
+        None => format!("-{id}"),
+    };
+    let words = |step: &Step| step.changes().map(word).collect::<Vec<_>>().join("/");
+    assert_eq!(settle(&mut view(voters, members)).iter().map(words).collect::<Vec<_>>().join(" "), expected);
+}
+
+#[test]
+fn a_stable_standby_replaces_a_voter_that_is_gone() {
+    check(3, "V V V:29 L", "");
+    check(3, "V V V:30 L", "4V/3L 3R");
+    check(3, "V V V:30 L:new", "");
+    check(3, "V V V:30 L:behind", "");
+    check(3, "V V V:30 L:fixed", "");
+    check(3, "V V V:30 R", "4L 4V/3L 3R");
+    check(3, "V V V:300 L", "4V/3L -3");
+    check(3, "V V V:fixed:300 L", "4V/3L");
+}
+
+/// hashicorp/consul#5922
+#[test]
+fn failures_never_lower_the_number_of_voters() {
+    check(5, "V V V V:9000 V:9000", "");
+    check(3, "V V V:0:wiped", "");
+    check(3, "V V V:0:stop", "");
+}
+
+#[test]
+fn a_lost_disk_is_replaced_at_once() {
+    check(3, "V V V:0:wiped L:new", "4V/-3");
+    check(3, "V V V L:0:wiped L:new", "-4");
+}
+
+#[test]
+fn voters_that_stop_hand_over_and_the_leader_does_so_last() {
+    check(3, "V:stop V:stop V:stop L:stop L:new R:new R:new", "5V/2L 6L 6V/3L 7L 7V/1L 3R 4R");
+    check(3, "V:stop V V:0:stop L", "4V/3L");
+    let may_go = |members| view(3, members).may_go(ServerId(1));
+    assert!(may_go("V:stop V V") && may_go("V:stop V V L:stop L:0 L:fixed") && may_go("L:stop V V V"));
+    assert!(!may_go("V:stop V V R") && !may_go("V:stop V V L:behind") && !may_go("V:stop V V V"));
+    assert!(!View { has_applicant: true, ..view(3, "V:stop V V R:stop") }.may_go(ServerId(1)));
+}
+
+#[test]
+fn members_leave_down_to_one() {
+    check(3, "V:leave V:leave V:leave L:leave", "-2 -3 -4");
+    check(3, "V V V:leave L:behind", "");
+    check(1, "V:leave R", "2L 2V/-1");
+    assert!(view(3, "V:leave").may_go(ServerId(1)) && !view(3, "V:leave V").may_go(ServerId(1)));
+}
+
+#[test]
+fn the_number_of_voters_follows_the_settings() {
+    check(3, "V L", "");
+    check(3, "V L L", "2V 3V");
+    check(2, "V L", "2V");
+    check(5, "V V V L L:new", "");
+    check(3, "V V V V V", "5L 4L");
+    check(3, "V V V V:5 V", "");
+    check(3, "V V V V:40 V", "4L 5L 4R");
+    check(3, "V V:fixed V:fixed V:fixed V:fixed", "1L");
+}
+
+/// canonical/go-dqlite#267
+#[test]
+fn voters_and_standbys_spread_over_zones() {
+    check(3, "V:a V:a V:a L:a L:a R:b R:c", "6L 6V/3L 7L 7V/2L 4R 5R");
+    check(3, "V:a V:b V:c:30 L:a L:c", "5V/3L 3R");
+    check(3, "V:a V:a V:b L:b", "");
+    check(3, "V:a V:a V:a:5 L:b", "");
+}
+
+#[test]
+fn a_few_members_keep_a_copy() {
+    check(3, "V V V R R R", "4L 5L");
+    check(3, "V V V L L:29 R", "");
+    check(3, "V V V L L:0:stop R", "");
+    check(3, "V V V L L:30 R", "6L 5R");
+    check(3, "V V V L L L:fixed", "");
+    check(3, "V V V L R:recent R", "6L");
+    let role = |members| view(3, members).role_of_newcomer();
+    assert_eq!([role("V V V L"), role("V V V L L"), role("V V L L")], [Learner, Reserve, Learner]);
+    assert_eq!(role("V V V L L:stop"), Learner);
+}
+
+#[test]
+fn a_full_list_loses_the_member_that_is_gone_longest() {
+    let most = " R".repeat(limits::MEMBERS - 7);
+    check(3, &format!("V V V L L R:7 R:8{most}"), "-7");
+    check(3, &format!("V V V L L R:5 R{most}"), "");
+}
+
+#[test]
+fn the_policy_settles_and_keeps_its_voters() {
+    let remarks = ["", "", "", "", ":5", ":40", ":400", ":new", ":stop", ":0:stop", ":fixed", ":0:wiped"];
+    for seed in 0..3_000 {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
+        let mut members = String::from("V");
+        for _ in 0..seed % 12 {
+            members += &[pick(&[" V", " L", " R"]), pick(&[":a", ":b", ":c"]), pick(&remarks)].concat();
+        }
+        let mut view = view(1 + (seed % 7) as usize, &members);
+        let least = view.of_kind(Voter).count().min(view.goal.voters);
+        let available = |view: &View| view.of_kind(Voter).filter(|voter| View::is_available(voter)).count();
+        let least_available = available(&view).min(view.goal.voters);
+        settle(&mut view);
+        assert!(view.of_kind(Voter).count() >= least && available(&view) >= least_available, "{members}");
+    }
+}
+
+#[test]
+fn the_forecast_has_the_time_of_each_step() {
+    let forecast = view(3, "V V V:10 L").forecast();
+    let demotions = forecast.iter().map(|(wait, step)| (wait.as_secs(), step.demote.map(|(_, kind)| kind)));
+    assert!(demotions.eq([(20, Some(Some(Learner))), (20, Some(Some(Reserve))), (290, Some(None))]));
+}

@@ -1,0 +1,71 @@
+//! Tells a removed server whether it may join again. After an automatic removal it may, but not after an
+//! operator's.
+//!
+//! The log records only the removals by operators. They are rare, while each deployment may cause many automatic
+//! ones.
+
+use atomix_protocol::Incarnation;
+use atomix_protocol::change::{Change, ChangeRefused};
+use atomix_protocol::feature::Record;
+use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
+
+use crate::node::Node;
+use crate::output::StopReason;
+
+// These texts are part of the wire format, because released servers could not read a new `RefusalReason`.
+const AUTOMATIC: &str = "the leader has removed this member, because it was gone or has left";
+const BY_OPERATOR: &str = "an operator has removed this member";
+const REMEDY: &str = "to add it again, start it with an empty data directory";
+
+fn name_of(directory: Incarnation) -> String {
+    Record::Removed.name(&format!("{:x}", directory.0))
+}
+
+/// Logs the removals in an operator's change, ahead of its configuration. If that is lost, the record makes a
+/// later automatic removal look like the operator's.
+pub(crate) fn record(node: &mut Node, change: &Change) -> Result<(), ChangeRefused> {
+    let is_needed = node.options.autopilot.is_some() || node.roster.profiles.values().any(Option::is_some);
+    let (Some(raft), Some(decided_in)) = (node.raft.as_ref().filter(|_| is_needed), node.leads_in) else {
+        return Ok(());
+    };
+    if raft.plan(node.now, change).refused.is_some() {
+        return Ok(());
+    }
+    let removed = change.remove.iter().filter_map(|server| raft.configuration().member(*server));
+    for kind in removed.map(|member| name_of(member.incarnation)).collect::<Vec<_>>() {
+        let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level: 1, decided_in });
+        node.propose(entry.encode(), Some(decided_in)).map_err(|_| ChangeRefused::Busy)?;
+    }
+    Ok(())
+}
+
+/// Returns the refusal for the handshake of a removed server, if this leader is sure of the removal.
+pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
+    let raft = node.raft.as_ref().filter(|_| node.options.autopilot.is_some() && node.is_established())?;
+    let configuration = raft.configuration();
+    let is_removed = match hello.server {
+        Some(server) => server.0 < configuration.next_server_id && configuration.member(server).is_none(),
+        // The server knows of its removal, and no longer has an id.
+        None => configuration.member_by_incarnation(hello.incarnation).is_none(),
+    };
+    // The record of the removal is applied only with its configuration.
+    let is_applied = configuration.index <= raft.applied_index();
+    if hello.role != Role::Peer || hello.cluster != Some(configuration.cluster) || !is_removed || !is_applied
+    {
+        return None;
+    }
+    let cause = if node.levels.agreed(&name_of(hello.incarnation)) > 0 { BY_OPERATOR } else { AUTOMATIC };
+    Some(format!("{cause}; {REMEDY}"))
+}
+
+/// Returns why this server must stop, if it has started from seeds and a refusal is the leader's verdict.
+pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReason> {
+    if node.options.autopilot.is_none() || refusal.reason != RefusalReason::NotAMember {
+        None
+    } else if refusal.detail.starts_with(BY_OPERATOR) {
+        Some(StopReason::Removed(format!("{BY_OPERATOR}; {REMEDY}")))
+    } else {
+        refusal.detail.starts_with(AUTOMATIC).then_some(StopReason::MustJoinAgain)
+    }
+}

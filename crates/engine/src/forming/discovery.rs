@@ -1,0 +1,176 @@
+//! Forming a cluster from seeds, which need not be equal or complete.
+//!
+//! An empty server asks each server that it knows of, and learns of further ones from the answers. It forms a
+//! cluster only if all have answered that they are empty, and it has the lowest address among them. A server
+//! remembers each lower address that has asked it. So of two servers that ask the same one, the later learns of
+//! the earlier, and needs its answer too.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_protocol::autopilot::{Discovery, Message, SEEDS};
+use atomix_protocol::{Address, Incarnation, LinkId};
+
+use super::{Forming, REPEAT, bootstrap};
+use crate::node::Node;
+use crate::node::links::LinkStage;
+use crate::node::membership::Membership;
+
+/// Time after which a server forgets one with a higher address that has stopped asking.
+const ASKER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Most missing servers that a notice names.
+const SHOWN: usize = 8;
+
+/// Why an empty server forms no cluster.
+enum Obstacle<'a> {
+    NoSeeds,
+    ExpectsCluster(&'a Address),
+    Missing(Vec<&'a str>),
+    TooFew { found: usize, voters: usize },
+    Founder(&'a Address),
+}
+
+impl Forming {
+    /// Takes the addresses that the seeds have now.
+    pub(crate) fn on_seeds(&mut self, node: &mut Node, mut seeds: Vec<Address>) {
+        seeds.sort();
+        seeds.dedup();
+        seeds.truncate(SEEDS);
+        if seeds != node.options.join {
+            // A server that has left the name of the seeds is gone for good.
+            for gone in node.options.join.iter().filter(|seed| !seeds.contains(seed)) {
+                let advertised = node.peers.targets.get(gone).and_then(|target| target.advertised.as_ref());
+                self.askers.remove(advertised.unwrap_or(gone));
+            }
+            node.options.join = seeds;
+            node.update_targets();
+            self.discover(node);
+        }
+    }
+
+    /// Answers an empty server, which advertises `asker`.
+    pub(crate) fn on_discover(&mut self, node: &mut Node, id: LinkId, asker: Address) {
+        let (Some(settings), Membership::Empty { .. }) = (&node.options.autopilot, &node.membership) else {
+            return;
+        };
+        // The asker may form a cluster with this answer, so only one that is remembered gets it.
+        if self.askers.len() >= SEEDS && !self.askers.contains_key(&asker) {
+            return;
+        }
+        let is_new = self.askers.insert(asker, node.now).is_none();
+        let known: BTreeSet<&Address> = node.options.join.iter().chain(self.askers.keys()).collect();
+        let discovery = Discovery {
+            address: node.options.address.clone(),
+            voters: settings.voters,
+            expects_cluster: expects_cluster(node),
+            known: known.into_iter().cloned().collect(),
+        };
+        node.send_autopilot(id, &Message::Discovered(discovery));
+        if is_new {
+            self.discover(node);
+        }
+    }
+
+    pub(crate) fn on_discovered(&mut self, node: &mut Node, id: LinkId, discovery: Discovery) {
+        let Some(link) = node.links.link(id) else { return };
+        if let (Some(address), LinkStage::Forming(hello)) = (&link.dialed, &link.stage)
+            && let Some(target) = node.peers.targets.get_mut(address)
+        {
+            target.advertised = Some(discovery.address.clone());
+            let answer = Some((hello.incarnation, discovery));
+            // Each server repeats its answer, and a look at all answers takes long if there are many.
+            let is_new = target.discovered != answer;
+            target.discovered = answer;
+            if is_new || node.now.since(self.discovered_at) >= REPEAT {
+                self.discover(node);
+            }
+        }
+    }
+
+    /// Dials all servers that this one knows of, and forms a cluster if nothing stands in the way.
+    pub(crate) fn discover(&mut self, node: &mut Node) {
+        if node.options.autopilot.is_none() || !matches!(node.membership, Membership::Empty { .. }) {
+            return;
+        }
+        self.discovered_at = node.now;
+        let own = &node.options.address;
+        self.askers.retain(|asker, asked| asker < own || node.now.since(*asked) < ASKER_TIMEOUT);
+        let answers = node.peers.targets.values().filter_map(|target| target.discovered.as_ref());
+        let named = answers.flat_map(|(_, discovery)| &discovery.known).chain(self.askers.keys());
+        let mut all = BTreeSet::new();
+        all.extend(named);
+        if !all.iter().copied().eq(&node.roster.discovered) {
+            node.roster.discovered = all.into_iter().cloned().collect();
+            node.update_targets();
+        }
+        if let Ok(founders) = founders(node) {
+            bootstrap::form(node, founders);
+        }
+    }
+}
+
+fn expects_cluster(node: &Node) -> bool {
+    let has_met_one = matches!(node.membership, Membership::Empty { outside_of: Some(_) });
+    has_met_one || node.options.autopilot.as_ref().is_some_and(|settings| settings.expects_cluster)
+}
+
+/// Returns the first voters, if this server is the one to form the cluster now.
+fn founders(node: &Node) -> Result<Vec<(Address, Incarnation)>, Obstacle<'_>> {
+    let own = &node.options.address;
+    let Some(settings) = node.options.autopilot.as_ref().filter(|_| !node.options.join.is_empty()) else {
+        return Err(Obstacle::NoSeeds);
+    };
+    let others = || node.peers.targets.iter().filter(|(_, target)| !target.is_this_server);
+    let answers = || others().filter_map(|(_, target)| target.discovered.as_ref());
+    let expecting = answers().find(|(_, answer)| answer.expects_cluster).map(|(_, answer)| &answer.address);
+    if let Some(address) = expects_cluster(node).then_some(own).or(expecting) {
+        return Err(Obstacle::ExpectsCluster(address));
+    }
+    let missing = others().filter(|(_, target)| target.discovered.is_none());
+    let missing: Vec<&str> = missing.map(|(address, _)| address.as_str()).collect();
+    if !missing.is_empty() {
+        return Err(Obstacle::Missing(missing));
+    }
+    // Several addresses may lead to one data directory, which must not get two votes.
+    let mut directories = BTreeMap::from([(node.identity.incarnation, own)]);
+    for (incarnation, answer) in answers() {
+        directories.entry(*incarnation).or_insert(&answer.address);
+    }
+    let servers: BTreeMap<&Address, Incarnation> = directories.into_iter().map(|(id, at)| (at, id)).collect();
+    let voters = answers().map(|(_, answer)| answer.voters).fold(settings.voters, u8::max).into();
+    if servers.len() < voters {
+        return Err(Obstacle::TooFew { found: servers.len(), voters });
+    }
+    match servers.first_key_value() {
+        Some((lowest, incarnation)) if *incarnation != node.identity.incarnation => {
+            Err(Obstacle::Founder(lowest))
+        }
+        _ => Ok(servers.into_iter().take(voters).map(|(address, id)| (address.clone(), id)).collect()),
+    }
+}
+
+/// Returns why this empty server is in no cluster yet.
+pub(crate) fn why_waiting(node: &Node) -> String {
+    match founders(node) {
+        Ok(_) => "this server forms the cluster".into(),
+        Err(Obstacle::NoSeeds) => "the seeds have no address yet".into(),
+        Err(Obstacle::ExpectsCluster(address)) => format!(
+            "{address} knows that the cluster exists, but none of its members answers at the seeds, and a new cluster would lack its data"
+        ),
+        Err(Obstacle::Missing(missing)) => {
+            let (shown, others) = missing.split_at(missing.len().min(SHOWN));
+            let others =
+                if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            format!(
+                "a new cluster needs the answer of each known server, because any may have data: missing {}{others}. If one runs, check the network and the certificates. If one is gone for good, take it out of the seeds, and restart the others",
+                shown.join(", ")
+            )
+        }
+        Err(Obstacle::TooFew { found, voters }) => {
+            format!("a new cluster needs {voters} servers, and {found} have started")
+        }
+        Err(Obstacle::Founder(address)) => {
+            format!("all known servers are empty, and {address} forms the cluster")
+        }
+    }
+}

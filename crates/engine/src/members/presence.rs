@@ -1,0 +1,117 @@
+//! How long each member has answered this leader, or has been gone.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use atomix_protocol::{LocalTime, MemberKind, ServerId};
+use atomix_raft::Role;
+
+use crate::node::Node;
+use crate::output::Notice;
+
+/// Time after which the leader reports a voter that does not answer.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+
+/// What the leader has seen of a member. The times count from its election at the earliest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// The member has answered for this time, with no pause as long as an election timeout.
+    Up(Duration),
+    /// The member has been silent for this time, or its disk hangs.
+    Gone(Duration),
+}
+
+impl Presence {
+    pub(crate) fn is_up(self) -> bool {
+        matches!(self, Presence::Up(_))
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Observation {
+    up: Duration,
+    silent: Duration,
+    is_reported: bool,
+}
+
+/// The observations of one leadership.
+#[derive(Debug, Default)]
+pub(crate) struct Presences {
+    members: BTreeMap<ServerId, Observation>,
+    last_look: Option<LocalTime>,
+}
+
+impl Presences {
+    /// Looks at the members about once in a heartbeat, while this server leads. Returns whether it did.
+    pub(crate) fn observe(&mut self, node: &mut Node) -> bool {
+        let Some(raft) = node.raft.as_ref().filter(|_| node.leads()) else {
+            *self = Presences::default();
+            return false;
+        };
+        let config = &node.options.raft;
+        let elapsed = node.now.since(*self.last_look.get_or_insert(node.now));
+        if elapsed < config.heartbeat {
+            return false;
+        }
+        self.last_look = Some(node.now);
+        // A pause of this process says nothing about the members.
+        let elapsed = elapsed.min(config.election_timeout.1);
+        let configuration = raft.configuration();
+        self.members.retain(|id, _| configuration.member(*id).is_some());
+        let mut notices = Vec::new();
+        for member in &configuration.members {
+            let seen = self.members.entry(member.id).or_default();
+            seen.silent = if answers(node, member.id) { Duration::ZERO } else { seen.silent + elapsed };
+            seen.up =
+                if seen.silent < config.election_timeout.1 { seen.up + elapsed } else { Duration::ZERO };
+            let is_lost = seen.silent >= REPORT_AFTER;
+            if core::mem::replace(&mut seen.is_reported, is_lost) != is_lost
+                && member.kind == MemberKind::Voter
+            {
+                let (server, address) = (member.id, member.peer_address.clone());
+                notices.push(Notice::Voter { server, address, is_lost, tolerance: failure_tolerance(node) });
+            }
+        }
+        notices.into_iter().for_each(|notice| node.notice(notice));
+        true
+    }
+
+    /// Returns the presence of a member. One that this leader has not looked at yet is up, but not stable.
+    pub(crate) fn of(&self, node: &Node, server: ServerId) -> Presence {
+        let seen = self.members.get(&server).copied().unwrap_or_default();
+        if seen.silent < node.options.raft.election_timeout.1 {
+            Presence::Up(seen.up)
+        } else {
+            Presence::Gone(seen.silent)
+        }
+    }
+}
+
+/// Returns whether a member works, as far as this server can tell. Only a leader gets answers, and only from
+/// members with a log.
+fn answers(node: &Node, server: ServerId) -> bool {
+    let Some(raft) = &node.raft else { return false };
+    let has_log =
+        raft.configuration().member(server).is_some_and(|member| member.kind != MemberKind::Reserve);
+    if raft.role() == Role::Leader && has_log {
+        raft.is_working(node.now, server)
+    } else {
+        server == raft.server() || node.peers.reaches(server)
+    }
+}
+
+/// Returns how many more voters may fail before the majority is lost.
+pub(crate) fn failure_tolerance(node: &Node) -> u64 {
+    let Some(configuration) = node.configuration() else { return 0 };
+    let spare = |voters: &[ServerId]| {
+        voters.iter().filter(|voter| answers(node, **voter)).count().saturating_sub(voters.len() / 2 + 1)
+    };
+    let voters: Vec<ServerId> = configuration.voters().collect();
+    spare(&voters).min(spare(configuration.outgoing_voters.as_ref().unwrap_or(&voters))) as u64
+}
+
+/// Returns how many voters do not answer this server.
+pub(crate) fn missing_voters(node: &Node) -> u64 {
+    let voters = node.configuration().into_iter().flat_map(|configuration| configuration.voters());
+    voters.filter(|voter| !answers(node, *voter)).count() as u64
+}

@@ -1,0 +1,157 @@
+//! Checks the options of a server, and derives those of its engine.
+
+use std::time::Duration;
+
+use atomix_engine::{AutopilotOptions, Options};
+use atomix_protocol::access::Limit;
+use atomix_protocol::autopilot::{SEEDS, ZONE_BYTES};
+use atomix_protocol::{BootNonce, ClusterId, Incarnation, MemberKind, limits, oversize};
+use atomix_transport::Transport;
+
+use crate::server::{descriptors_for_links, random_u64, random_u128};
+use crate::{ServerError, ServerOptions};
+
+/// Checks the addresses and the lists of servers. A server either forms a cluster or joins one. The length of
+/// addresses is checked here, because other servers refuse a member whose address is too long.
+fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
+    let refused = |problem: String| Err(ServerError::Settings(problem));
+    let own = [Some(&options.address), options.client_address.as_ref()];
+    let named =
+        own.into_iter().flatten().chain(&options.bootstrap).chain(&options.join).chain(&options.seeds);
+    if let Some(long) = named.into_iter().find(|address| address.is_too_long()) {
+        let bytes = long.as_str().len();
+        let most = limits::ADDRESS_BYTES;
+        return refused(format!("an address has {bytes} bytes: the limit is {most}"));
+    }
+    if !options.seeds.is_empty() {
+        return check_seeds(options).map_err(ServerError::Settings);
+    }
+    if !options.join.is_empty() {
+        if !options.bootstrap.is_empty() {
+            return refused(
+                "a server either forms a cluster or joins one: give one of the two lists, not both".into(),
+            );
+        }
+        if options.join.iter().all(|address| *address == options.address) {
+            return refused(
+                "the list of servers to join names only this server: name a member of the cluster".into(),
+            );
+        }
+        if options.kind == MemberKind::Leaving {
+            return refused(
+                "a server can't join as a leaving member: choose voter, learner or reserve".into(),
+            );
+        }
+        return Ok(());
+    }
+    if !options.bootstrap.contains(&options.address) {
+        let address = &options.address;
+        return refused(format!("the list of servers that form the cluster lacks this one: add {address}"));
+    }
+    if options.bootstrap.len() > limits::VOTERS {
+        let listed = options.bootstrap.len();
+        let most = limits::VOTERS;
+        return refused(format!("the list names {listed} servers: at most {most} can form a cluster"));
+    }
+    Ok(())
+}
+
+fn check_seeds(options: &ServerOptions) -> Result<(), String> {
+    let ServerOptions { voters, replace_after, election_timeout: (_, longest), .. } = *options;
+    if !options.bootstrap.is_empty() || !options.join.is_empty() {
+        Err("a server with seeds forms or joins its cluster by itself: give no other list of servers".into())
+    } else if options.kind != MemberKind::Voter {
+        Err("the leader chooses the role of a server with seeds: set no kind of member".into())
+    } else if options.seeds.len() > SEEDS {
+        Err(format!(
+            "there are {} seeds: list at most {SEEDS}, or a name that stands for all",
+            options.seeds.len()
+        ))
+    } else if !(1..=limits::VOTERS).contains(&voters) {
+        Err(format!("a cluster can't have {voters} voters: choose 1 to {}, usually 3 or 5", limits::VOTERS))
+    } else if options.zone.len() > ZONE_BYTES {
+        Err(format!("the name of the zone has {} bytes: the maximum is {ZONE_BYTES}", options.zone.len()))
+    } else if replace_after < longest {
+        Err(format!(
+            "the time after which a voter is replaced is {replace_after:?}, so an election would cause it: choose at least {longest:?}"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+pub(crate) fn engine_options(
+    options: &ServerOptions,
+    transport: &dyn Transport,
+) -> Result<Options, ServerError> {
+    check_lists(options)?;
+    let mut engine = Options::new(options.address.clone(), options.bootstrap.clone());
+    engine.client_address = options.client_address.clone().unwrap_or_else(|| options.address.clone());
+    engine.join.clone_from(&options.join);
+    engine.autopilot = (!options.seeds.is_empty()).then(|| AutopilotOptions {
+        voters: u8::try_from(options.voters).unwrap_or(u8::MAX),
+        zone: options.zone.clone(),
+        replace_after: options.replace_after,
+        expects_cluster: options.expects_cluster,
+        standbys: options.standbys,
+        // A longer time could overflow the clock.
+        hand_over_timeout: options.hand_over_timeout.min(Duration::from_hours(24)),
+    });
+    engine.kind = options.kind;
+    engine.priority = options.priority;
+    engine.raft.heartbeat = options.heartbeat;
+    engine.raft.election_timeout = options.election_timeout;
+    engine.raft.promise = options.lease;
+    engine.raft.log_memory_bytes = options.log_memory_bytes;
+    engine.raft.log_tail_bytes = options.log_tail_bytes.unwrap_or(limits::LOG_TAIL_BYTES);
+    engine.probe_interval = Some(crate::driver::PROBE_INTERVAL);
+    engine.scrub = Some(crate::scrub::PACE);
+    engine.releases_compactable = options.log_tail_bytes.is_some();
+    let (shortest, longest) = options.session_timeouts;
+    if longest < shortest {
+        return Err(ServerError::Settings(format!(
+            "the longest session timeout is {longest:?}, which is below the shortest: choose at least {shortest:?}"
+        )));
+    }
+    engine.session_timeouts = options.session_timeouts;
+    engine.reader_session_timeout = options.reader_session_timeout;
+    engine.command_bytes = options.command_bytes;
+    engine.reply_bytes =
+        transport.frame_bytes().min(options.link_bytes).saturating_sub(oversize::HEADER_BYTES);
+    engine.snapshot_log_bytes = options.snapshot_log_bytes;
+    let (events, bytes) = options.outbox;
+    // A slow watch fills its room, and one entry more. That must not end its session.
+    engine.outbox_events =
+        events.max(limits::OPTIONAL_EVENTS).saturating_add(limits::ROOM_EVENTS - limits::OPTIONAL_EVENTS / 2);
+    engine.outbox_bytes = bytes
+        .max(limits::OPTIONAL_EVENTS_BYTES)
+        .saturating_add(limits::ROOM_BYTES - limits::OPTIONAL_EVENTS_BYTES / 2);
+    if let Some((limit, _)) = options.limits.iter().find(|(_, most)| **most == 0) {
+        return Err(ServerError::Settings(format!(
+            "the limit `{limit}` is zero, which allows nothing: raise it"
+        )));
+    }
+    engine.limits.clone_from(&options.limits);
+    // The engine must reach its limit before the links do, because it keeps room for other servers.
+    let links = engine.limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
+    *links = (*links).min(options.links.min(descriptors_for_links()) as u64);
+    engine.hold = options.hold_upgrades;
+    if options.resource_timeout.is_zero() {
+        return Err(ServerError::Settings(
+            "the resource timeout is zero, so each call would hang: raise it".into(),
+        ));
+    }
+    engine.resource_timeout = options.resource_timeout;
+    engine.compare_interval = Some(options.compare_interval).filter(|interval| !interval.is_zero());
+    engine.superusers.clone_from(&options.superusers);
+    let host = &*options.host;
+    engine.fresh_incarnation = Incarnation(random_u128(host)?);
+    engine.fresh_cluster = ClusterId(random_u128(host)?);
+    engine.boot_nonce = BootNonce(random_u64(host)?);
+    engine.seed = match options.seed {
+        Some(seed) => seed,
+        None => random_u64(host)?,
+    };
+    engine.raft.validate().map_err(|error| ServerError::Settings(error.to_string()))?;
+    Ok(engine)
+}

@@ -1,0 +1,70 @@
+//! Joining again after an automatic removal. The server keeps its address, its threads and its status channel,
+//! and gets an empty storage and a new engine.
+
+use atomix_engine::Options;
+use atomix_protocol::Incarnation;
+use atomix_session::StateMachine;
+use atomix_storage::StorageError;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
+use tracing::warn;
+
+use crate::ServerError;
+use crate::driver::{Disk, Driver};
+use crate::read_thread::start_reader;
+use crate::server::{build, random_u128};
+use crate::snapshot_thread::start_writer;
+use crate::storage_thread::Job;
+use crate::worker::Done;
+
+/// What a server that has started from seeds needs for another start.
+pub(crate) struct Rejoining {
+    pub(crate) options: Options,
+    /// A state machine that stays empty.
+    pub(crate) machine: Box<dyn StateMachine>,
+    pub(crate) done: UnboundedSender<Done>,
+    /// Whether the engine has stopped for another start.
+    pub(crate) is_due: bool,
+}
+
+impl Driver {
+    /// Starts again. No call may have the state.
+    pub(crate) async fn rejoin(&mut self) -> Result<(), ServerError> {
+        let Some(rejoining) = &mut self.rejoining else { return Ok(()) };
+        rejoining.is_due = false;
+        let (Some(machine), Some(Disk { storage, writer, reader })) =
+            (rejoining.machine.fresh(), self.disk.take())
+        else {
+            return Err(ServerError::MustStop(atomix_engine::StopReason::MustJoinAgain));
+        };
+        warn!(
+            "the leader has removed this member, which was gone or had left; it sets its data aside, and joins again"
+        );
+        writer.join().await;
+        reader.join().await;
+        let (opened, opening) = oneshot::channel();
+        storage.give(Job::SetAside(opened));
+        let ended = || StorageError::Failed("the storage has ended while its data was set aside".into());
+        let opened = match opening.await.unwrap_or_else(|_| Err(ended())) {
+            Ok(opened) => opened,
+            Err(error) => {
+                storage.join().await;
+                return Err(ServerError::Storage(error));
+            }
+        };
+        // These results concern the earlier data.
+        while self.done.try_recv().is_ok() {}
+        storage.give(Job::ReportRoom);
+        let writer = start_writer(&self.host, opened.writer, rejoining.done.clone())?;
+        let reader = start_reader(&self.host, opened.reader, rejoining.done.clone())?;
+        self.disk = Some(Disk { storage, writer, reader });
+
+        let mut options = rejoining.options.clone();
+        options.fresh_incarnation = Incarnation(random_u128(&*self.host)?);
+        options.autopilot.iter_mut().for_each(|settings| settings.expects_cluster = true);
+        let engine = build(&self.host, options, opened.recovered, machine).await?;
+        let earlier = std::mem::replace(&mut self.engine, engine);
+        self.engine.succeed(earlier);
+        Ok(())
+    }
+}

@@ -1,0 +1,68 @@
+//! The admin address. It has a thread of its own, so it neither delays consensus nor waits for callers of the API.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_http::server::{ConnectionLimits, Server};
+use axum::Router;
+use axum::http::{Method, Uri};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::ServiceError;
+use crate::error::Result;
+use crate::health::{Health, PROBES};
+
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::admin";
+
+/// Most connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
+const CONNECTIONS: usize = 64;
+/// Longest time in which a caller takes no byte of a response.
+const WRITE_TIME: Duration = Duration::from_secs(10);
+/// Longest head of a request.
+const REQUEST_BYTES: usize = 16 << 10;
+
+/// The server at the admin address.
+#[derive(Debug)]
+pub struct Admin {
+    /// The address at which it listens.
+    pub address: SocketAddr,
+    _server: Server,
+}
+
+impl Admin {
+    /// Installs the recorder of metrics, and listens.
+    pub fn start(address: &str, health: &Arc<Health>) -> Result<Self> {
+        let listener = TcpListener::bind(address).map_err(|error| {
+            ServiceError::System(format!("can't listen at {address}: {error}; choose another --admin"))
+        })?;
+        Health::record().map_err(|error| {
+            ServiceError::System(format!(
+                "can't record metrics: {error}; a program with its own recorder can't use --admin"
+            ))
+        })?;
+        let mut limits = ConnectionLimits::default();
+        limits.connections = CONNECTIONS;
+        limits.head_bytes = REQUEST_BYTES;
+        limits.idle_time = Duration::ZERO;
+        limits.write_time = WRITE_TIME;
+        let health = health.clone();
+        let answer = async move |method: Method, uri: Uri| health.answer(&method, uri.path());
+        let builder = Server::builder(listener).name("admin").limits(limits);
+        // Here, a request for metrics gives way to a new connection too. So slow readers keep no scrape out.
+        let builder = builder.probe("/metrics");
+        let builder = PROBES.into_iter().fold(builder, |builder, path| builder.probe(path));
+        let _entered = threads("atomix-admin", 1)?.enter();
+        let server = builder.start(Router::new().fallback(answer))?;
+        tracing::info!(target: LOG_TARGET, admin = %server.address(), "serving /metrics, /live and /ready");
+        Ok(Admin { address: server.address(), _server: server })
+    }
+}
+
+/// Starts threads that run until the process ends.
+pub(crate) fn threads(name: &str, count: usize) -> io::Result<&'static Runtime> {
+    let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
+    Ok(Box::leak(Box::new(runtime)))
+}

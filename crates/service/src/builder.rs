@@ -1,0 +1,197 @@
+//! The start of a service.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use atomix::resource::Registry;
+use atomix::resource::limits::COMMAND_BYTES_MAX;
+use atomix::tls::TlsFiles;
+use atomix::{Address, Replica, ReplicaBuilder, Storage, parse_addresses};
+use atomix_http::server::ConnectionLimits;
+use atomix_http::{Gateway, GatewayBuilder, Limits};
+use tokio::net::lookup_host;
+
+use crate::admin::Admin;
+use crate::error::Result;
+use crate::health::Health;
+use crate::http::{self, Certificates, Http};
+use crate::service::LOG_TARGET;
+use crate::settings::check::ValidSettings;
+use crate::settings::flags::Flags;
+use crate::{Service, ServiceError, Settings};
+
+/// What a program adds to the settings of its [`Service`].
+#[must_use]
+pub struct ServiceBuilder {
+    settings: Box<ValidSettings>,
+    replica: ReplicaBuilder,
+    storage: Option<Box<dyn Storage>>,
+}
+
+impl ServiceBuilder {
+    pub(crate) fn new(Settings(settings): Settings) -> Self {
+        let replica = set(Replica::builder(&settings.listen), settings.tls.clone(), ReplicaBuilder::tls);
+        let replica = configure(set(replica, settings.token.clone(), ReplicaBuilder::token), &settings.flags);
+        ServiceBuilder { settings, replica, storage: None }
+    }
+
+    /// Adds kinds of resources to those of Atomix. All instances should have the same kinds.
+    pub fn registry(self, add: impl FnOnce(Registry) -> Registry) -> Self {
+        self.replica(|replica| replica.registry(add))
+    }
+
+    /// Sets another storage than the files of a data directory. Open it at [`Settings::data_dir`].
+    pub fn storage(mut self, storage: Box<dyn Storage>) -> Self {
+        self.storage = Some(storage);
+        self
+    }
+
+    /// Changes what has no setting, such as the [session timeout](ReplicaBuilder::session_timeout) of the
+    /// replica's client. The closure overrides the settings.
+    pub fn replica(mut self, change: impl FnOnce(ReplicaBuilder) -> ReplicaBuilder) -> Self {
+        self.replica = change(self.replica);
+        self
+    }
+
+    /// Starts the replica, and the addresses `admin` and `http` if they are set. The call returns when the server
+    /// has recovered its data and listens. Those addresses answer probes meanwhile.
+    ///
+    /// It also installs a recorder for the crate `metrics`, unless the program has installed its own before.
+    ///
+    /// # Errors
+    /// If the data directory can't be used, or the server can't listen at an address.
+    pub async fn start(mut self) -> Result<Service, ServiceError> {
+        let storage = self.storage.take();
+        self.start_over(|_| Ok(storage)).await
+    }
+
+    /// As [`ServiceBuilder::start`]. Opens the storage only when probes are answered and metrics are recorded.
+    #[doc(hidden)]
+    pub async fn start_over<E: From<ServiceError> + From<atomix::Error>>(
+        self,
+        open: impl FnOnce(&Path) -> Result<Option<Box<dyn Storage>>, E>,
+    ) -> Result<Service, E> {
+        let ServiceBuilder { settings, replica, .. } = self;
+        let ValidSettings { listen, data_dir, tls, https, flags, origin, .. } = *settings;
+        let health = Health::new();
+        if origin.line.is_none() {
+            // The program may serve `/metrics` among its own routes.
+            _ = Health::record();
+        }
+        let admin = flags.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
+        let (http, certificates) = start_http(&flags, tls, https, &health)?.unzip();
+        warn_of_wildcard(flags.advertise.as_ref().unwrap_or(&listen));
+        let replica = match open(&data_dir)? {
+            Some(storage) => replica.storage(storage),
+            None => replica.data_dir(data_dir),
+        };
+        let replica = if !flags.seeds.is_empty() {
+            replica.start(&flags.seeds).await?
+        } else if flags.join.is_empty() {
+            // A slow resolver must not delay the start.
+            tokio::spawn(warn_of_aliases(parse_addresses(&flags.bootstrap)?));
+            replica.bootstrap(&flags.bootstrap).await?
+        } else {
+            replica.join(&flags.join).await?
+        };
+        if let Some(http) = &http {
+            let gateway = gateway(&replica, &flags);
+            http.open(gateway.clone(), gateway.router());
+        }
+        health.watch([&replica]);
+        Ok(Service { replica, health, http, certificates: certificates.flatten(), _admin: admin })
+    }
+}
+
+impl fmt::Debug for ServiceBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceBuilder").field("replica", &self.replica).finish_non_exhaustive()
+    }
+}
+
+/// Listens at the HTTP address, if there is one. It answers probes while the server recovers.
+fn start_http(
+    args: &Flags,
+    tls: Option<TlsFiles>,
+    https: Option<http::Identity>,
+    health: &Arc<Health>,
+) -> Result<Option<(Http, Option<Certificates>)>> {
+    let Some(address) = &args.http else { return Ok(None) };
+    let listener = http::bind(address)?;
+    if tls.is_none() {
+        http::check_exposure(&listener, "the HTTP API", args.require_auth)?;
+    }
+    // A program with its own recorder serves its metrics itself.
+    _ = Health::record();
+    let certificates = Certificates::open(tls, https)?;
+    Ok(Some((Http::start(listener, certificates.as_ref(), health)?, certificates)))
+}
+
+fn gateway(replica: &Replica, args: &Flags) -> Gateway {
+    // Each caller and each session takes up to two descriptors: both ends of a connection to this server.
+    let most = ConnectionLimits::default().usable_connections() / 2;
+    let mut limits = Limits::default();
+    limits.callers = limits.callers.min(most);
+    limits.sessions = limits.sessions.min(most);
+    let builder = Gateway::builder(&replica.atomix()).limits(limits);
+    let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
+    hosts.map(String::as_str).fold(builder, GatewayBuilder::host).build()
+}
+
+fn warn_of_wildcard(advertised: &str) {
+    if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
+        tracing::warn!(target: LOG_TARGET, "other machines can't reach this server at {advertised}: use --advertise with its address");
+    }
+}
+
+/// Warns if `bootstrap` lists a server under two names. The servers would wait for the second one for ever.
+async fn warn_of_aliases(listed: Vec<Address>) {
+    let mut names = BTreeMap::new();
+    for name in &listed {
+        let sockets = Vec::from_iter(lookup_host(name.as_str()).await.into_iter().flatten());
+        if let Some(other) = sockets.iter().find_map(|socket| names.get(socket)) {
+            tracing::warn!(target: LOG_TARGET, "`bootstrap` lists {other} and {name}, which lead to the same server: list each server once, by its advertised address, or no cluster forms");
+        }
+        names.extend(sockets.into_iter().map(|socket| (socket, name)));
+    }
+}
+
+fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
+    let (shortest, longest) = args.election_timeout;
+    let builder = builder.heartbeat(args.heartbeat).election_timeout(shortest, longest);
+    let builder = set(builder, args.advertise.as_deref(), ReplicaBuilder::advertise);
+    let builder = set(builder, args.lease, ReplicaBuilder::lease_reads);
+    let builder = set(builder, args.longest_session_timeout, ReplicaBuilder::longest_session_timeout);
+    let builder = set(builder, args.reader_session_timeout, ReplicaBuilder::reader_session_timeout);
+    let builder = set(builder, args.hold_upgrades, ReplicaBuilder::hold_upgrades);
+    let builder = set(builder, args.compare_interval, ReplicaBuilder::compare_interval);
+    let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
+    let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
+    let for_etcd = args.etcd_listen.is_some().then_some(COMMAND_BYTES_MAX);
+    let builder = set(builder, args.max_command_bytes.or(for_etcd), ReplicaBuilder::command_bytes);
+    let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
+    let builder = set(builder, args.priority, ReplicaBuilder::priority);
+    let builder = set(builder, args.voters.map(usize::from), ReplicaBuilder::voters);
+    // The gateway for etcd's clients reads its server's copy.
+    let all = args.etcd_listen.is_some().then_some(usize::MAX);
+    let builder = set(builder, args.standbys.or(all), ReplicaBuilder::standbys);
+    let builder = set(builder, args.hand_over_timeout, ReplicaBuilder::hand_over_timeout);
+    let builder = set(builder, args.zone.as_deref().map(str::trim), ReplicaBuilder::zone);
+    let builder = set(builder, args.replace_after, ReplicaBuilder::replace_after);
+    let builder = if args.expect_cluster { builder.expect_cluster() } else { builder };
+    let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
+    let builder = superusers.fold(builder, ReplicaBuilder::superuser);
+    let builder = args.limits.iter().fold(builder, |builder, (limit, most)| builder.limit(*limit, *most));
+    if args.require_auth { builder.require_auth() } else { builder }
+}
+
+/// Applies a setting if it is given.
+pub fn set<B, T>(builder: B, value: Option<T>, apply: impl Fn(B, T) -> B) -> B {
+    match value {
+        Some(value) => apply(builder, value),
+        None => builder,
+    }
+}

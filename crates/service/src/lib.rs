@@ -1,0 +1,52 @@
+//! An Atomix server inside your service, with what `atomix serve` has around its own: settings from a file and the
+//! environment, probes, metrics, and a graceful stop.
+//!
+//! ```no_run
+//! use atomix_service::{Service, Settings};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! // For example ATOMIX_LISTEN=10.0.0.7:8701 ATOMIX_SEEDS=shop.internal:8701 ATOMIX_DATA_DIR=/data
+//! let service = Service::builder(Settings::from_env()?).start().await?;
+//! let app = axum::Router::new().merge(service.routes());
+//! let listener = tokio::net::TcpListener::bind("0.0.0.0:8080").await?;
+//! let server = axum::serve(listener, app).with_graceful_shutdown(service.stopping());
+//! service.shutdown_after(server, std::time::Duration::from_secs(5)).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The manual follows such a service through its life, in `docs/guide/embedding.md`. Backups and restores are in
+//! [`atomix::backup`].
+
+#![cfg(unix)]
+#![forbid(unsafe_code)]
+
+mod admin;
+mod builder;
+mod error;
+mod health;
+mod http;
+mod service;
+mod settings;
+
+pub use crate::builder::ServiceBuilder;
+pub use crate::error::ServiceError;
+pub use crate::service::Service;
+pub use crate::settings::Settings;
+
+/// The parts that the command line shares. They change without notice.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::admin::Admin;
+    pub use crate::builder::set;
+    pub use crate::health::Health;
+    pub use crate::http::{Certificates, Http, bind, check_exposure, request_threads};
+    pub use crate::settings::check::{HTTPS, TLS, ValidSettings};
+    pub use crate::settings::flags::Flags;
+    pub use crate::settings::layers::{Layers, Origin, Setting, Values};
+    pub use crate::settings::{sources, values, variables};
+}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/embedding.md")]
+struct Embedding;

@@ -1,0 +1,195 @@
+//! The settings of a server: defaults, then a TOML file, then the environment, then flags.
+//!
+//! The flags of [`Flags`] are the only list of settings. Each layer yields texts, and the parser of the
+//! flags reads all of them.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::ffi::{OsStr, OsString};
+use std::iter;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use atomix::Limit;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+
+use super::check::{self, ValidSettings};
+use super::file;
+use super::flags::Flags;
+use super::sources::{from_environment, variable};
+use crate::ServiceError;
+use crate::error::{Result, invalid};
+
+static FLAGS: LazyLock<Command> =
+    LazyLock::new(|| Flags::augment_args(Command::new("serve").no_binary_name(true)));
+
+/// A setting of a server.
+#[derive(Clone, Copy, Debug)]
+pub struct Setting(&'static Arg);
+
+impl Setting {
+    /// Returns all settings. Hidden flags are for tests, and are no settings.
+    pub fn all() -> impl Iterator<Item = Setting> {
+        FLAGS.get_arguments().filter(|flag| !flag.is_hide_set()).map(Setting)
+    }
+
+    /// Returns the key in a file, which is also the flag.
+    pub fn name(self) -> &'static str {
+        self.0.get_long().unwrap_or_default()
+    }
+
+    pub(super) fn unit(self) -> &'static str {
+        self.0.get_value_names().and_then(<[_]>::first).map_or("", |unit| unit.as_str())
+    }
+
+    pub(super) fn is_list(self) -> bool {
+        matches!(self.0.get_action(), ArgAction::Append)
+    }
+
+    pub(super) fn is_path(self) -> bool {
+        ["FILE", "DIRECTORY"].contains(&self.unit())
+    }
+
+    /// Returns the meaning and the default.
+    pub fn help(self) -> (String, String) {
+        let help = self.0.get_help().map(ToString::to_string).unwrap_or_default();
+        let default = self.0.get_default_values().first().and_then(|default| default.to_str()).unwrap_or("-");
+        let (meaning, default) = help.split_once(" [default: ").unwrap_or((&help, default));
+        (meaning.into(), default.trim_end_matches(']').into())
+    }
+}
+
+/// The value of a setting in one layer.
+#[derive(Debug)]
+pub(super) struct LayerValue {
+    pub(super) setting: Setting,
+    pub(super) texts: Vec<OsString>,
+    /// File and line, variable, or flag.
+    pub(super) source: String,
+}
+
+impl LayerValue {
+    fn as_flags(&self) -> impl Iterator<Item = OsString> {
+        let flag = OsString::from(format!("--{}", self.setting.name()));
+        let has_value = self.setting.0.get_action().takes_values();
+        self.texts
+            .iter()
+            .map(move |text| if has_value { [&*flag, text].join(OsStr::new("=")) } else { flag.clone() })
+    }
+
+    fn check(&self) -> Result {
+        let Err(error) = FLAGS.clone().try_get_matches_from(self.as_flags()) else { return Ok(()) };
+        let choices = self.setting.0.get_possible_values();
+        let shown = choices.iter().filter(|choice| !choice.is_hide_set());
+        let choices = Vec::from_iter(shown.map(|choice| choice.get_name()));
+        let problem = match error.source() {
+            _ if !choices.is_empty() => format!("write one of {}", choices.join(", ")),
+            Some(cause) => cause.to_string(),
+            None => format!("write a {}, or remove the setting", self.setting.unit()),
+        };
+        Err(invalid!("{}: `{}`: {problem}", self.source, self.setting.name()))
+    }
+}
+
+/// The texts of the settings that differ from their defaults, by name.
+pub type Values = BTreeMap<&'static str, Vec<OsString>>;
+
+/// Where settings come from, beside the environment.
+#[derive(Clone, Debug, Default)]
+pub struct Origin {
+    /// The file, if `ATOMIX_CONFIG` is not to name it.
+    pub file: Option<PathBuf>,
+    /// The command line of `atomix`. A program that embeds the server has none.
+    pub line: Option<ArgMatches>,
+    /// Why this program can't serve etcd's API, if it can't.
+    pub lacks_etcd: Option<&'static str>,
+}
+
+impl Origin {
+    /// Reads and checks the settings.
+    pub fn load(&self) -> Result<ValidSettings> {
+        Layers::read(self.clone())?.check()
+    }
+}
+
+/// The settings that differ from their defaults, by name.
+#[derive(Debug, Default)]
+pub struct Layers {
+    pub(super) origin: Origin,
+    pub(super) given: BTreeMap<&'static str, LayerValue>,
+}
+
+impl Layers {
+    /// Reads the file, the environment and the flags, and checks each value by itself.
+    pub fn read(mut origin: Origin) -> Result<Self> {
+        origin.file = origin.file.or_else(|| from_environment("config").map(PathBuf::from));
+        let in_file = origin.file.as_deref().map(file::read).transpose()?.unwrap_or_default();
+        let line = origin.line.clone();
+        // The flags belong to the innermost command.
+        let flags = iter::successors(line.as_ref(), |outer| Some(outer.subcommand()?.1)).last();
+        let mut layers = Layers { origin, ..Layers::default() };
+        layers.add(in_file)?;
+        if from_environment("token").is_some() {
+            layers.given.remove("token-file");
+        }
+        let in_environment = |setting: Setting| {
+            let texts = vec![from_environment(setting.name())?];
+            Some(LayerValue { setting, texts, source: variable(setting.name()) })
+        };
+        layers.add(Setting::all().filter_map(in_environment).collect())?;
+        let in_flags = |setting: Setting| {
+            let flags = flags?;
+            let id = setting.0.get_id().as_str();
+            let is_typed = flags.value_source(id) == Some(ValueSource::CommandLine);
+            let texts = flags.get_raw(id).filter(|_| is_typed)?.map(Into::into).collect();
+            Some(LayerValue { setting, texts, source: format!("--{}", setting.name()) })
+        };
+        layers.add(FLAGS.get_arguments().map(Setting).filter_map(in_flags).collect())?;
+        Ok(layers)
+    }
+
+    /// Returns the source and the value of a setting, unless it has its default.
+    pub fn find(&self, name: &str) -> Option<(&str, String)> {
+        let given = self.given.get(name)?;
+        Some((&given.source, given.texts.join(OsStr::new(",")).to_string_lossy().into_owned()))
+    }
+
+    /// Lays settings over the earlier ones. A way into the cluster replaces the other way.
+    fn add(&mut self, layer: Vec<LayerValue>) -> Result {
+        for given in &layer {
+            given.check()?;
+            match given.setting.name() {
+                "join" => self.forget(&[&["bootstrap", "seeds"], &check::FOR_SEEDS]),
+                "bootstrap" => self.forget(&[&check::FOR_JOINING, &["seeds"], &check::FOR_SEEDS]),
+                "seeds" => self.forget(&[&["bootstrap", "join", "as"]]),
+                _ => {}
+            }
+        }
+        self.given.extend(layer.into_iter().map(|given| (given.setting.name(), given)));
+        Ok(())
+    }
+
+    fn forget(&mut self, groups: &[&[&str]]) {
+        self.given.retain(|name, _| !groups.iter().any(|group| group.contains(name)));
+    }
+
+    pub(super) fn parse(&self) -> Result<Flags> {
+        let usage = |error| invalid!("{error}");
+        let flags = self.given.values().flat_map(LayerValue::as_flags);
+        let matches = FLAGS.clone().try_get_matches_from(flags).map_err(usage)?;
+        let limits = Limit::ALL.iter().filter_map(|limit| Some((*limit, *matches.get_one(limit.name())?)));
+        Ok(Flags { limits: limits.collect(), ..Flags::from_arg_matches(&matches).map_err(usage)? })
+    }
+
+    /// Returns a failure that begins with the sources of these settings. If none of them is given, it begins
+    /// with the file.
+    pub fn refuse(&self, names: &[&str], problem: &str) -> ServiceError {
+        let sources = Vec::from_iter(names.iter().filter_map(|name| Some(&*self.given.get(name)?.source)));
+        match (&sources[..], &self.origin.file) {
+            ([], None) => invalid!("{problem}"),
+            ([], Some(file)) => invalid!("{}: {problem}", file.display()),
+            _ => invalid!("{}: {problem}", sources.join(" and ")),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Parsers of the values of settings.
+
+use std::time::Duration;
+
+use atomix::upgrade::Hold;
+use atomix::{Address, MemberKind, parse_addresses};
+pub use atomix_http::transactions::duration;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+
+/// Returns the name of a kind of member.
+pub fn kind_in_words(kind: MemberKind) -> &'static str {
+    match kind {
+        MemberKind::Voter => "voter",
+        MemberKind::Learner => "learner",
+        MemberKind::Reserve => "reserve",
+        MemberKind::Leaving => "leaving",
+    }
+}
+
+/// Parses one of these kinds of members.
+pub fn kind(kinds: &'static [MemberKind]) -> impl TypedValueParser<Value = MemberKind> {
+    let names = PossibleValuesParser::new(kinds.iter().map(|kind| kind_in_words(*kind)));
+    names.try_map(|name| {
+        let kind = kinds.iter().copied().find(|kind| kind_in_words(*kind) == name);
+        kind.ok_or("not the kind of a member")
+    })
+}
+
+/// Parses `127.0.0.1:8701`, `[::1]:8701` or `server-1.example.org:8701`.
+pub fn address(text: &str) -> Result<String, String> {
+    match &parse_addresses([text]).map_err(|error| error.to_string())?[..] {
+        [address] => Ok(address.to_string()),
+        [] => Err("it is not an address such as 127.0.0.1:8701".into()),
+        [_, ..] => Err(format!("`{text}` names several addresses: name one")),
+    }
+}
+
+/// Parses the address of the HTTP API. People also write the URL that callers use.
+pub fn http_address(text: &str) -> Result<String, String> {
+    if text.contains("://") {
+        let remedy = "write the address to listen at, such as 127.0.0.1:8700";
+        return Err(format!("it is a URL: {remedy}; the variable for callers is ATOMIX_URL"));
+    }
+    address(text)
+}
+
+/// Parses a part of a list of addresses. It may have spaces and commas, and no address or several.
+pub fn addresses(text: &str) -> Result<String, String> {
+    let addresses = parse_addresses([text]).map_err(|error| error.to_string())?;
+    Ok(addresses.iter().map(Address::as_str).collect::<Vec<_>>().join(","))
+}
+
+/// Parses `300ms..600ms`.
+pub fn range(text: &str) -> Result<(Duration, Duration), String> {
+    let (shortest, longest) =
+        text.split_once("..").ok_or_else(|| format!("`{text}` is not a range such as 300ms..600ms"))?;
+    let shortest = duration(shortest)?;
+    let longest = duration(longest)?;
+    if shortest < longest { Ok((shortest, longest)) } else { Err(format!("`{text}` is an empty range")) }
+}
+
+/// Parses `4096`, `16MiB` or `1 GB`.
+pub fn size(text: &str) -> Result<u64, String> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let units = [
+        ("", 1),
+        ("B", 1),
+        ("KiB", 1 << 10),
+        ("MiB", 1 << 20),
+        ("GiB", 1 << 30),
+        ("kB", 1_000),
+        ("MB", 1_000_000),
+        ("GB", 1_000_000_000),
+    ];
+    let unit = units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
+    let bytes = unit.and_then(|(_, bytes)| number.trim().parse::<u64>().ok()?.checked_mul(bytes));
+    bytes.ok_or_else(|| {
+        format!("`{text}` is not a size: write a whole number of bytes, KiB, MiB or GiB, such as 16MiB")
+    })
+}
+
+/// Parses a limit, which is a size or a plain number.
+pub fn limit(text: &str, is_size: bool) -> Result<u64, String> {
+    let no_number = |_| format!("`{text}` is not a whole number such as 1000");
+    let most = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
+    if most == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(most) }
+}
+
+/// Parses an address for etcd's clients. etcd's own flags take URLs.
+pub fn etcd_address(text: &str) -> Result<String, String> {
+    if text.contains("://") {
+        return Err(
+            "it is a URL: write an address such as 127.0.0.1:2379; --tls-cert decides about HTTPS".into()
+        );
+    }
+    address(text)
+}
+
+/// Reads the size of the longest command.
+pub fn command_size(text: &str) -> Result<usize, String> {
+    use atomix::resource::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
+    let bytes = usize::try_from(size(text)?).ok();
+    let bytes = bytes.filter(|bytes| (COMMAND_BYTES_MIN..=COMMAND_BYTES_MAX).contains(bytes));
+    bytes.ok_or_else(|| {
+        format!("choose from {}MiB to {}KiB", COMMAND_BYTES_MIN >> 20, COMMAND_BYTES_MAX >> 10)
+    })
+}
+
+/// Parses the hold of upgrades: a duration, or `manual`.
+pub fn hold(text: &str) -> Result<Hold, String> {
+    if text.trim().eq_ignore_ascii_case("manual") {
+        return Ok(Hold::UntilFinished);
+    }
+    duration(text).map(Hold::For).map_err(|problem| format!("{problem}; or write `manual`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_need_a_unit() {
+        assert_eq!(duration("50ms"), Ok(Duration::from_millis(50)));
+        assert_eq!(duration("5s"), Ok(Duration::from_secs(5)));
+        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!([duration("24h"), duration("1d")], [duration("1440m"), duration("86400s")]);
+        assert_eq!(range("300 ms .. 1s"), Ok((Duration::from_millis(300), Duration::from_secs(1))));
+        for wrong in ["", "5", "ms", "-5s", "0.1s", "1h30m", "5y", "99999999999999999999s"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn sizes_may_have_a_unit() {
+        assert_eq!(
+            ["4096", "16MiB", "2 kib", "1GB"].map(size),
+            [4096, 16 << 20, 2048, 1_000_000_000].map(Ok)
+        );
+        for wrong in ["", "MiB", "16M", "1.5GiB", "-1", "99999999999GiB"] {
+            assert!(size(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_address_is_one_host_with_a_port() {
+        for right in ["127.0.0.1:8701", "[::1]:8701", "server-1.example.org:8701", "127.0.0.1:0"] {
+            assert_eq!(address(right), Ok(right.into()));
+            assert_eq!(address(&format!(" {right} ")), Ok(right.into()));
+        }
+        for wrong in ["", "127.0.0.1", ":8701", "127.0.0.1:", "127.0.0.1:99999", "127.0.0.1:http"] {
+            assert!(address(wrong).is_err_and(|why| why.contains("not an address")), "{wrong}");
+        }
+        assert!(address("a:1,b:1").is_err_and(|why| why.contains("several")));
+    }
+
+    #[test]
+    fn a_part_of_a_list_may_be_empty() {
+        for (written, expected) in [("", ""), (" a:1", "a:1"), ("a:1\nb:1", "a:1,b:1")] {
+            assert_eq!(addresses(written), Ok(expected.into()));
+        }
+    }
+
+    #[test]
+    fn ranges_are_not_empty() {
+        assert_eq!(range("300ms..1s"), Ok((Duration::from_millis(300), Duration::from_secs(1))));
+        for wrong in ["300ms", "1s..300ms", "1s..1s", "300..600"] {
+            assert!(range(wrong).is_err(), "{wrong}");
+        }
+    }
+}

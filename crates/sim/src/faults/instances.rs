@@ -1,0 +1,49 @@
+//! The faults that add, stop and destroy instances of a service.
+
+use super::{Fault, Injection};
+use crate::shared::state;
+use crate::world::AfterStop;
+use crate::{Source, World};
+
+impl World {
+    pub(super) fn change_instances(&mut self, injection: Injection) {
+        let Injection { fault, machine, until, detail, drawn_until } = injection;
+        // A script gets what it asks for. A drawn fault must leave a cluster that can recover.
+        let may_lose = move || drawn_until.is_none() || state().survives_a_loss();
+        let name = state().machines[machine].name.clone();
+        match fault {
+            Fault::Restart => self.ask_to_stop(machine, AfterStop::Restart(until)),
+            Fault::ReplaceInstance => {
+                self.add_instance();
+                state().at(until, move |world| {
+                    if may_lose() {
+                        world.ask_to_stop(machine, AfterStop::Removal);
+                    }
+                });
+            }
+            Fault::ScaleOut => {
+                let names: Vec<String> = (0..=detail % 3).map(|_| self.add_instance()).collect();
+                state().at(until, move |world| {
+                    // If the hand-overs fail, the loss of several voters would be the end of the cluster.
+                    let is_safe = drawn_until.is_none() || (may_lose() && state().voters_among(&names) <= 1);
+                    for name in names.iter().filter(|_| is_safe) {
+                        world.ask_to_stop(world.machine(name), AfterStop::Removal);
+                    }
+                });
+            }
+            Fault::LoseInstance if state().stays(machine) && may_lose() => {
+                self.kill_instance(&name);
+                state().at(until, |world| drop(world.add_instance()));
+            }
+            Fault::LoseDisk if state().stays(machine) && may_lose() => {
+                state().say(Some(machine), Source::Fault, "crashes, and loses its disk".into());
+                state().end_life(machine, false);
+                self.drop_process(machine);
+                let mut state = state();
+                state.lose_disk(machine);
+                state.plan_restart(machine, until);
+            }
+            _ => {}
+        }
+    }
+}

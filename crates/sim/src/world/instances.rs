@@ -1,0 +1,217 @@
+//! The instances of a service, which come and go as under an orchestrator.
+
+use std::future::pending;
+
+use super::{Kind, World, boxed};
+use crate::disk::SimDisk;
+use crate::shared::{SECOND, State, Time, state};
+use crate::{Process, Result, Source};
+
+/// Time after which an instance that was asked to stop is killed.
+const GRACE_PERIOD: Time = 30 * SECOND;
+/// Shortest time between two drawn losses of data. An answer of the first victim may still be on its way.
+const LOSS_GAP: Time = 2 * SECOND;
+
+/// What follows when a process that was asked to stop has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AfterStop {
+    /// The program starts again at this time.
+    Restart(Time),
+    /// The machine is gone for good.
+    Removal,
+}
+
+impl World {
+    /// Starts a service whose instances embed the servers, on the machines `instance-1`, `instance-2` and so on.
+    /// The program should [start](atomix::ReplicaBuilder::start) its replica from [`Process::seeds`], and end
+    /// after [`Process::stopping`]. Otherwise as [`World::processes`].
+    ///
+    /// [`World::run_with_faults`] then also adds, restarts, replaces and destroys instances.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # atomix_sim::Simulation::seeds(0..1).check(|world| {
+    /// world.instances(3, async |process| {
+    ///     let replica = process.replica().start(process.seeds()).await?;
+    ///     process.stopping().await;
+    ///     Ok(replica.shutdown().await?)
+    /// });
+    /// let leader = world.leader();
+    /// world.add_instance();
+    /// world.run_for(Duration::from_secs(3));
+    /// world.stop_instance(&leader);
+    /// world.run_for(Duration::from_secs(1));
+    /// assert_ne!(world.leader(), leader);
+    /// # });
+    /// ```
+    #[track_caller]
+    pub fn instances(&mut self, count: usize, program: impl AsyncFn(Process) -> Result + 'static) {
+        let program = boxed(program);
+        self.add_servers((1..=count).map(|number| format!("instance-{number}")), Kind::Program, &program);
+        self.service = Some((program, count));
+    }
+
+    /// Returns the names of the instances that are neither gone nor stopping for good, the oldest first.
+    #[must_use]
+    pub fn instance_names(&self) -> Vec<String> {
+        let state = state();
+        let staying = state.servers.iter().filter(|machine| state.stays(**machine));
+        staying.map(|machine| state.machines[*machine].name.clone()).collect()
+    }
+
+    /// Starts one more instance, with a new address and an empty disk. Returns its name. No time passes.
+    ///
+    /// # Panics
+    /// Before [`World::instances`].
+    #[track_caller]
+    pub fn add_instance(&mut self) -> String {
+        let (program, count) =
+            self.service.as_mut().expect("the world has no service: call `instances` first");
+        *count += 1;
+        let (program, name) = (program.clone(), format!("instance-{count}"));
+        let machine = self.add(&name, Kind::Program, Some(program));
+        let mut state = state();
+        state.servers.push(machine);
+        state.say(Some(machine), Source::World, "is added".into());
+        name
+    }
+
+    /// Asks an instance to stop for good, as `SIGTERM` does, and kills it if it still runs after 30 seconds. Its
+    /// disk goes with it. No time passes.
+    ///
+    /// # Panics
+    /// If no instance has this name.
+    #[track_caller]
+    pub fn stop_instance(&mut self, name: &str) {
+        let machine = self.instance(name);
+        self.ask_to_stop(machine, AfterStop::Removal);
+    }
+
+    /// Ends an instance for good and without a warning, together with its disk. No time passes.
+    ///
+    /// # Panics
+    /// If no instance has this name.
+    #[track_caller]
+    pub fn kill_instance(&mut self, name: &str) {
+        let machine = self.instance(name);
+        {
+            let mut state = state();
+            state.journal.has_faults = true;
+            state.machines[machine].after_stop = Some(AfterStop::Removal);
+            state.end_life(machine, true);
+        }
+        self.drop_process(machine);
+        self.follow_stop(machine);
+    }
+
+    #[track_caller]
+    fn instance(&self, name: &str) -> usize {
+        let machine = self.machine(name);
+        let is_instance = self.service.is_some() && state().servers.contains(&machine);
+        assert!(is_instance, "`{name}` is no instance: choose one of {}", self.instance_names().join(", "));
+        machine
+    }
+
+    pub(crate) fn ask_to_stop(&mut self, machine: usize, after: AfterStop) {
+        let mut locked = state();
+        if !locked.stays(machine) {
+            return;
+        }
+        locked.journal.has_faults = true;
+        locked.say(Some(machine), Source::World, "is asked to stop".into());
+        locked.machines[machine].after_stop = Some(after);
+        let (life, now, signal) = (locked.life(machine), locked.now, locked.machines[machine].stop.clone());
+        locked.at(now + GRACE_PERIOD, move |world| {
+            if state().is_alive(life) {
+                state().say(
+                    Some(machine),
+                    Source::World,
+                    "is killed, because it has not stopped in time".into(),
+                );
+                state().end_life(machine, false);
+                world.drop_process(machine);
+                world.follow_stop(machine);
+            }
+        });
+        drop(locked);
+        if self.slots[machine].running.is_some() {
+            signal.send_replace(true);
+            self.run_process(machine);
+        } else {
+            self.follow_stop(machine);
+        }
+    }
+
+    /// Restarts or removes a machine whose process has ended, if it was asked to stop.
+    pub(super) fn follow_stop(&mut self, machine: usize) {
+        let mut state = state();
+        match state.machines[machine].after_stop.take() {
+            None => {}
+            Some(AfterStop::Restart(time)) => {
+                let time = time.max(state.now);
+                state.plan_restart(machine, time);
+            }
+            Some(AfterStop::Removal) => {
+                state.say(Some(machine), Source::World, "is gone for good".into());
+                state.servers.retain(|server| *server != machine);
+                state.machines[machine].restart = None;
+                state.lose_disk(machine);
+                drop(state);
+                self.slots[machine].program = None;
+            }
+        }
+    }
+}
+
+impl State {
+    /// Returns whether a machine runs a server, and is not about to go for good.
+    pub(crate) fn stays(&self, machine: usize) -> bool {
+        self.servers.contains(&machine) && self.machines[machine].after_stop != Some(AfterStop::Removal)
+    }
+
+    /// Gives a machine whose process has ended an empty disk.
+    pub(crate) fn lose_disk(&mut self, machine: usize) {
+        let lost = &mut self.machines[machine];
+        lost.disk = SimDisk::default();
+        lost.server = None;
+        lost.voters.clear();
+        self.last_loss = self.now;
+    }
+
+    /// Returns how many of these machines any instance takes for voters.
+    pub(crate) fn voters_among(&self, names: &[String]) -> usize {
+        let ids =
+            self.machines.iter().filter(|machine| names.contains(&machine.name)).filter_map(|it| it.server);
+        ids.filter(|id| self.machines.iter().any(|machine| machine.voters.contains(id))).count()
+    }
+
+    /// Returns whether the cluster survives if any one instance loses its data now. That needs at least three
+    /// voters, and the data of each server that any instance takes for a voter.
+    pub(crate) fn survives_a_loss(&self) -> bool {
+        let staying =
+            || self.servers.iter().filter(|machine| self.stays(**machine)).map(|it| &self.machines[*it]);
+        let has_data = |voter: &u64| staying().any(|machine| machine.server == Some(*voter));
+        let mut views =
+            staying().map(|machine| &machine.voters).filter(|voters| !voters.is_empty()).peekable();
+        self.now >= self.last_loss + LOSS_GAP
+            && views.peek().is_some()
+            && views.all(|voters| voters.len() >= 3 && voters.iter().all(has_data))
+    }
+}
+
+impl Process {
+    /// Returns a name that stands for all servers, as a DNS name of a service does. It is the seed of
+    /// [instances](World::instances).
+    #[must_use]
+    pub fn seeds(&self) -> String {
+        crate::network::SEEDS.into()
+    }
+
+    /// Waits until this process is asked to stop, as by `SIGTERM`.
+    pub async fn stopping(&self) {
+        let mut signal = state().machines[self.life.machine].stop.subscribe();
+        if signal.wait_for(|is_asked| *is_asked).await.is_err() {
+            pending().await
+        }
+    }
+}

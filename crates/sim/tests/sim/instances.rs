@@ -1,0 +1,165 @@
+//! A service whose instances are the servers, and come and go.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use atomix::{ClusterId, MemberKind, Replica, Status};
+use atomix_sim::{Fault, Process, Result, Simulation, World};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// What the instances have seen. Each run has a process of its own.
+struct Record {
+    acknowledged: BTreeSet<u64>,
+    clusters: BTreeSet<ClusterId>,
+    statuses: BTreeMap<String, Status>,
+}
+
+static RECORD: Mutex<Record> = Mutex::new(Record {
+    acknowledged: BTreeSet::new(),
+    clusters: BTreeSet::new(),
+    statuses: BTreeMap::new(),
+});
+
+fn start(world: &mut World, count: usize, replace_after: Duration) {
+    let zones = world.random(1..4);
+    world.instances(count, async move |process| {
+        let builder =
+            process.replica().replace_after(replace_after).zone(process.random(0..zones).to_string());
+        let replica = builder.start(process.seeds()).await?;
+        tokio::select! {
+            () = process.stopping() => {}
+            error = replica.failed() => panic!("the server has stopped: {error}"),
+            () = observe(&process, &replica) => {}
+            () = write(&process, &replica) => {}
+        }
+        Ok(replica.shutdown().await?)
+    });
+}
+
+async fn observe(process: &Process, replica: &Replica) {
+    loop {
+        let status = replica.status();
+        {
+            let mut record = RECORD.lock();
+            record.clusters.extend(status.cluster);
+            assert!(record.clusters.len() <= 1, "there are two clusters");
+            record.statuses.insert(process.name(), status);
+        }
+        sleep(SECOND / 2).await;
+    }
+}
+
+async fn write(process: &Process, replica: &Replica) {
+    loop {
+        let number = process.random(0..u64::MAX);
+        let written: Result =
+            async { Ok(replica.atomix().set::<u64>("/written").await?.add(&number).await.map(drop)?) }.await;
+        if written.is_ok() {
+            RECORD.lock().acknowledged.insert(number);
+        }
+        sleep(SECOND).await;
+    }
+}
+
+/// Lets time pass until all instances are ready, and three of them are the voters.
+#[track_caller]
+fn settle(world: &mut World) {
+    let names = world.instance_names();
+    let is_settled = |status: &Status| {
+        let voters = status.members.iter().filter(|member| member.kind == MemberKind::Voter);
+        let runs = |address: &str| names.iter().any(|name| address.split(':').next() == Some(name));
+        let voters: Vec<bool> = voters.map(|voter| runs(voter.peer_address.as_str())).collect();
+        status.is_ready() && !status.joint && voters == [true; 3]
+    };
+    RECORD.lock().statuses.clear();
+    for _ in 0..240 {
+        world.run_for(SECOND / 2);
+        let record = RECORD.lock();
+        if names.iter().all(|name| record.statuses.get(name).is_some_and(is_settled)) {
+            return;
+        }
+    }
+    let line = |(name, status): (&String, &Status)| {
+        let members =
+            Vec::from_iter(status.members.iter().map(|it| (it.id.0, it.peer_address.as_str(), it.kind)));
+        format!("{name}: {} {members:?} {}\n", status.role, status.notice)
+    };
+    let statuses: String = RECORD.lock().statuses.iter().map(line).collect();
+    panic!("the voters have not returned:\n{statuses}");
+}
+
+fn check_writes(world: &mut World) {
+    let acknowledged = RECORD.lock().acknowledged.clone();
+    let stored: BTreeSet<u64> = world.complete("auditor", 60 * SECOND, async |process| {
+        let mut values = process.atomix().await?.set("/written").await?.range(..);
+        let mut stored = BTreeSet::new();
+        while let Some(value) = values.next().await {
+            stored.insert(value?);
+        }
+        Ok(stored)
+    });
+    assert!(acknowledged.is_subset(&stored), "acknowledged writes are lost");
+}
+
+#[test]
+fn a_service_scales_is_replaced_and_loses_machines() {
+    Simulation::seeds(0..2).check(|world| {
+        start(world, 3, 3 * SECOND);
+        world.coarse_timers();
+        settle(world);
+        (0..6).for_each(|_| drop(world.add_instance()));
+        settle(world);
+        world.instance_names()[..6].iter().for_each(|name| world.stop_instance(name));
+        settle(world);
+        for name in world.instance_names() {
+            world.add_instance();
+            settle(world);
+            world.stop_instance(&name);
+            settle(world);
+        }
+        for _ in 0..3 {
+            let leader = world.leader();
+            world.kill_instance(&leader);
+            world.add_instance();
+            settle(world);
+        }
+        world.instance_names().iter().for_each(|name| world.inject(name, Fault::Restart, 10 * SECOND));
+        settle(world);
+        assert!(RECORD.lock().acknowledged.len() > 50);
+        check_writes(world);
+    });
+}
+
+#[test]
+fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
+    Simulation::seeds(0..4).check(|world| {
+        start(world, 4, SECOND);
+        world.coarse_timers();
+        settle(world);
+        let victim = world.leader();
+        let id = RECORD.lock().statuses[&victim].server;
+        let fault = [Fault::Isolate, Fault::Crash][world.seed() as usize % 2];
+        world.inject(&victim, fault, 20 * SECOND);
+        world.run_for(20 * SECOND);
+        settle(world);
+        assert!(RECORD.lock().statuses[&victim].server > id);
+        check_writes(world);
+    });
+}
+
+#[test]
+fn one_cluster_keeps_its_writes_and_its_voters_under_all_faults() {
+    let kinds = Fault::OF_INSTANCES.iter().map(|fault| format!("fault: {fault:?}"));
+    Simulation::seeds(0..24).must_reach(kinds).check(|world| {
+        let count = world.random(3..7) as usize;
+        let replace_after = [SECOND * 6 / 10, SECOND, 4 * SECOND][world.random(0..3) as usize];
+        start(world, count, replace_after);
+        world.run_with_faults(20 * SECOND);
+        world.coarse_timers();
+        settle(world);
+        check_writes(world);
+    });
+}

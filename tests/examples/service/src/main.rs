@@ -1,0 +1,49 @@
+//! A service whose instances are the servers. It sells numbered tickets: `POST /tickets` with the buyer's name.
+
+use atomix::{Atomix, resource::prelude::*};
+use atomix_service::{Service, Settings};
+use axum::{Router, extract::State, http::StatusCode, routing::post};
+use tokio::{net::TcpListener, sync::OnceCell};
+
+/// The buyers, in the order of their tickets.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Tickets(Vec<String>);
+
+#[resource(kind = "shop/tickets", handle = DistributedTickets)]
+impl Tickets {
+    #[command(1)]
+    fn sell(&mut self, buyer: String) -> usize {
+        self.0.push(buyer);
+        self.0.len()
+    }
+
+    #[query(2)]
+    fn buyers(&self) -> Vec<String> {
+        self.0.clone()
+    }
+}
+
+async fn tickets(atomix: &Atomix) -> Result<&'static DistributedTickets, StatusCode> {
+    static HANDLE: OnceCell<DistributedTickets> = OnceCell::const_new();
+    HANDLE.get_or_try_init(|| atomix.get("/tickets")).await.or(Err(StatusCode::SERVICE_UNAVAILABLE))
+}
+
+async fn sell(State(atomix): State<Atomix>, buyer: String) -> Result<String, StatusCode> {
+    Ok(tickets(&atomix).await?.sell(buyer).await.or(Err(StatusCode::SERVICE_UNAVAILABLE))?.to_string())
+}
+
+async fn list(State(atomix): State<Atomix>) -> Result<String, StatusCode> {
+    Ok(tickets(&atomix).await?.buyers().await.or(Err(StatusCode::SERVICE_UNAVAILABLE))?.join("\n"))
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    tracing_subscriber::fmt::init();
+    let listener = TcpListener::bind(std::env::var("SHOP_LISTEN").unwrap_or("0.0.0.0:8080".into())).await?;
+    let builder = Service::builder(Settings::from_env()?).registry(|kinds| kinds.with::<Tickets>());
+    let service = builder.start().await?;
+    let app = Router::new().route("/tickets", post(sell).get(list)).merge(service.routes());
+    let server = axum::serve(listener, app.with_state(service.replica().atomix()));
+    let server = server.with_graceful_shutdown(service.stopping());
+    Ok(service.shutdown_after(server, std::time::Duration::from_secs(5)).await?)
+}

@@ -1,0 +1,102 @@
+//! Replicas that start from seeds, over TCP and on real directories.
+
+use std::path::Path;
+use std::time::Duration;
+
+use atomix::admin::{Change, ManageAction, ManageOutcome, manage};
+use atomix::permissions::{PATH, Permissions};
+use atomix::{Error, MemberKind, Replica, Status};
+use atomix_cli::cluster::{free_addresses, until};
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+/// Nothing here takes this long unless it hangs.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Starts the instance with this number. The first three addresses are the seeds.
+async fn start(folder: &Path, addresses: &[String], number: usize) -> Replica {
+    let builder = Replica::builder(&addresses[number]).data_dir(folder.join(number.to_string()));
+    let builder = builder.segment_bytes(1 << 20).replace_after(Duration::from_secs(5));
+    builder.start(&addresses[..3]).await.expect("it starts")
+}
+
+async fn start_all(folder: &Path, addresses: &[String]) -> Vec<Replica> {
+    let replicas = join_all((0..addresses.len()).map(|number| start(folder, addresses, number))).await;
+    for replica in &replicas {
+        timeout(LIMIT, replica.ready()).await.expect("in time").expect("it runs");
+    }
+    replicas
+}
+
+async fn count(replica: &Replica) -> i64 {
+    replica.atomix().long("/count").await.expect("it opens").increment_and_get().await.expect("done")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn u3_five_of_eight_instances_stop_at_once_with_all_voters() {
+    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), free_addresses(8).expect("ports"));
+    let mut replicas = start_all(folder.path(), &addresses).await;
+    assert_eq!(count(&replicas[7]).await, 1);
+    replicas.sort_by_key(|replica| replica.status().votes);
+    for stopped in join_all(replicas.drain(3..).map(Replica::shutdown)).await {
+        stopped.expect("it had not failed");
+    }
+    assert_eq!(count(&replicas[0]).await, 2);
+    let all_vote = async || replicas.iter().all(|replica| replica.status().votes).then_some(());
+    until("three votes", LIMIT, all_vote).await.expect("in time");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn u4_an_instance_returns_after_leaving_but_not_after_an_operators_removal() {
+    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), free_addresses(4).expect("ports"));
+    let mut replicas = start_all(folder.path(), &addresses).await;
+    assert_eq!(count(&replicas[0]).await, 1);
+    let first_id = replicas[0].status().server;
+    replicas.remove(0).leave().await.expect("it has left");
+
+    let returned = start(folder.path(), &addresses, 0).await;
+    timeout(LIMIT, returned.ready()).await.expect("in time").expect("it runs");
+    let status = returned.status();
+    let own = status.members.iter().find(|member| Some(member.id) == status.server).expect("a member");
+    assert!(status.server > first_id && own.kind == MemberKind::Learner, "{status:?}");
+    assert!(folder.path().join("0/manifest-0.removed").exists());
+    assert_eq!(count(&returned).await, 2);
+
+    let remove = async || {
+        let expected = replicas[0].status().configuration_index;
+        let change = Change { expected, remove: vec![own.id], ..Change::default() };
+        let outcome = manage(&addresses, ManageAction::Change(change), LIMIT).await;
+        matches!(outcome, Ok(ManageOutcome::Changed(_))).then_some(())
+    };
+    until("the removal", LIMIT, remove).await.expect("in time");
+    timeout(LIMIT, returned.failed()).await.expect("it stops");
+    _ = returned.shutdown().await;
+    let refused = start(folder.path(), &addresses, 0).await;
+    let error = timeout(LIMIT, refused.ready()).await.expect("in time").expect_err("it was removed");
+    assert!(error.to_string().contains("start it with an empty data directory"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_is_not_ready_while_its_client_has_ended() {
+    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), free_addresses(3).expect("ports"));
+    let replicas = start_all(folder.path(), &addresses).await;
+    replicas[0].atomix().close().await.expect("it was open");
+    let mut statuses = replicas[0].statuses();
+    let has_ended = statuses.wait_for(|status| status.notice.contains(Status::CLIENT_HAS_ENDED));
+    assert!(!timeout(LIMIT, has_ended).await.expect("in time").expect("it runs").is_ready());
+    timeout(LIMIT, replicas[0].ready()).await.expect("a new client").expect("it runs");
+    assert_eq!(count(&replicas[0]).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_copy_refuses_local_reads() {
+    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), free_addresses(6).expect("ports"));
+    let replicas = start_all(folder.path(), &addresses).await;
+    let one_refuses = async || {
+        let readers = Vec::from_iter(replicas.iter().map(Replica::local_reader));
+        let reads = join_all(readers.iter().map(|reader| reader.read::<Permissions>(PATH))).await;
+        let errors = Vec::from_iter(reads.into_iter().filter_map(Result::err));
+        matches!(&errors[..], [Error::Refused(_)]).then_some(())
+    };
+    until("one refusal", LIMIT, one_refuses).await.expect("in time");
+}
