@@ -62,7 +62,7 @@ impl Autopilot {
         let elections = if keeps_vote || node.roster.intent == Intent::Leave { ELECTIONS } else { 1 };
         let lacks_leader = now.since(departing.led_at) >= node.options.raft.election_timeout.1 * elections;
         let is_in_vain = !is_member || lacks_leader || node.has_fixed_leader() || departing.until <= now;
-        if departing.is_released || is_in_vain {
+        if (departing.is_released && !has_young_follower(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
             // A member without a log does not see its own removal.
@@ -73,6 +73,15 @@ impl Autopilot {
             finish(node, members);
         }
     }
+}
+
+/// Returns whether this server leads, and a voter has just connected. A server that has just started can't be elected
+/// for an election timeout, and writes would wait that long if it were the successor.
+fn has_young_follower(node: &Node) -> bool {
+    let Some(raft) = node.raft.as_ref().filter(|_| node.leads()) else { return false };
+    let voters = raft.configuration().voters().filter_map(|voter| node.record(voter));
+    let mut connected = voters.filter_map(|voter| node.peers.open_since(&voter.peer_address));
+    connected.any(|since| node.now.since(since) < node.options.raft.election_timeout.0)
 }
 
 /// Hands the leadership over, and reports a stop that takes the majority away.

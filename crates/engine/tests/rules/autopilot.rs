@@ -329,3 +329,20 @@ fn u2_an_upgrade_waits_for_members_without_a_copy() {
     }
     assert_eq!(level(&world), 1);
 }
+
+#[test]
+fn u3_a_leader_serves_until_a_restarted_voter_can_succeed_it() {
+    let mut world = World::service(3);
+    let leader = world.leader().expect("one");
+    world.run(SECOND);
+    for server in (0..3).filter(|server| *server != leader) {
+        world.crash(server);
+        world.start(server);
+        world.until_ready();
+    }
+    world.step(leader, Input::HandOver);
+    let term = world.status(leader).term;
+    write(&mut world);
+    assert_eq!((world.leader(), world.status(leader).term), (Some(leader), term));
+    world.until("a successor", |world| world.leader().is_some_and(|next| next != leader));
+}

@@ -1,5 +1,7 @@
 //! (j): a deployment that replaces every server, without a command of an operator.
 
+use std::time::Duration;
+
 use atomix::{DistributedLong, MemberKind};
 use rustix::process::Signal;
 
@@ -12,6 +14,8 @@ use crate::process::cluster::until;
 
 /// Acknowledgements between two steps.
 const STRETCH: usize = 10;
+/// Time after its start in which a server can't be elected.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
     stage.part("(j) a deployment replaces every server, under a stream of writes");
@@ -24,6 +28,8 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
         writer.more(STRETCH).await?;
         stop(stage, server).await?;
         start(stage, server).await?;
+        // A leader with a fixed role stops at once, even if its successor can't be elected yet.
+        tokio::time::sleep(ELECTION_TIMEOUT).await;
     }
     stage.step("one after another, the servers were restarted with --seeds");
     for server in old.clone() {
