@@ -186,6 +186,39 @@ impl ResourceError {
         )
     }
 
+    /// Returns whether the cause can pass while the program waits: a timeout, an outage, backpressure, a full
+    /// disk or a full quota. Workers, schedules, candidates, members and views retry after these errors.
+    ///
+    /// This does not say that a retry is harmless. After an [unknown](ResourceError::is_unknown) outcome, it
+    /// may repeat a write.
+    ///
+    /// ```
+    /// use atomix_resource::{NotDone, ResourceError};
+    ///
+    /// assert!(ResourceError::NotDone(NotDone::OverQuota).is_transient());
+    /// assert!(!ResourceError::NotDone(NotDone::TooLarge).is_transient());
+    /// ```
+    #[must_use]
+    #[doc(alias = "is_retryable")]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            ResourceError::NotDone(reason) => matches!(
+                reason,
+                NotDone::Busy
+                    | NotDone::Full
+                    | NotDone::OverQuota
+                    | NotDone::TooFast
+                    | NotDone::TooManyBytes
+                    | NotDone::TimedOut
+                    | NotDone::AnswerLost
+                    | NotDone::Recovering
+                    | NotDone::UnknownKind
+            ),
+            ResourceError::Unknown(_) | ResourceError::Lagged => true,
+            _ => false,
+        }
+    }
+
     /// Returns whether it is unknown if the operation was done, or may yet be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {

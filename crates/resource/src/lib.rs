@@ -152,6 +152,8 @@ pub use crate::client::handle::{Handle, ResourceHandle, open};
 pub use crate::client::joinable::Joinable;
 pub use crate::client::opening::Opening;
 pub use crate::client::per_session::{PerSession, keep_trying};
+#[doc(hidden)]
+pub use crate::client::retry::Backoff;
 pub use crate::client::stream::{Resubscribing, StreamItem};
 pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};

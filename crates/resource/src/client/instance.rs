@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
 use atomix_protocol::envelope::{self, Envelope};
 use atomix_protocol::{InstanceId, ResourceId};
@@ -12,6 +11,7 @@ use bytes::Bytes;
 use super::deferred::Deferred;
 use super::management::exists;
 use super::opening::OpenRequest;
+use super::retry::Backoff;
 use crate::error::ResourceError;
 use crate::fencing::Announcement;
 use crate::unwritten;
@@ -227,9 +227,6 @@ pub(crate) struct RecoveringInstance {
     pub(crate) request: Arc<ReopenRequest>,
 }
 
-/// Pause before a resource is opened again that could not be opened.
-const PAUSE: Duration = Duration::from_millis(100);
-
 impl RecoveringInstance {
     /// Returns `None` if the client has a later session than that of `instance`.
     pub(crate) fn new(
@@ -263,6 +260,7 @@ impl Renewal for RecoveringInstance {
         Box::pin(async move {
             // The calls that have waited in the last session must have ended before the client repeats them.
             last.deferred.iter().for_each(|deferred| deferred.end());
+            let mut backoff = Backoff::default();
             while !session.state().is_final() {
                 let outcome = match request.open(&session, &last).await {
                     Err(ref error @ ResourceError::NotDone(why)) if error.is_denied() => {
@@ -278,7 +276,7 @@ impl Renewal for RecoveringInstance {
                     return;
                 }
                 drop(recovering);
-                session.sleep_until(session.now() + PAUSE).await;
+                backoff.pause(&*session).await;
             }
         })
     }

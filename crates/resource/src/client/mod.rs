@@ -13,6 +13,7 @@ pub(crate) mod joinable;
 pub mod management;
 pub(crate) mod opening;
 pub(crate) mod per_session;
+pub(crate) mod retry;
 mod sizes;
 pub mod stream;
 pub(crate) mod value_watch;

@@ -26,7 +26,7 @@ use crate::unwritten;
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
 /// or was upgraded, it takes a moment to commit the levels of its kinds.
 pub(crate) const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause between two attempts.
+/// Interval at which the client asks meanwhile. It does not grow, because a new cluster's first calls wait for it.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceError>> + Send>>;

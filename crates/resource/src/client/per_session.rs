@@ -2,16 +2,13 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use atomix_session::{Renewing, Session};
 
 use super::handle::Handle;
 use super::instance::OpenInstance;
+use super::retry::Backoff;
 use crate::state::resource::Resource;
-
-/// Pause after a failed attempt to renew something.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// What a handle attaches to its open resource. It is attached when it is first used, and again in each later
 /// session of a client that recovers.
@@ -59,11 +56,12 @@ where
 {
     let owner = Arc::downgrade(owner);
     Box::pin(async move {
+        let mut backoff = Backoff::default();
         while !session.state().is_final()
             && let Some(owner) = owner.upgrade()
             && !attempt(owner).await
         {
-            session.sleep_until(session.now() + PAUSE).await;
+            backoff.pause(&*session).await;
         }
     })
 }

@@ -11,13 +11,12 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, LocalTime, Sequence, codec};
 use atomix_session::{Session, SessionState, Subscription};
 use bytes::Bytes;
-use rand::rngs::Xoshiro256PlusPlus;
-use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
 
 use super::state::LONGEST_HOLD_MS;
 use super::{KeyHash, Turn, TurnRequest};
 use crate::client::handle::Handle;
+use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
 use crate::own_writes::ClosureLog;
 use crate::state::operation::{Answer, Apply, Operation};
@@ -30,9 +29,7 @@ const HOLD_MS: u32 = 500;
 const OUTAGE: Duration = Duration::from_secs(2);
 /// How long the client assumes that servers without turns still lack them.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
-/// Longest pause between two attempts without a turn.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// Most doublings of a pause or a turn.
+/// Most doublings of a turn.
 const MOST_DOUBLINGS: u32 = 7;
 
 /// A resource whose state has [`Turns`](super::Turns).
@@ -252,14 +249,8 @@ impl Update<'_> {
         G: Operation,
     {
         if self.attempts > 0 {
-            let now = self.session.now();
-            let attempt = Duration::from_micros(now.0.saturating_sub(self.attempted_at.0));
-            let window = attempt.saturating_mul(1 << self.attempts.min(MOST_DOUBLINGS)).min(LONGEST_PAUSE);
-            // Clients that have collided must pause for different times, and need no source of randomness for
-            // it.
-            let seed = self.session.id().0.rotate_left(40) ^ self.ticket.rotate_left(20) ^ now.0;
-            let share = Xoshiro256PlusPlus::seed_from_u64(seed).next_u32();
-            self.session.sleep_until(now + window * share / u32::MAX).await;
+            let attempt = self.session.now().since(self.attempted_at);
+            pause_after_conflict(&**self.session, attempt, self.attempts, self.ticket).await;
         }
         self.begin_attempt();
         Ok(handle.query(get, Consistency::Linearizable).await?.1)

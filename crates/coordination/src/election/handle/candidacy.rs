@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use atomix_resource::Bytes;
 use atomix_resource::grant::{Denied, WeakHold};
+use atomix_resource::{Backoff, Bytes};
 use futures_core::Stream;
 use futures_util::future::Either;
 
@@ -27,6 +27,7 @@ pub struct Elections {
     /// The command of each registration, if the candidate has data.
     with_data: Option<StandWith>,
     step: Step,
+    backoff: Backoff,
     /// The leadership that this candidacy returned last.
     last: Option<Arc<Usage>>,
     /// The program's line that asked last.
@@ -41,7 +42,7 @@ enum Step {
     /// The client is a candidate.
     Standing(PendingGuard),
     /// A request has failed. The future ends when the client can register again.
-    Recovering(Pin<Box<dyn Future<Output = Result<(), Denied>> + Send>>),
+    Recovering(Pin<Box<dyn Future<Output = Result<Backoff, Denied>> + Send>>),
 }
 
 impl Elections {
@@ -70,7 +71,8 @@ impl Elections {
         });
         async move {
             let step = Step::Standing(election.guarded(candidate.await??.granted(), location));
-            Ok(Elections { election, with_data, step, last: None, location, is_over: false })
+            let backoff = Backoff::default();
+            Ok(Elections { election, with_data, step, backoff, last: None, location, is_over: false })
         }
     }
 
@@ -132,20 +134,23 @@ assert!(leadership.epoch() > first);
                 Step::Standing(request) => match ready!(Pin::new(request).poll(cx)) {
                     Ok(held) => {
                         self.step = Step::Idle;
+                        self.backoff = Backoff::default();
                         self.last = Some(held.usage());
                         return Poll::Ready(Ok(Leadership(held)));
                     }
                     Err(denied) => {
                         let requests = self.election.requests.clone();
+                        let mut backoff = self.backoff;
                         self.step = Step::Recovering(Box::pin(async move {
-                            if requests.recover_from(&denied).await { Ok(()) } else { Err(denied) }
+                            let may_retry = requests.wait_to_recover(&denied, &mut backoff).await;
+                            if may_retry { Ok(backoff) } else { Err(denied) }
                         }));
                     }
                 },
                 Step::Recovering(recovery) => {
                     let recovered = ready!(recovery.as_mut().poll(cx));
                     self.step = Step::Idle;
-                    recovered?;
+                    self.backoff = recovered?;
                 }
             }
         }

@@ -18,7 +18,6 @@ use serde::de::DeserializeOwned;
 use crate::election::op::{Inspect, Leader, ReadLeader};
 use crate::election::state::Election;
 use crate::token::Token;
-use crate::waiting::{may_pass, pause};
 
 /// A leader, and the data of its candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,14 +69,7 @@ pub(super) fn read(
 
 /// Reads the leader, until that succeeds or a retry can't help.
 async fn read_patiently(handle: Handle<Election>) -> Result<Option<LeaderWithData>, StreamEnd> {
-    while handle.recovered().await {
-        match read(&handle).await {
-            Ok(leader) => return Ok(leader),
-            Err(error) if may_pass(&error) => pause(&**handle.present().session()).await,
-            Err(_) => break,
-        }
-    }
-    Err(StreamEnd::Ended)
+    handle.retry(|| read(&handle)).await.map_err(|_| StreamEnd::Ended)
 }
 
 type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, StreamEnd>> + Send>>;

@@ -4,7 +4,6 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
-use std::time::Duration;
 
 use atomix_resource::grant::Requests;
 use atomix_resource::{
@@ -18,9 +17,6 @@ use super::membership::{Data, Joined, Membership};
 use crate::group::error::GroupError;
 use crate::group::op::{GroupEvent, How, Join, JoinRefusal, Leave, Leaving, SetData};
 use crate::group::state::Group;
-
-/// Pause before a client repeats a command that the cluster refused.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// One opening of a group. A handle shares it with its clones, members and streams.
 ///

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use atomix_resource::encoding::Encoder;
 use atomix_resource::{
-    Bytes, Consistency, Handle, Joinable, ResourceError, ResourceHandle, Session, Sharing, open,
+    Backoff, Bytes, Consistency, Handle, Joinable, ResourceError, ResourceHandle, Session, Sharing, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::inner::{GroupInner, PAUSE};
+use self::inner::GroupInner;
 use self::member::GroupMember;
 use self::members::{MemberChange, MemberStream, Members};
 use self::serve::{Server, Tasks};
@@ -264,29 +264,18 @@ assert_eq!(joined.next().await?.id(), member.id());
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let serving = group.for_serving();
-        let mut present = self.handle().present();
-        let mut server = Server::serve(&present, tasks.clone());
+        let mut server = Server::serve(&self.handle().present(), tasks.clone());
         async move {
             // The client stays a member as long as it runs tasks.
             let _serving = serving;
             let handle = group.client.handle();
+            let mut backoff = Backoff::default();
             loop {
-                let end = server.await;
-                let goes_on = matches!(
-                    &end,
-                    GroupError::Resource(error @ (ResourceError::NotDone(_) | ResourceError::Unknown(_)))
-                        if !error.is_denied()
-                );
-                if !goes_on || !handle.recovered().await {
-                    return Err(end);
+                match server.await {
+                    GroupError::Resource(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
+                    end => return Err(end),
                 }
-                let session = present.session();
-                if !session.state().is_final() {
-                    // It was refused, for example because a disk is full.
-                    session.sleep_until(session.now() + PAUSE).await;
-                }
-                present = handle.present();
-                server = Server::serve(&present, tasks.clone());
+                server = Server::serve(&handle.present(), tasks.clone());
             }
         }
     }

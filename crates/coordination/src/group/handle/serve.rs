@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use atomix_resource::encoding::{Encoder, decode_value};
 use atomix_resource::grant::GrantEvent;
-use atomix_resource::{Bytes, Call, Handle, Index, NotDone, ResourceError, Sequence, Subscription};
+use atomix_resource::{Backoff, Bytes, Call, Handle, Index, NotDone, ResourceError, Sequence, Subscription};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::inner::PAUSE;
 use super::pool::{Pool, Step, Work};
 use super::schedule::{Assignment, Schedule, TICK};
 use crate::group::error::GroupError;
@@ -291,13 +290,15 @@ impl Driver {
         let mut call = handle.command(&report);
         let reporting = async move {
             let session = handle.session();
+            let mut backoff = Backoff::default();
             loop {
-                let pause = match call.await {
-                    Err(ResourceError::NotUnderstood { .. }) => UPGRADE_PAUSE,
-                    Err(error) if !error.is_denied() && !session.state().is_final() => PAUSE,
+                match call.await {
+                    Err(ResourceError::NotUnderstood { .. }) => {
+                        session.sleep_until(session.now() + UPGRADE_PAUSE).await;
+                    }
+                    Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
                     _ => return,
-                };
-                session.sleep_until(session.now() + pause).await;
+                }
                 call = handle.command(&report);
             }
         };
@@ -346,14 +347,14 @@ impl Driver {
 
 /// Sends the end of a task until the cluster has it.
 async fn finish(handle: Handle<Group>, task: Index, mut end: TaskEnd) {
+    let mut backoff = Backoff::default();
     loop {
         match handle.reserved().command(&Finish { task, end: end.clone() }).await {
             Err(ResourceError::NotDone(NotDone::TooLarge)) => {
                 end = TaskEnd::NoOutput("it is too large".into())
             }
-            Err(_) if !handle.session().state().is_final() => {
-                handle.session().sleep_until(handle.session().now() + PAUSE).await;
-            }
+            // The caller waits until the task ends, so even a denial is worth further attempts.
+            Err(_) if !handle.session().state().is_final() => backoff.pause(&**handle.session()).await,
             _ => return,
         }
     }

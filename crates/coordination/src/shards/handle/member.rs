@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use atomix_resource::{Bytes, Handle, ResourceError};
+use atomix_resource::{Backoff, Bytes, Handle, ResourceError};
 
 use super::in_order::InOrder;
 use super::membership::Membership;
@@ -18,7 +18,7 @@ use crate::shards::error::ShardsError;
 use crate::shards::layout::{ShardId, check_name};
 use crate::shards::op::{Departure, Join, ShardsRefusal};
 use crate::shards::state::Shards;
-use crate::waiting::{first, may_pass, pause, unless};
+use crate::waiting::{first, unless};
 
 /// Default of [`ShardMember::grace`].
 const GRACE: Duration = Duration::from_secs(10);
@@ -127,18 +127,15 @@ impl ShardMember {
     {
         let join = self.join_command()?;
         let mut stop = pin!(stop);
+        let mut backoff = Backoff::default();
         loop {
             let own_handler = handler.clone();
             let error = match self.run_in_session(&join, stop.as_mut(), own_handler).await {
-                Err(ShardsError::Resource(error)) if may_pass(&error) => error,
+                Err(ShardsError::Resource(error)) => error,
                 ended => return ended,
             };
             tracing::info!(path = self.handle.path(), member = self.name, %error, "the member is interrupted");
-            let can_retry = async {
-                pause(&**self.handle.present().session()).await;
-                self.handle.recovered().await
-            };
-            match unless(stop.as_mut(), can_retry).await {
+            match unless(stop.as_mut(), self.handle.wait_to_retry(&error, &mut backoff)).await {
                 Some(true) => {}
                 Some(false) => return Err(error.into()),
                 None => return Ok(()),

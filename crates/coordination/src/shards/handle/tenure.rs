@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Hold, Requests};
-use atomix_resource::{Index, ResourceError, Sequence};
+use atomix_resource::{Backoff, Index, ResourceError, Sequence};
 use tokio::sync::watch;
 
 use super::member::HandlerResult;
@@ -17,7 +17,7 @@ use super::shard::{Shard, Signals};
 use crate::shards::layout::ShardId;
 use crate::shards::op::Claim;
 use crate::shards::state::Shards;
-use crate::waiting::{may_pass, pause, unless};
+use crate::waiting::unless;
 
 /// The value of [`Signals::recalled`] that ends a tenure at any stage.
 pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
@@ -82,14 +82,15 @@ impl Tenure {
             session.sleep_until(session.now() + self.backoff).await;
         }
         let claim = Claim { process: self.process, shard: self.shard.clone() };
+        let mut backoff = Backoff::default();
         loop {
             match self.requests.request_from(self.location, &claim, None).await {
                 Ok(granted) => return Ok(Some(granted)),
                 Err(Denied::Refused(_)) => return Ok(None),
-                Err(Denied::Resource(error)) if may_pass(&error) && !session.state().is_final() => {}
+                Err(Denied::Resource(error))
+                    if self.requests.handle().wait_to_retry(&error, &mut backoff).await => {}
                 Err(Denied::Resource(error)) => return Err(error),
             }
-            pause(&**session).await;
         }
     }
 

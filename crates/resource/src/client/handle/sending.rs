@@ -1,7 +1,6 @@
 //! How a call gets to a session: at once, or in the next session if calls wait for a recovery.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use atomix_protocol::Index;
 use atomix_protocol::client::Consistency;
@@ -16,14 +15,12 @@ use super::Handle;
 use super::untyped::{Request, Submission};
 use crate::client::call::{Call, deleted};
 use crate::client::instance::{Absence, OpenInstance};
+use crate::client::retry::Backoff;
 use crate::error::ResourceError;
 use crate::fencing::FencingToken;
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 use crate::transaction::Target;
-
-/// Pause before a query is sent again that was refused.
-const PAUSE: Duration = Duration::from_millis(100);
 
 impl<R: Resource> Handle<R> {
     /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties
@@ -174,6 +171,7 @@ pub(crate) async fn delivered(
     client: Option<Arc<RecoveringSession>>,
     index: Index,
 ) -> Result<(), ResourceError> {
+    let mut backoff = Backoff::default();
     loop {
         let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
         match query.of(client.clone()).await {
@@ -181,7 +179,7 @@ pub(crate) async fn delivered(
             Ok(_) => return Err(ResourceError::Unconfirmed("a server has an earlier version".into())),
             // A client that does not answer may take longer than a query may.
             Err(SessionError::NotDone(NotDone::TimedOut)) => {}
-            Err(SessionError::NotDone(NotDone::Busy)) => session.sleep_until(session.now() + PAUSE).await,
+            Err(SessionError::NotDone(NotDone::Busy)) => backoff.pause(session).await,
             Err(error) => return Err(ResourceError::Unconfirmed(error.to_string())),
         }
     }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use crate::client::handle::Handle;
-use crate::client::per_session::PAUSE;
+use crate::client::retry::may_pass;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
@@ -169,24 +169,15 @@ where
     F: Future<Output = Result<S, ResourceError>>,
     E: From<ResourceError>,
 {
-    while handle.recovered().await {
-        match subscribe(handle.present()).await {
-            Ok(stream) => return Ok((stream, subscribe)),
-            Err(error) if may_pass(&error) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let session = handle.session();
-        if !session.state().is_final() {
-            session.sleep_until(session.now() + PAUSE).await;
-        }
+    let ended = || handle.pinned().session_ended().into();
+    if !handle.recovered().await {
+        return Err(ended());
     }
-    Err(handle.pinned().session_ended().into())
-}
-
-/// Returns whether a later attempt to subscribe may succeed.
-fn may_pass(error: &ResourceError) -> bool {
-    matches!(error, ResourceError::NotDone(_) | ResourceError::Unknown(_) | ResourceError::Lagged)
-        && !error.is_denied()
+    match handle.retry(|| subscribe(handle.present())).await {
+        Ok(stream) => Ok((stream, subscribe)),
+        Err(error) if may_pass(&error) => Err(ended()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 impl<T, E> Resubscribing<T, E> {

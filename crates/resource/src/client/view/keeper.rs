@@ -4,7 +4,6 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
-use std::time::Duration;
 
 use atomix_protocol::client::Consistency;
 use atomix_session::{NotDone, Renewal, Renewing, Session, Subscription};
@@ -14,13 +13,11 @@ use tokio::sync::watch;
 use super::Content;
 use super::copy::{Freshness, LocalCopy, Sink, Status, locked};
 use crate::client::handle::Handle;
-use crate::client::per_session::{PAUSE, keep_trying};
+use crate::client::per_session::keep_trying;
+use crate::client::retry::Backoff;
 use crate::client::stream::StreamEnd;
 use crate::client::value_watch::Watch;
 use crate::error::ResourceError;
-
-/// Longest pause between two attempts to read. The pause doubles after each failure.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The end of a view whose client opens no later session.
 const CLIENT_ENDED: ResourceError = ResourceError::NotDone(NotDone::SessionEnded);
@@ -99,18 +96,14 @@ impl<R: Content> Keeper<R> {
 
     /// Tries to read until the copy is exact or has ended.
     async fn catch_up(&self, takes_turn: bool) {
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::default();
         while self.handle.recovered().await {
             let turn = if takes_turn { Some(self.turn.lock().await) } else { None };
             if self.attempt().await {
                 return;
             }
             drop(turn);
-            let session = self.handle.session();
-            if !session.state().is_final() {
-                session.sleep_until(session.now() + pause).await;
-                pause = LONGEST_PAUSE.min(pause * 2);
-            }
+            backoff.pause(&**self.handle.session()).await;
         }
         self.copy().end(CLIENT_ENDED);
     }
@@ -128,7 +121,8 @@ impl<R: Content> Keeper<R> {
                 Freshness::Exact => return Ok(()),
                 Freshness::Ended(reason) => return Err(reason),
                 Freshness::Old => self.read_once(present).await.inspect_err(|error| {
-                    if *error == ResourceError::Deleted || error.is_denied() {
+                    // A view outlasts more than transient errors, because a stopped resource may resume.
+                    if *error == ResourceError::Deleted || (error.is_denied() && !error.is_transient()) {
                         self.copy().end(error.clone());
                     }
                 })?,

@@ -91,16 +91,15 @@ impl<G> Request<G> {
         let session_ended = || Denied::Resource(requests.session_ended());
         let mut time_up = pin!(sleep_until(session.clone(), until));
         let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
-        let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };
-        let hold = Hold::new(self.requests.clone(), request, index, self.revocable.take(), self.location);
+        // The program has not seen the grant yet. So a drop during this wait must still cancel the request: a
+        // hold would give the grant back as used, which costs an item one of its attempts.
         match before(is_valid(&**session), time_up).await {
-            Some(true) => Ok((hold, grant)),
-            Some(false) => {
-                drop(hold);
-                Err(session_ended())
-            }
-            None => Err(Denied::Refused(Refusal::TimedOut)),
+            Some(true) => {}
+            Some(false) => return Err(session_ended()),
+            None => return Err(Denied::Refused(Refusal::TimedOut)),
         }
+        let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };
+        Ok((Hold::new(self.requests.clone(), request, index, self.revocable.take(), self.location), grant))
     }
 
     /// After an unknown outcome, the request may still be in the queue. Then dropping this ends it.

@@ -4,10 +4,9 @@ use std::fmt;
 use std::panic::Location;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use atomix_protocol::{Index, LocalTime, ResourceId, Sequence, codec};
-use atomix_session::{Guard, NotDone, Session, Subscription};
+use atomix_session::{Guard, Session, Subscription};
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -17,6 +16,7 @@ use super::revocations::Revocations;
 use super::waiters::Waiters;
 use crate::client::handle::{Handle, is_between_sessions};
 use crate::client::per_session::PerSession;
+use crate::client::retry::Backoff;
 use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::grant::wire::{GrantEvent, Refusal, Verdict};
@@ -24,9 +24,6 @@ use crate::registry::stopped::is_guarded;
 use crate::revocation::notice_address;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
-
-/// Pause after a refusal that passes by itself.
-const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// A resource that grants something to the requests of clients.
 pub trait Granting: Resource + Apply<Self::Leave> {
@@ -139,16 +136,28 @@ impl<S: Granting> Requests<S> {
     /// client. Waits for that session. An unknown request was withdrawn. After a refusal that passes by
     /// itself, such as a full disk, it only pauses.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
-        use NotDone::{Busy, Full, Recovering, SessionEnded, TimedOut, TooFast, TooManyBytes};
-        let Denied::Resource(error) = denied else { return false };
-        if matches!(error, ResourceError::NotDone(TooFast | TooManyBytes | Busy | Full | TimedOut)) {
-            let session = self.handle.session();
-            session.sleep_until(session.now() + REFUSAL_PAUSE).await;
-            return true;
+        self.wait_to_recover(denied, &mut Backoff::default()).await
+    }
+
+    /// As [`Requests::recover_from`], with a pause that grows from call to call.
+    #[doc(hidden)]
+    pub async fn wait_to_recover(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
+        // A program that does not recover learns of an outage from this error.
+        let ends_with_outage = denied.is_unknown() && self.handle.session().client().is_none();
+        !ends_with_outage && self.wait_to_retry(denied, backoff).await
+    }
+
+    /// As [`Handle::wait_to_retry`], for a request. A full queue of requests passes too.
+    #[doc(hidden)]
+    pub async fn wait_to_retry(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
+        match denied {
+            Denied::Resource(error) => self.handle.wait_to_retry(error, backoff).await,
+            Denied::Refused(Refusal::QueueFull) => {
+                backoff.pause(&**self.handle.session()).await;
+                true
+            }
+            Denied::Refused(_) => false,
         }
-        let is_over = matches!(error, ResourceError::NotDone(SessionEnded | Recovering));
-        let recovers = self.handle.session().client().is_some();
-        recovers && (is_over || denied.is_unknown()) && self.handle.recovered().await
     }
 
     /// Immediately submits a command that requests a grant. The request ends at `deadline`, even if the

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use atomix::collections::queue::TakenTask;
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, NotDone, QueueError, ResourceError, SessionEnd};
+use atomix::{Atomix, QueueError, ResourceError, SessionEnd};
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustix::process::Signal;
@@ -208,8 +208,8 @@ async fn next_task(atomix: &Atomix, tasks: &AnyTasks) -> Result<TakenTask<Any>> 
             Err(error) => error,
         };
         let passes = match &error {
-            QueueError::Resource(ResourceError::NotDone(reason)) => *reason != NotDone::Forbidden,
-            error => *error == QueueError::TooManyWait || error.is_unknown(),
+            QueueError::Resource(error) => error.is_transient(),
+            error => *error == QueueError::TooManyWait,
         };
         if !passes || atomix.session_end().is_some() {
             return Err(error.into());

@@ -10,8 +10,8 @@ use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Requests};
-use atomix_resource::{Consistency, Session};
+use atomix_resource::grant::Requests;
+use atomix_resource::{Backoff, Consistency, Session};
 use futures_util::future::select;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +21,6 @@ pub use self::cron::ScheduleError;
 use self::plan::Step;
 use self::wall_clock::{END_OF_TIME, WallTime, from_millis, to_millis};
 use super::tasks::{DistributedTaskQueue, TaskOptions};
-use super::worker::{outlast, pause, persist};
 use crate::queue::error::QueueError;
 use crate::queue::op::{NewTask, Rejected, ScheduleRecord, Schedules, Tick, Unschedule};
 use crate::queue::settings::milliseconds;
@@ -238,6 +237,7 @@ async fn run(
     let handle = queue.handle();
     let mut record = read(queue, name).await?.unwrap_or_default();
     let mut change = schedule.change(&record, wall_clock::now());
+    let mut backoff = Backoff::default();
     loop {
         let (span, task) = match change.unwrap_or_else(|| schedule.plan(&record, wall_clock::now())) {
             Step::Tick(span) => (span, Some(task.clone())),
@@ -258,7 +258,7 @@ async fn run(
         };
         match handle
             .command(&Tick { name: name.into(), text: schedule.to_string(), span, task })
-            .reply()
+            .reply::<atomix_resource::ResourceError>()
             .await
         {
             Ok(Ok(present)) => {
@@ -272,11 +272,12 @@ async fn run(
                     schedule = name,
                     "a tick waits, because the queue is full"
                 );
-                pause(queue).await;
+                backoff.pause(&**handle.session()).await;
             }
             Ok(Err(rejected)) => return Err(rejected.into()),
             // A second command for a tick adds nothing, so an unknown outcome does no harm.
-            Err(denied) => outlast(queue, denied).await?,
+            Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
+            Err(error) => return Err(error.into()),
         }
         record = read(queue, name).await?.unwrap_or(record);
     }
@@ -284,8 +285,7 @@ async fn run(
 
 async fn read(queue: &Requests<Queue>, name: &str) -> Result<Option<ScheduleRecord>, QueueError> {
     let read = Schedules { name: Some(name.into()) };
-    let found =
-        persist(queue, || queue.handle().query(&read, Consistency::Linearizable).reply::<Denied>()).await?;
+    let (_, found) = queue.handle().retry(|| queue.handle().query(&read, Consistency::Linearizable)).await?;
     Ok(found.into_iter().next().map(|(_, record)| record))
 }
 

@@ -5,12 +5,11 @@ use std::future::ready;
 use std::panic::{Location, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
-use atomix_resource::grant::{Denied, Hold, Refusal, Requests, Wait};
-use atomix_resource::{Call, LocalTime, ResourceError};
+use atomix_resource::grant::{Denied, Hold, Requests, Wait};
+use atomix_resource::{Backoff, Call, LocalTime, ResourceError};
 use futures_util::future::{BoxFuture, Either, select};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -23,9 +22,6 @@ use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::Completion;
 use crate::queue::op::{Claim, Done, Fail, Given, Leave, Reader, Retry, Returned};
 use crate::queue::state::Queue;
-
-/// Pause before a request is made again that the queue had no room for.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// A task that the queue has handed to this client. Dropping it returns the task, as an interruption.
 pub(super) struct TaskClaim {
@@ -100,45 +96,24 @@ fn reader_of<T: DeserializeOwned>() -> Reader {
     Reader(bytes.fold(0u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())).max(1))
 }
 
-/// Repeats a request through recoveries and passing refusals.
-pub(in crate::queue::handle) async fn persist<G, F>(
+/// Repeats a request through recoveries and transient errors.
+pub(super) async fn persist<G, F>(
     queue: &Requests<Queue>,
     mut request: impl FnMut() -> F,
 ) -> Result<G, QueueError>
 where
     F: Future<Output = Result<G, Denied>>,
 {
+    let mut backoff = Backoff::default();
     loop {
-        match request().await {
+        let denied = match request().await {
             Ok(granted) => return Ok(granted),
-            Err(denied) => outlast(queue, denied).await?,
+            Err(denied) => denied,
+        };
+        if !queue.wait_to_retry(&denied, &mut backoff).await {
+            return Err(denied.into());
         }
     }
-}
-
-/// Waits until a request that was denied can be made again. Fails if it can't.
-pub(in crate::queue::handle) async fn outlast(
-    queue: &Requests<Queue>,
-    denied: Denied,
-) -> Result<(), QueueError> {
-    if queue.recover_from(&denied).await {
-        return Ok(());
-    }
-    let passes = match &denied {
-        Denied::Refused(refusal) => *refusal == Refusal::QueueFull,
-        // The request has missed its time limit, and was withdrawn.
-        Denied::Resource(error) => error.is_unknown() && !queue.handle().session().state().is_final(),
-    };
-    if !passes {
-        return Err(denied.into());
-    }
-    pause(queue).await;
-    Ok(())
-}
-
-pub(in crate::queue::handle) async fn pause(queue: &Requests<Queue>) {
-    let session = queue.handle().session();
-    session.sleep_until(session.now() + PAUSE).await;
 }
 
 /// Runs a handler under the grant of its task. `None` if the loss of the task has dropped the handler.

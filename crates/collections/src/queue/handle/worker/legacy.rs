@@ -2,13 +2,14 @@
 //! the released operations.
 
 use std::panic::Location;
+use std::time::Duration;
 
 use atomix_resource::grant::Wait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::calling::{call_mut, unless_panic};
-use super::claim::{pause, persist, run_handler};
+use super::claim::{persist, run_handler};
 use crate::queue::error::QueueError;
 use crate::queue::handle::{DistributedQueue, read};
 use crate::queue::op::Returned;
@@ -16,6 +17,7 @@ use crate::queue::op::Returned;
 /// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task
 /// would fill the log.
 const QUICK_ATTEMPTS: u32 = 10;
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// Waits for one task, and makes one attempt at it. `location` is the program's call.
 pub(super) async fn attempt<T: Serialize + DeserializeOwned, E>(
@@ -37,7 +39,8 @@ pub(super) async fn attempt<T: Serialize + DeserializeOwned, E>(
         Err(because) => lease.give_back(because).await,
     };
     if pauses {
-        pause(&queue.queue).await;
+        let session = queue.queue.handle().session();
+        session.sleep_until(session.now() + PAUSE).await;
     }
     Ok(())
 }

@@ -26,7 +26,6 @@ pub use self::attempt::Attempt;
 use self::attempt::Phase;
 use self::calling::{call_mut, call_shared};
 use self::claim::{Claimant, Report, TaskClaim};
-pub(super) use self::claim::{outlast, pause, persist};
 pub use self::failure::Failure;
 pub use self::taken::TakenTask;
 use super::tasks::DistributedTaskQueue;

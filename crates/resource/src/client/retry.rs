@@ -1,0 +1,96 @@
+//! The one retry policy of handles: which errors pass, and how long to pause before the next attempt.
+
+use std::time::Duration;
+
+use atomix_session::Session;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{Rng, SeedableRng};
+
+use super::handle::{Handle, is_between_sessions};
+use crate::error::ResourceError;
+use crate::state::resource::Resource;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pauses between the attempts of one call. They double from 50 ms to a second. Each is up to a half shorter,
+/// at random, so that clients which have failed together return apart.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backoff {
+    pauses: u32,
+}
+
+impl Backoff {
+    /// Pauses on the clock of a session. Returns at once if the session has ended.
+    pub async fn pause(&mut self, session: &dyn Session) {
+        if session.state().is_final() {
+            return;
+        }
+        let half = FIRST_PAUSE.saturating_mul(2u32.saturating_pow(self.pauses)).min(MAX_PAUSE) / 2;
+        self.pauses = self.pauses.saturating_add(1);
+        session.sleep_until(session.now() + half + share_of(half, session, 0)).await;
+    }
+}
+
+/// Pauses after an attempt that took `attempt` has collided with others `conflicts` times.
+///
+/// Such attempts get in each other's way for as long as they take, so the pause is a random multiple of that
+/// time. `salt` tells the callers within one session apart.
+pub(crate) async fn pause_after_conflict(
+    session: &dyn Session,
+    attempt: Duration,
+    conflicts: u32,
+    salt: u64,
+) {
+    let window = attempt.saturating_mul(1 << conflicts.min(8)).min(MAX_PAUSE);
+    if !window.is_zero() {
+        session.sleep_until(session.now() + share_of(window, session, salt)).await;
+    }
+}
+
+/// Returns a random share of a time. It needs no source of randomness, so a simulator can repeat it.
+fn share_of(time: Duration, session: &dyn Session, salt: u64) -> Duration {
+    let seed = session.id().0.rotate_left(40) ^ salt.rotate_left(20) ^ session.now().0;
+    time * Xoshiro256PlusPlus::seed_from_u64(seed).next_u32() / u32::MAX
+}
+
+/// Returns whether a later attempt may succeed, in this session or in a later one.
+pub(crate) fn may_pass(error: &ResourceError) -> bool {
+    error.is_transient() || is_between_sessions(error)
+}
+
+impl<R: Resource> Handle<R> {
+    /// Waits until a call that has failed can be made again, in this session or in the next one. Returns
+    /// `false` if a retry can't help.
+    #[doc(hidden)]
+    pub async fn wait_to_retry(&self, error: &ResourceError, backoff: &mut Backoff) -> bool {
+        if !may_pass(error) {
+            return false;
+        }
+        if !is_between_sessions(error) {
+            backoff.pause(&*self.open_instance().session).await;
+        }
+        self.recovered().await
+    }
+
+    /// Repeats a call until it succeeds, or a retry can't help. A second call must be harmless.
+    ///
+    /// # Errors
+    /// Those of the last attempt.
+    #[doc(hidden)]
+    pub async fn retry<T, F>(&self, mut call: impl FnMut() -> F) -> Result<T, ResourceError>
+    where
+        F: Future<Output = Result<T, ResourceError>>,
+    {
+        let mut backoff = Backoff::default();
+        loop {
+            let error = match call().await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            if !self.wait_to_retry(&error, &mut backoff).await {
+                return Err(error);
+            }
+        }
+    }
+}
