@@ -110,6 +110,23 @@ pub(crate) fn check_quota(node: &mut Node, id: LinkId) -> Result<(), NotLogged> 
     Err(if knows_quota { NotLogged::Limit(Limit::StateBytes) } else { NotLogged::Full })
 }
 
+/// Lets one command at a time pass the quota for data that it removes. Several could count the same data.
+pub(crate) fn check_exchange(node: &mut Node) -> Result<(), NotLogged> {
+    check_replacement(node)?;
+    if let Some(raft) = node.raft.as_ref().filter(|_| may_reach_quota(node)) {
+        node.accounts.last_exchange = raft.last().index.next();
+    }
+    Ok(())
+}
+
+/// Lets a command wait at the quota while an exchange may remove the data that it would replace.
+pub(crate) fn check_replacement(node: &Node) -> Result<(), NotLogged> {
+    let Some(raft) = node.raft.as_ref().filter(|_| may_reach_quota(node)) else { return Ok(()) };
+    // The entry of the last one may never have been logged, or a later leader may have removed it.
+    let is_pending = node.table.applied().0 < node.accounts.last_exchange.min(raft.last().index);
+    if is_pending { Err(NotLogged::Busy) } else { Ok(()) }
+}
+
 /// Returns the gauges of the state and of the disk, as far as they are known.
 pub(crate) fn gauges(node: &Node) -> Vec<(String, u64)> {
     let mut gauges = Vec::new();

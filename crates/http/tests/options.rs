@@ -116,6 +116,7 @@ async fn prepare(http: &Http, has_values: bool) -> Value {
     }
     http.put("/v1/numbers/value/numbers", 1).await.ok();
     http.post("/v1/queues/push/queues", 1).await.ok();
+    http.put("/v1/tasks/settings/tasks", json!({})).await.ok();
     state(http).await
 }
 
@@ -130,7 +131,9 @@ async fn state(http: &Http) -> Value {
         "/v1/queues/counts/queues".into(),
         "/v1/tasks/counts/tasks".into(),
     ] {
-        let reply = http.get(&uri).await;
+        let mut reply = http.get(&uri).await;
+        // It grows without a write.
+        reply.json.as_object_mut().and_then(|fields| fields.remove("longest_wait_ms"));
         assert!(reply.status == 200 || !uri.contains("counts"), "{uri}: {reply:?}");
         state[uri] = json!([reply.json, reply.headers.get("etag").map(|tag| tag.to_str().unwrap())]);
     }

@@ -1,5 +1,7 @@
 //! Queues and tasks without a session.
 
+use std::time::Duration;
+
 use atomix::queue::Failure;
 use atomix::{DistributedQueue, DistributedTaskQueue, QueueSettings, Sharing};
 use serde_json::json;
@@ -39,9 +41,10 @@ async fn tasks_keep_their_options_and_their_queue_keeps_its_settings() {
     assert_eq!((late.status, again.status, &again.json["id"]), (201, 200, &late.json["id"]));
     http.post("/v1/tasks/submit/t", 3).await.ok();
     http.post("/v1/tasks/submit/t?priority=1", 4).await.ok();
+    let counts = http.get("/v1/tasks/counts/t").await.ok();
     assert_eq!(
-        http.get("/v1/tasks/counts/t").await.ok(),
-        json!({"due": 2, "delayed": 1, "unreadable": 0, "in_hand": 0, "dead": 0})
+        ["due", "delayed", "unreadable", "in_hand", "dead"].map(|name| &counts[name]),
+        [2, 1, 0, 0, 0]
     );
     let tasks = open().await.unwrap();
     assert_eq!(tasks.inspect().await.unwrap().settings, settings);
@@ -80,4 +83,34 @@ async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
     http.post(&format!("/v1/tasks/discard/t?id={}", first["tasks"][0]["id"]), "").await.ok();
     assert_eq!(http.get("/v1/tasks/list/t?state=waiting").await.ok()["tasks"][0]["id"], task["id"]);
     assert_eq!(tasks.counts().await.unwrap().dead, 2);
+    assert_eq!(http.post("/v1/tasks/discard/t", "").await.problem(), (400, "malformed"));
+    let keyed = http.with("idempotency-key", "k").post("/v1/tasks/revive/t?all=true", "").await;
+    assert_eq!(keyed.problem(), (400, "malformed"));
+    http.post("/v1/tasks/revive/t?all=true", "").await.ok();
+    tasks.take().await.unwrap().fail(Failure::permanent("again")).await.unwrap();
+    http.post("/v1/tasks/discard/t?all=true", "").await.ok();
+    let counts = tasks.counts().await.unwrap();
+    assert_eq!((counts.due, counts.dead), (2, 0));
+}
+
+#[tokio::test]
+async fn a_queue_can_be_configured_and_paused_and_its_tasks_have_groups_and_headers() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let rate = json!({"tasks": 10, "period_ms": 1_000});
+    http.put("/v1/tasks/settings/t", json!({"attempts": 3, "rate_limit": rate})).await.ok();
+    assert_eq!(http.put("/v1/tasks/settings/t", json!({"attempts": 0})).await.problem(), (400, "malformed"));
+    assert_eq!(http.get("/v1/tasks/settings/t").await.ok()["rate_limit"], rate);
+    http.post("/v1/tasks/pause/t", "").await.ok();
+    http.post("/v1/tasks/submit/t?key=k&group=ada&headers=%7B%22trace%22:%22a%22%7D", 1).await.ok();
+    assert_eq!(http.get("/v1/tasks/counts/t").await.ok()["paused"], true);
+    let tasks: DistributedTaskQueue<u32> = atomix.get("/t").await.unwrap();
+    assert!(tasks.take_for(Duration::ZERO).await.unwrap().is_none());
+    http.post("/v1/tasks/resume/t", "").await.ok();
+    let task = tasks.take().await.unwrap();
+    assert_eq!((task.attempt().group(), task.attempt().header("trace")), (Some("ada"), Some("a")));
+    assert_eq!(http.post("/v1/tasks/submit/t?key=k", 2).await.status, 200);
+    assert_eq!(http.post("/v1/tasks/submit/t?key=k&rerun=true", 2).await.status, 201);
+    for wrong in ["rerun=true", "group=", "headers=trace"] {
+        assert_eq!(http.post(&format!("/v1/tasks/submit/t?{wrong}"), 1).await.problem(), (400, "malformed"));
+    }
 }

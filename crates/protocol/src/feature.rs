@@ -111,6 +111,9 @@ features! {
     Receipts: "(receipts)", V0_1_2, Registry;
     /// Each client has a share of the room for receipts.
     ReceiptShares: "(0.1.3 receipt shares)", V0_1_3, Registry;
+    /// Task queues slow failing workers down, and keep configured settings. A transaction that completes a task
+    /// can use its key and its place.
+    TaskQueues: "(0.1.3 task queues)", V0_1_3, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

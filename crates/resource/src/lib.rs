@@ -134,10 +134,14 @@ pub use atomix_protocol::access::Right;
 pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};
 #[doc(hidden)]
+pub use atomix_protocol::feature::Feature;
+#[doc(hidden)]
 pub use atomix_protocol::text;
 pub use atomix_protocol::{
     ClusterTime, Effect, HasEffect, Index, InstanceId, LocalTime, ResourceId, Sequence, SessionId, limits,
 };
+#[doc(hidden)]
+pub use atomix_session::{FAILING, QueueGauges};
 pub use atomix_session::{
     NotDone, Participants, Participation, Renewal, Renewing, RestoreError, Session, SessionEnd, SessionState,
     Slice, StateMachine, Subscription, TimerId,
@@ -153,7 +157,7 @@ pub use crate::client::joinable::Joinable;
 pub use crate::client::opening::Opening;
 pub use crate::client::per_session::{PerSession, keep_trying};
 #[doc(hidden)]
-pub use crate::client::retry::Backoff;
+pub use crate::client::retry::{Backoff, is_shortage};
 pub use crate::client::stream::{Resubscribing, StreamItem};
 pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
@@ -178,7 +182,7 @@ pub use crate::state::hooks::Hooks;
 pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 #[doc(hidden)]
-pub use crate::state::size::{StateSize, decode_as};
+pub use crate::state::size::{SizeChange, StateSize, decode_as};
 pub use crate::state::{operation, ordered, parts};
 pub use crate::transaction::{Transaction, TransactionError};
 pub use crate::ttl::{Lifetime, Ttl};

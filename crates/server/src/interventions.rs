@@ -38,6 +38,17 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             client,
             "a holder has kept a revoked grant; its session ends after its timeout"
         ),
+        Intervention::Overdue { path, token, .. } => warn!(
+            server,
+            term,
+            index,
+            replayed,
+            path = brief(path),
+            token = token.0,
+            session,
+            client,
+            "a holder has missed the deadline of a hand-over; its grant is revoked"
+        ),
         Intervention::Ended { .. } => warn!(
             server,
             term,

@@ -33,8 +33,8 @@ pub use server::access::{Access, Action, Scope, Usage};
 pub use server::digests::Traced;
 pub use server::interventions::Intervention;
 pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels, TRANSACTIONS};
-pub use server::participants::{Participants, Participation, ResourceParticipants, Since};
-pub use server::sizes::{Growth, Measured, Measurement, Sizes};
+pub use server::participants::{FAILING, Participants, Participation, ResourceParticipants, Since};
+pub use server::sizes::{Growth, Measured, Measurement, QueueGauges, QueuePage, Sizes};
 #[doc(hidden)]
 pub use server::stand_in::StandIn;
 pub use server::state_machine::{

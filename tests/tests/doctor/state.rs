@@ -1,5 +1,7 @@
 //! Resources that have stopped, have dead tasks, or are large.
 
+use std::time::Duration;
+
 use atomix::doctor::Severity::{Critical, Warning};
 use atomix::doctor::Subject;
 use atomix::resource::prelude::*;
@@ -44,6 +46,24 @@ async fn stopped_resources_come_before_dead_tasks_and_do_not_bury_them() -> Test
 
     assert!(tasks.discard(tasks.dead().await?[0].id).await?);
     report_of(&atomix.doctor(), &expected[..5]).await;
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_fails_everything_is_named_once_another_one_succeeds() -> Test {
+    let servers = Servers::with(1, |_, builder| builder).await;
+    let (sound, sick) = (servers.client("sound").await, servers.client("sick").await);
+    let at_sound = sound.task_queue::<u32>("/mails", QueueSettings::default()).await?;
+    let at_sick = sick.task_queue::<u32>("/mails", QueueSettings::default()).await?;
+    at_sound.submit_all(0..9).await?;
+    for _ in 0..5 {
+        at_sick.take().await?.fail("wrong password").await?;
+    }
+    report_of(&sound.doctor(), &[]).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    at_sound.take().await?.done().await?;
+    let report = report_of(&sound.doctor(), &[(Warning, Subject::SickInstance)]).await;
+    says(&report.findings[0], "sick", "`atomix tasks list /mails`");
     Ok(())
 }
 

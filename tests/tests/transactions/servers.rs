@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use super::{Test, until};
 
 #[tokio::test(start_paused = true)]
-async fn at_the_quota_a_transaction_may_remove_and_not_store() -> Test {
+async fn at_the_quota_a_transaction_may_not_store_more_than_it_removes() -> Test {
     let cluster = Cluster::dev(1).configure(|_, server| server.limit(Limit::StateBytes, 100_000)).await?;
     let replica = cluster.running(0);
     let map = replica.atomix().map::<u32, String>("/map").await?;
@@ -17,7 +17,7 @@ async fn at_the_quota_a_transaction_may_remove_and_not_store() -> Test {
     until(async || Ok(map.put(&2, "small").await.is_err())).await?;
 
     let txn = Transaction::new();
-    map.within(&txn).require_present(&1).remove(&1).put(&3, "small");
+    map.within(&txn).require_present(&1).remove(&1).put(&3, &"x".repeat(200_100));
     let refused = txn.commit().await.expect_err("it stores");
     let TransactionError::Failed(part, ResourceError::NotDone(NotDone::OverQuota)) = &refused else {
         panic!("{refused}")

@@ -42,6 +42,8 @@ pub(crate) enum Benchmark {
     Beside,
     /// Cost of each built-in operation on a state of the usual size, and of ten times that
     Operations,
+    /// Cost of a task with a group among 1,000 tasks, and among 1,000,000
+    Groups,
     /// Writes and a lock of a bystander, during ten minutes of the most expensive requests
     Expensive,
 }

@@ -1,6 +1,8 @@
-//! Findings about clients: those that send much, and those that wait for long.
+//! Findings about clients: those that send much, those that keep failing, and those that wait for long.
 
 use std::cmp::Reverse;
+
+use atomix_session::FAILING;
 
 use super::evidence::Evidence;
 use super::resources::add_first;
@@ -23,9 +25,23 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         Finding::new(Severity::Warning, Subject::BusyClient, &rate(busy), &remedy)
     });
     add_first(busy, findings);
+    add_first(evidence.participants.iter().filter_map(sick_instance), findings);
 
     let long = longest_waits(evidence).into_iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
     add_first(long.map(|waiter| long_wait(evidence, waiter)), findings);
+}
+
+fn sick_instance(participant: &Participant) -> Option<Finding> {
+    let trouble = participant.detail.strip_prefix(FAILING)?;
+    let Participant { client, path, .. } = participant;
+    let errors = match &*participant.kind {
+        "queue" => format!("`atomix tasks list {}` shows the errors", argument(path)),
+        "shards" => format!("`atomix shards status {}` shows the members", argument(path)),
+        _ => return None,
+    };
+    let problem = format!("session {} of {client} keeps failing at {path}: {trouble}", client.session);
+    let remedy = format!("read the log of that instance, and repair or stop it; {errors}");
+    Some(Finding::new(Severity::Warning, Subject::SickInstance, &problem, &remedy))
 }
 
 fn rate(session: &SessionSummary) -> String {
@@ -64,7 +80,10 @@ fn is_waiting(participant: &&Participant) -> bool {
     let is_standby = participant.kind == "election"
         || (participant.kind == "shards" && participant.detail.starts_with("the name"));
     let is_idle_worker = participant.kind == "queue" && !participant.detail.starts_with("the outcome");
-    participant.role == Role::Waiter && !is_standby && !is_idle_worker
+    participant.role == Role::Waiter
+        && !is_standby
+        && !is_idle_worker
+        && !participant.detail.starts_with(FAILING)
 }
 
 /// Returns the longest waiter of each resource, the longest first.

@@ -154,6 +154,8 @@ pub enum Subject {
     HungResource,
     /// The leader is about to change the role of a member.
     NextChange,
+    /// A worker, or a member of shards, keeps failing while others do not.
+    SickInstance,
 }
 
 impl fmt::Display for Subject {
@@ -183,6 +185,7 @@ impl fmt::Display for Subject {
             Subject::SlowCall => "slow-call",
             Subject::HungResource => "hung-resource",
             Subject::NextChange => "next-change",
+            Subject::SickInstance => "sick-instance",
         })
     }
 }

@@ -38,6 +38,9 @@ pub(crate) struct ShardRun {
     /// Time for which the shards of this member wait for its next process
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) restart_grace: Duration,
+    /// Release of the command, such as its version; then a rolling deployment moves each shard about once
+    #[arg(long, value_name = "NAME")]
+    pub(crate) release: Option<String>,
     /// At a signal, hand the shards over to the other members at once
     #[arg(long)]
     pub(crate) hand_over: bool,

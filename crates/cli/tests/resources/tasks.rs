@@ -16,15 +16,35 @@ async fn only_the_given_settings_are_compared_or_changed() {
     shell
         .out("tasks configure /t --attempts 2 --patience 1s --backoff 1s..1h --time-limit 90s --capacity 2")
         .await;
-    shell.out("tasks submit /t replaces --attempts 3").await;
-    shell.out("tasks submit /t agrees --attempts 3").await;
-    shell.run("tasks submit /t differs --attempts 4").await.check(1, &["atomix tasks configure"]);
-    shell.run("tasks submit /t third").await.check(1, &["full"]);
-    let settings = "attempts    3\npatience    none\ntime-limit  90s\nbackoff     1s..1h\ncapacity    none\n";
-    assert_eq!(shell.out("tasks configure /t --capacity none").await, settings);
+    shell.out("tasks submit /t agrees --attempts 2").await;
     shell.run("tasks submit /t yields --attempts 4").await.check(0, &["keeps the settings"]);
-    let counts = "3 due, 0 delayed, 0 unreadable, 0 in hand, 0 dead";
+    shell.run("tasks submit /t third").await.check(1, &["full"]);
+    let settings = "attempts    2\npatience    1s\ntime-limit  90s\nbackoff     1s..1h\ncapacity    none\nrate-limit  5/1s\n";
+    assert_eq!(shell.out("tasks configure /t --capacity none --rate-limit 5/s").await, settings);
+    let counts = "2 due, 0 delayed, 0 unreadable, 0 in hand, 0 dead";
     assert_eq!(shell.out("tasks status /t").await, format!("{counts}\n\n{settings}"));
+
+    shell.out("tasks submit /opened sets --attempts 3").await;
+    shell.run("tasks submit /opened differs --attempts 4").await.check(1, &["atomix tasks configure"]);
+}
+
+#[tokio::test]
+async fn a_group_runs_in_order_after_a_pause_and_its_dead_tasks_go_in_bulk() {
+    let (_cluster, shell) = served().await;
+    shell.run("tasks pause /t").await.check(1, &["there is no task queue"]);
+    shell.run("tasks submit /t a --rerun").await.check(2, &["add --key"]);
+    shell.out("tasks submit /t first --group ada --header trace=a=b").await;
+    shell.out("tasks submit /t second --group ada --priority 9").await;
+    shell.out("tasks pause /t").await;
+    assert_eq!(shell.json("tasks status /t --json").await["paused"], true);
+    shell.write("job", "echo \"$ATOMIX_TASK $ATOMIX_TASK_GROUP $ATOMIX_TASK_HEADERS\"; exit 1");
+    let run = async || shell.run("tasks run /t --no-wait --dead-on 1 -- sh job").await.out;
+    assert_eq!(run().await, "");
+    shell.out("tasks resume /t").await;
+    assert_eq!([run().await, run().await], ["first ada {\"trace\":\"a=b\"}\n", "second ada \n"]);
+    assert_eq!(shell.out("tasks revive /t --all").await, "2\n");
+    assert!(run().await.starts_with("first"));
+    assert_eq!(shell.out("tasks discard /t --all").await, "1\n");
 }
 
 #[tokio::test]

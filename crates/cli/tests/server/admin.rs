@@ -1,6 +1,7 @@
 //! The admin address.
 
 use atomix_cli::cluster::free_addresses;
+use serde_json::json;
 use tokio::net::TcpStream;
 
 use crate::support::servers::answers;
@@ -24,6 +25,21 @@ async fn a_server_is_ready_while_it_knows_a_leader() {
     answers(admin, "GET /metrics", 200, "_seconds_bucket{").await;
     drop(second);
     answers(admin, "GET /ready", 503, "no leader").await;
+}
+
+#[tokio::test]
+async fn queues_have_gauges_and_a_bounded_number_of_series() {
+    let mut shell = Shell::new();
+    let admin = free_addresses(1).expect("a port").remove(0);
+    let _dev = shell.dev(&format!("--servers 1 --admin {admin}")).await;
+    let submit = |queue| json!({"op": "tasks submit", "path": format!("/q{queue:03}"), "value": 1});
+    let mut transaction = shell.start("txn");
+    transaction.type_in(&json!({"then": Vec::from_iter((0..107).map(submit))}).to_string()).await;
+    transaction.close_stdin();
+    transaction.ended().await.check(0, &[]);
+    answers(&admin, "GET /metrics", 200, "path=\"others\"} 7\n").await;
+    shell.out("tasks submit /q000 second").await;
+    answers(&admin, "GET /metrics", 200, "path=\"/q000\"} 2\n").await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@
 //!
 //! **[`DistributedTaskQueue`]** runs the program's code for each task, with [`DistributedTaskQueue::work`] or
 //! a [`Worker`]. No task is lost: each is done at least once, or is put aside as dead after its last attempt.
-//! [`TaskOptions`] delay a task, give it a priority, or make it unique. A [`Schedule`] adds tasks at given
+//! [`TaskOptions`] delay a task, give it a priority, make it unique, or order it in a group. A [`Schedule`] adds tasks at given
 //! times.
 //!
 //! | the handler | the attempt | the task |
@@ -20,6 +20,7 @@
 //! | exceeds the [time limit](QueueSettings::time_limit) | fails | waits for its backoff; the handler is cancelled |
 //! | is cancelled by a [graceful stop](Worker::run_until) | does not count | returns to its place |
 //! | is dropped with its worker, or its client closes | does not count, three times for each task | returns to its place |
+//! | returns an error for a full quota, disk or queue | does not count | runs again after a second |
 //! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
 //!
 //! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost,

@@ -8,8 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// How a queue is configured. By default, nothing is limited, and a task that has failed waits from 250 ms up
 /// to 5 minutes.
 ///
-/// The queue stores its settings, and keeps them while it is empty. A program that opens it with others gets
-/// an error that names both, unless the queue is empty and no client has it open.
+/// The queue stores its settings, and keeps them while it is empty. A program that opens it with the default
+/// settings, as a producer does, accepts any. One that opens it with others gets an error that names both, unless
+/// the queue has the default ones, or is empty and no client has it open.
 /// [`configure`](super::DistributedTaskQueue::configure) changes them at any time.
 ///
 /// ```
@@ -27,6 +28,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct QueueSettings {
     pub(super) limits: Limits,
     pub(super) timing: Timing,
+    pub(super) rate: Option<Rate>,
+}
+
+/// Workers get at most `tasks` within any period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Rate {
+    pub(super) tasks: u32,
+    pub(super) period_ms: u64,
 }
 
 /// The settings that all released versions know. They are the configuration with which a client opens a
@@ -110,6 +119,24 @@ impl QueueSettings {
         self
     }
 
+    /// All workers together begin at most `tasks` attempts within any `period`. Retries count too. The least is
+    /// one task, and one millisecond.
+    ///
+    /// The attempts of a period may begin at once. For an even pace, choose a short period: 10 in a second in
+    /// place of 600 in a minute.
+    #[must_use]
+    #[doc(alias = "throttle")]
+    pub fn rate_limit(mut self, tasks: u32, period: Duration) -> Self {
+        self.rate = Some(Rate { tasks: tasks.max(1), period_ms: milliseconds(period).max(1) });
+        self
+    }
+
+    /// Returns the tasks and the period of [`QueueSettings::rate_limit`].
+    #[must_use]
+    pub fn get_rate_limit(&self) -> Option<(u32, Duration)> {
+        self.rate.map(|rate| (rate.tasks, Duration::from_millis(rate.period_ms)))
+    }
+
     /// Returns the value of [`QueueSettings::attempts`].
     #[must_use]
     pub fn get_attempts(&self) -> Option<u32> {
@@ -159,6 +186,9 @@ impl fmt::Display for QueueSettings {
         if (first, longest) != QueueSettings::default().get_backoff() {
             write!(f, ", a backoff from {first:?} to {longest:?}")?;
         }
+        if let Some((tasks, period)) = self.get_rate_limit() {
+            write!(f, ", at most {tasks} attempts in {period:?}")?;
+        }
         self.get_time_limit().map_or(Ok(()), |limit| write!(f, ", a time limit of {limit:?}"))
     }
 }
@@ -172,6 +202,8 @@ struct Readable {
     capacity: Option<u64>,
     #[serde(default, skip_serializing_if = "Timing::is_default")]
     timing: Timing,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rate_limit: Option<Rate>,
 }
 
 impl Serialize for QueueSettings {
@@ -180,7 +212,8 @@ impl Serialize for QueueSettings {
             return self.limits.serialize(serializer);
         }
         let Limits { attempts, patience_ms, capacity } = self.limits;
-        Readable { attempts, patience_ms, capacity, timing: self.timing }.serialize(serializer)
+        Readable { attempts, patience_ms, capacity, timing: self.timing, rate_limit: self.rate }
+            .serialize(serializer)
     }
 }
 
@@ -189,15 +222,16 @@ impl<'de> Deserialize<'de> for QueueSettings {
         if !deserializer.is_human_readable() {
             return Ok(QueueSettings {
                 limits: Limits::deserialize(deserializer)?,
-                timing: Timing::default(),
+                ..QueueSettings::default()
             });
         }
-        let Readable { attempts, patience_ms, capacity, timing } = Readable::deserialize(deserializer)?;
-        Ok(QueueSettings { limits: Limits { attempts, patience_ms, capacity }, timing })
+        let Readable { attempts, patience_ms, capacity, timing, rate_limit } =
+            Readable::deserialize(deserializer)?;
+        Ok(QueueSettings { limits: Limits { attempts, patience_ms, capacity }, timing, rate: rate_limit })
     }
 }
 
-/// All [`QueueSettings`] on the wire.
+/// [`QueueSettings`] on the wire, without the rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllSettings(Limits, Timing);
 
@@ -209,6 +243,22 @@ impl From<QueueSettings> for AllSettings {
 
 impl From<AllSettings> for QueueSettings {
     fn from(AllSettings(limits, timing): AllSettings) -> Self {
-        QueueSettings { limits, timing }
+        QueueSettings { limits, timing, rate: None }
+    }
+}
+
+/// All [`QueueSettings`] on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RatedSettings(AllSettings, Option<Rate>);
+
+impl From<QueueSettings> for RatedSettings {
+    fn from(settings: QueueSettings) -> Self {
+        RatedSettings(settings.into(), settings.rate)
+    }
+}
+
+impl From<RatedSettings> for QueueSettings {
+    fn from(RatedSettings(settings, rate): RatedSettings) -> Self {
+        QueueSettings { rate, ..settings.into() }
     }
 }

@@ -144,6 +144,15 @@ pub(super) fn locate(count: Option<u32>, key: &[u8]) -> Option<ShardId> {
     }
 }
 
+/// Returns the rank of a member at a path. It looks random, so that each layout prefers other members.
+pub(super) fn rank_of(path: &str, member: &str) -> u64 {
+    // The last bytes have little effect on the high bits of FNV-1a. The finalizer of SplitMix64 spreads them.
+    let hash = fnv_1a([path, member].join("\0").as_bytes());
+    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ (hash >> 31)
+}
+
 fn fnv_1a(key: &[u8]) -> u64 {
     key.iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))

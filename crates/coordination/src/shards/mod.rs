@@ -4,10 +4,15 @@
 //! owner's session has ended. Each grant has its own fencing token, which is greater than all earlier ones.
 //!
 //! **The spread is even.** At rest, the numbers of shards of two members differ by at most one. A member that
-//! joins takes only its share, and the shards of a member that leaves are the only ones that move.
+//! joins takes only its share, and the shards of a member that leaves are the only ones that move. A
+//! [deployment](ShardMember::release) can put the balance off, so that each shard moves once.
 //!
 //! **A restart moves nothing.** A member has a name. When its process ends, its shards wait for a
 //! [grace period](ShardMember::grace). A process that joins with the same name gets them.
+//!
+//! **A sick member loses its shards.** If most of its handlers keep failing, or it keeps restarting, it is
+//! suspended for a while, unless no other member is sound. A member that hangs during a hand-over loses its
+//! [session](ShardMember::stop_timeout).
 //!
 //! **A name has one active process.** A second process with the name is a standby. It takes over when the
 //! first one has gone.

@@ -35,6 +35,12 @@ operations! {
         7: Watch() -> () [for_readers],
         /// Ends a [`Watch`] of the same instance.
         8: Unwatch(watch: Sequence) -> () [for_readers, frees],
+        /// As [`Join`], for a process with terms.
+        15: JoinWith(join: Join, terms: Terms) -> Result<bool, ShardsRefusal> [without_data],
+        /// Sets the terms of a [`Join`] of the same instance, which was made before the servers knew terms.
+        16: SetTerms(process: Sequence, terms: Terms) -> () [without_data],
+        /// Reports that the handler of a [`Claim`] of the same instance has failed. A [`Release`] follows.
+        17: Fail(claim: Sequence, error: String) -> () [frees],
     }
     queries {
         /// Returns the owner of a key's shard.
@@ -47,8 +53,21 @@ operations! {
         12: Page(after: Option<Key>) -> Vec<(Key, Row)>,
         /// Returns the layout, and whether it was ever set.
         13: GetLayout() -> (Layout, bool),
+        /// Returns the names of the suspended members, each with the reason.
+        18: Suspensions() -> Vec<(String, String)>,
     }
     close { 14 }
+}
+
+/// What a process tells the servers beside its [`Join`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// Time in which it gives a recalled shard back. `None` if it may take any time.
+    pub stop_timeout_ms: Option<u64>,
+    /// The release of its program.
+    pub release: Option<String>,
+    /// The members with the lowest ranks get the shards that an even division leaves over.
+    pub rank: u64,
 }
 
 /// What happens to the shards of a member whose process stops.
@@ -136,6 +155,9 @@ pub struct MemberStatus {
     pub owned: u32,
     /// Number of those that they must give back.
     pub stopping: u32,
+    /// Why the member gets no shards for a while, if it keeps failing or restarting.
+    #[serde(skip)]
+    pub suspension: Option<String>,
 }
 
 /// Whether a member has an active process.

@@ -27,6 +27,15 @@ impl Engine {
             .concat()
     }
 
+    /// Returns the sizes of the state, and the time of the last applied entry. `None` while the state is lent.
+    #[must_use]
+    pub fn sizes(&self) -> Option<(&dyn atomix_session::Sizes, atomix_protocol::ClusterTime)> {
+        if self.node.is_lent() {
+            return None;
+        }
+        Some((self.node.machine.sizes()?, self.node.table.applied().1))
+    }
+
     /// Sets the driver's part of [`Engine::named_counters`].
     pub fn set_driver_counters(&mut self, counters: Vec<(String, u64)>) {
         self.driver_counters = counters;

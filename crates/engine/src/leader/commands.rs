@@ -254,10 +254,12 @@ fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes)
         node.stats.full_refused += 1;
         return Err(NotLogged::Full);
     }
-    if growth != Growth::Stores {
-        return Ok(());
+    match growth {
+        Growth::Stores => sizes::check_quota(node, id)?,
+        Growth::Exchanges => sizes::check_exchange(node)?,
+        Growth::Replaces => sizes::check_replacement(node)?,
+        _ => return Ok(()),
     }
-    sizes::check_quota(node, id)?;
     if is_crowded { Err(NotLogged::Busy) } else { Ok(()) }
 }
 

@@ -66,6 +66,8 @@ pub(crate) struct Accounts {
 
     /// Number of refusals for each limit.
     pub(crate) refusals: BTreeMap<Limit, u64>,
+    /// The entry of the last command that has passed the quota for data that it removes.
+    pub(crate) last_exchange: atomix_protocol::Index,
 }
 
 impl Accounts {

@@ -112,4 +112,4 @@ interface Task {
   data: RawJson;
 }
 
-type TaskCounts = Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead", number>;
+type TaskCounts = Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead", number> & { paused: boolean };

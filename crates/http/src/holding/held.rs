@@ -1,5 +1,6 @@
 //! What a session can hold, behind one interface.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix::queue::{Failure, TakenTask};
@@ -76,6 +77,12 @@ pub(super) struct Grant {
     /// The key with which a task was submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The group of a task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    /// The headers of a task, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headers: Option<BTreeMap<String, String>>,
     /// The number of this attempt at an item or a task, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     attempt: Option<u32>,
@@ -217,6 +224,12 @@ impl Held {
             member: if let Held::Membership(_, id) = self { Some(id.clone()) } else { None },
             task: task.map(|attempt| attempt.id().0),
             key: task.and_then(|attempt| attempt.key()).map(Into::into),
+            group: task.and_then(|attempt| attempt.group()).map(Into::into),
+            headers: task
+                .map(|attempt| {
+                    BTreeMap::from_iter(attempt.headers().map(|(name, value)| (name.into(), value.into())))
+                })
+                .filter(|headers| !headers.is_empty()),
             attempt: match self {
                 Held::Item(item, _) => Some(item.attempts),
                 _ => task.map(|attempt| attempt.number()),

@@ -82,7 +82,7 @@ struct Extend {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct TaskFailure {
-    /// The queue keeps the first 1,024 bytes.
+    /// Above 1,024 bytes, the queue keeps its beginning and its end.
     error: Option<String>,
     /// With `false`, the task is dead at once.
     retry: Option<bool>,

@@ -1,5 +1,6 @@
 //! Looking at tasks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix::Index;
@@ -62,6 +63,8 @@ struct Task {
     /// The last five errors, oldest first.
     errors: Vec<TaskError>,
     key: Option<String>,
+    group: Option<String>,
+    headers: BTreeMap<String, String>,
     priority: i8,
     /// Time since the submission.
     age_ms: Option<u64>,
@@ -93,7 +96,7 @@ struct TaskPage {
 #[derive(Serialize, ToSchema)]
 #[schema(as = TaskCounts)]
 struct Counts {
-    /// Tasks that a worker can get now.
+    /// Tasks that wait only for a worker, or for the earlier tasks of their group.
     due: u64,
     /// Tasks that wait for the end of their delay or backoff.
     delayed: u64,
@@ -101,9 +104,13 @@ struct Counts {
     unreadable: u64,
     in_hand: u64,
     dead: u64,
+    /// Whether the queue is paused.
+    paused: bool,
+    /// How long the oldest waiting task has been due.
+    longest_wait_ms: u64,
 }
 
-fn milliseconds(time: Duration) -> u64 {
+pub(super) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -125,6 +132,8 @@ impl From<TaskInfo<Any>> for Task {
             error: errors.last().map(|error| error.text.clone()),
             errors,
             key: info.key,
+            group: info.group,
+            headers: info.headers,
             priority: info.priority,
             age_ms: info.age.map(milliseconds),
             delay_ms: milliseconds(info.delay),
@@ -187,8 +196,11 @@ async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) 
     (status = 200, description = "The numbers", body = Counts),
 ))]
 async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Counts>> {
-    let count = |tasks: TaskQueue| async move { Ok(tasks.counts().await?) };
-    let TaskCounts { due, delayed, unreadable, in_hand, dead, .. } =
+    let count = |tasks: TaskQueue| async move {
+        let (counts, is_paused, longest_wait) = (tasks.counts(), tasks.is_paused(), tasks.longest_wait());
+        Ok((counts.await?, is_paused.await?, milliseconds(longest_wait.await?)))
+    };
+    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, paused, longest_wait_ms) =
         caller.client().await?.find(&path, count).await?.unwrap_or_default();
-    Ok(Json(Counts { due, delayed, unreadable, in_hand, dead }))
+    Ok(Json(Counts { due, delayed, unreadable, in_hand, dead, paused, longest_wait_ms }))
 }

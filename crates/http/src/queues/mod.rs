@@ -5,6 +5,7 @@
 
 mod items;
 mod listing;
+mod settings;
 mod tasks;
 
 use atomix::resource::encoding::Any;
@@ -16,5 +17,5 @@ pub(crate) type Queue = DistributedQueue<Any>;
 pub(crate) type TaskQueue = DistributedTaskQueue<Any>;
 
 pub(crate) fn routes() -> Routes {
-    items::routes().merge(tasks::routes()).merge(listing::routes())
+    items::routes().merge(tasks::routes()).merge(listing::routes()).merge(settings::routes())
 }

@@ -1,10 +1,13 @@
 //! Adding, removing and reviving tasks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix::Index;
 use atomix::queue::TaskOptions;
 use atomix::queue::op::{NAME_BYTES, Selector};
+use atomix::resource::receipts::KeyedRequest;
+use axum::Extension;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -16,6 +19,7 @@ use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, Params};
+use crate::transactions::task_key;
 
 pub(super) fn routes() -> Routes {
     let waiting = Routes::new().routes(routes!(submit_task)).routes(routes!(cancel_task));
@@ -33,6 +37,45 @@ struct Submit {
     priority: Option<i8>,
     /// The task is not added while another one with this key waits or is in hand. At most 1,024 bytes.
     key: Option<String>,
+    /// If a worker has the task with this `key`, this one is added all the same, and runs afterwards.
+    rerun: Option<bool>,
+    /// The tasks of a group run one at a time, in the order of their submission. At most 1,024 bytes.
+    #[param(min_length = 1)]
+    group: Option<String>,
+    /// Headers for the worker, such as a trace context: a JSON object whose values are texts.
+    #[param(example = r#"{"traceparent":"00-4bf92f-00f067-01"}"#)]
+    headers: Option<String>,
+}
+
+impl Submit {
+    fn options(self) -> Result<TaskOptions> {
+        let delay = Duration::from_millis(self.delay_ms.unwrap_or(0));
+        let mut options = TaskOptions::new().delay(delay).priority(self.priority.unwrap_or(0));
+        if self.rerun == Some(true) {
+            if self.key.is_none() {
+                return Err(Problem::malformed("`rerun` is about a task with the same key: add `key`"));
+            }
+            options = options.rerun();
+        }
+        if let Some(key) = self.key {
+            if key.len() > NAME_BYTES {
+                return Err(Problem::malformed(format!(
+                    "the `key` of a task has at most {NAME_BYTES} bytes"
+                )));
+            }
+            options = options.key(key);
+        }
+        if let Some(group) = self.group {
+            options = options.group(
+                task_key(&group).map_err(|problem| Problem::malformed(format!("`group`: {problem}")))?,
+            );
+        }
+        let headers =
+            self.headers.as_deref().map(serde_json::from_str::<BTreeMap<String, String>>).transpose();
+        let headers = headers
+            .map_err(|_| Problem::malformed("`headers` takes a JSON object whose values are texts"))?;
+        Ok(headers.into_iter().flatten().fold(options, |options, (name, value)| options.header(name, value)))
+    }
 }
 
 /// Names a task by one of its two names.
@@ -61,7 +104,24 @@ impl Chosen {
 #[into_params(parameter_in = Query)]
 struct Dead {
     /// The id of a dead task.
-    id: u64,
+    id: Option<u64>,
+    /// With `true`, all dead tasks, in place of `id`.
+    all: Option<bool>,
+}
+
+impl Dead {
+    /// Returns the id, or `None` for all tasks.
+    fn id(self, is_keyed: bool) -> Result<Option<u64>> {
+        if self.id.is_some() == (self.all == Some(true)) {
+            return Err(Problem::malformed("name the dead tasks by either `id` or `all=true`"));
+        }
+        if self.id.is_none() && is_keyed {
+            return Err(Problem::malformed(
+                "`all=true` may take several writes, so leave out the `Idempotency-Key`",
+            ));
+        }
+        Ok(self.id)
+    }
 }
 
 /// The result of a submission.
@@ -90,14 +150,7 @@ async fn submit_task(
     Params(params): Params<Submit>,
     Json(task): Json<Data>,
 ) -> Result<(StatusCode, Json<SubmittedTask>)> {
-    let delay = Duration::from_millis(params.delay_ms.unwrap_or(0));
-    let mut options = TaskOptions::new().delay(delay).priority(params.priority.unwrap_or(0));
-    if let Some(key) = params.key {
-        if key.len() > NAME_BYTES {
-            return Err(Problem::malformed(format!("the `key` of a task has at most {NAME_BYTES} bytes")));
-        }
-        options = options.key(key);
-    }
+    let options = params.options()?;
     let (task, options) = (&task.0, &options);
     let submit = |tasks: TaskQueue| async move { Ok(tasks.submit_with(task, options.clone()).await?) };
     let submitted = caller.client().await?.create(&path, submit).await?;
@@ -122,12 +175,21 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
     found(is_cancelled, format!("no such task waits in {path}: it may be in hand, dead or done"))
 }
 
-/// Returns a dead task to its place, with all its attempts.
+/// Returns a dead task to its place, with all its attempts. With `all`, those stay dead whose keys are taken.
 #[utoipa::path(post, path = "/v1/tasks/revive/{*path}", tag = "tasks", params(At, Dead), responses(
     (status = 204, description = "The task waits again"),
     (status = 404, description = "There is no such dead task, or another task has its key"),
 ))]
-async fn revive_task(caller: Caller, At(path): At, Params(Dead { id }): Params<Dead>) -> Result<StatusCode> {
+async fn revive_task(
+    caller: Caller,
+    At(path): At,
+    Params(dead): Params<Dead>,
+    key: Option<Extension<KeyedRequest>>,
+) -> Result<StatusCode> {
+    let Some(id) = dead.id(key.is_some())? else {
+        let revive = |tasks: TaskQueue| async move { Ok(tasks.revive_all().await?) };
+        return caller.client().await?.create(&path, revive).await.map(|_| StatusCode::NO_CONTENT);
+    };
     let revive = |tasks: TaskQueue| async move { Ok(tasks.revive(Index(id)).await?) };
     let is_revived = caller.client().await?.create(&path, revive).await?;
     found(
@@ -136,12 +198,21 @@ async fn revive_task(caller: Caller, At(path): At, Params(Dead { id }): Params<D
     )
 }
 
-/// Removes a dead task.
+/// Removes a dead task, or all.
 #[utoipa::path(post, path = "/v1/tasks/discard/{*path}", tag = "tasks", params(At, Dead), responses(
     (status = 204, description = "The task is removed"),
     (status = 404, description = "There is no such dead task"),
 ))]
-async fn discard_task(caller: Caller, At(path): At, Params(Dead { id }): Params<Dead>) -> Result<StatusCode> {
+async fn discard_task(
+    caller: Caller,
+    At(path): At,
+    Params(dead): Params<Dead>,
+    key: Option<Extension<KeyedRequest>>,
+) -> Result<StatusCode> {
+    let Some(id) = dead.id(key.is_some())? else {
+        let discard = |tasks: TaskQueue| async move { Ok(tasks.discard_all().await?) };
+        return caller.client().await?.create(&path, discard).await.map(|_| StatusCode::NO_CONTENT);
+    };
     let discard = |tasks: TaskQueue| async move { Ok(tasks.discard(Index(id)).await?) };
     let is_discarded = caller.client().await?.create(&path, discard).await?;
     found(is_discarded, format!("{path} has no dead task {id}"))

@@ -64,7 +64,12 @@ pub(super) const EFFECTS: &[Operation<Effect>] = &[
     op("queue push", Kind::Queue, &["value"], |part| part.value().map(QueuePush)),
     op("queue pop", Kind::Queue, &[], |_| Ok(QueuePop)),
     op("topic publish", Kind::Topic, &["value"], |part| part.value().map(Publish)),
-    op("tasks submit", Kind::Tasks, &["value", "delay", "priority", "key"], submit),
+    op(
+        "tasks submit",
+        Kind::Tasks,
+        &["value", "delay", "priority", "key", "rerun", "group", "headers"],
+        submit,
+    ),
     op("tasks cancel", Kind::Tasks, &["id", "key"], cancel),
 ];
 
@@ -74,6 +79,18 @@ fn submit(part: &Fields<'_>) -> Parsed<Effect> {
     let mut options = TaskOptions::new().delay(delay.unwrap_or_default()).priority(priority.unwrap_or(0));
     if part.has("key") {
         options = options.key(key_of_task(part)?);
+    }
+    if part.optional("rerun", Fields::flag)? == Some(true) {
+        if !part.has("key") {
+            return Err("\"rerun\" is about a task with the same key: add \"key\"".into());
+        }
+        options = options.rerun();
+    }
+    if let Some(group) = part.optional("group", Fields::text)? {
+        options = options.group(task_key(group).map_err(|problem| format!("\"group\": {problem}"))?);
+    }
+    for (name, value) in part.optional("headers", Fields::texts)?.unwrap_or_default() {
+        options = options.header(name, value);
     }
     Ok(Submit(part.value()?, options))
 }
@@ -95,7 +112,7 @@ pub fn task_key(text: &str) -> Result<String, String> {
         // An unset variable of a script would give all its tasks the same key.
         0 => Err("it is empty".into()),
         1..=NAME_BYTES => Ok(text.into()),
-        _ => Err(format!("a key has at most {NAME_BYTES} bytes")),
+        _ => Err(format!("a key or a group has at most {NAME_BYTES} bytes")),
     }
 }
 

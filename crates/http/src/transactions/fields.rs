@@ -118,6 +118,25 @@ impl Fields<'_> {
         }
     }
 
+    pub(super) fn flag(&self, name: &str) -> Parsed<bool> {
+        match self.get(name)? {
+            Any::Bool(flag) => Ok(*flag),
+            other => Err(wrong(name, other, "true or false")),
+        }
+    }
+
+    /// Returns the fields of an object whose values are texts.
+    pub(super) fn texts(&self, name: &str) -> Parsed<Vec<(&str, &str)>> {
+        let json = self.get(name)?;
+        let not_texts = || wrong(name, json, "an object whose values are texts");
+        let Any::Map(fields) = json else { return Err(not_texts()) };
+        let texts = fields.iter().map(|field| match field {
+            (Any::Text(name), Any::Text(value)) => Ok((&name[..], &value[..])),
+            _ => Err(not_texts()),
+        });
+        texts.collect()
+    }
+
     pub(super) fn duration(&self, name: &str) -> Parsed<Duration> {
         duration(&excerpt(&self.literal(name)?)).map_err(|problem| format!("\"{name}\": {problem}"))
     }

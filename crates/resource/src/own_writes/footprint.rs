@@ -20,7 +20,7 @@ impl Keys {
     /// The key of a kind that has only one.
     pub const ONLY: Keys = Keys::One(Bytes::new());
 
-    fn overlap(&self, other: &Keys) -> bool {
+    pub(crate) fn overlap(&self, other: &Keys) -> bool {
         let is_below = |key: &Bytes, end: &Option<Bytes>| end.as_ref().is_none_or(|end| key < end);
         match (self, other) {
             (Keys::One(one), Keys::One(other)) => one == other,

@@ -149,7 +149,11 @@ impl Registry {
         };
         match growth {
             // The first request may have reached the quota, and its repeat must still get the reply.
-            Growth::Stores if self.state.receipts.get(&keyed.key).is_some() => Growth::Passing,
+            Growth::Stores | Growth::Replaces | Growth::Exchanges
+                if self.state.receipts.get(&keyed.key).is_some() =>
+            {
+                Growth::Passing
+            }
             Growth::Frees | Growth::Reads if keyed.note.len() > SHORT_NOTE => Growth::Passing,
             growth => growth,
         }

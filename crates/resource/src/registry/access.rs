@@ -19,6 +19,7 @@ use crate::receipts::wire::Keyed;
 use crate::registry::Registry;
 use crate::request::{Query, Request};
 use crate::state::resource::Resource;
+use crate::transaction::support::wire::SupportQuery;
 use crate::transaction::wire::{Call, Commit};
 
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
@@ -164,6 +165,15 @@ impl Registry {
                 Query::Sizes(list) => may(Right::Read, &list.under),
                 Query::Reading(reading) => {
                     reading.queries().all(|query| self.allows_operation(&may, session, query.operation, true))
+                }
+                Query::Support(query) => {
+                    // A turn delays writers, so only a writer may take one.
+                    let reads =
+                        matches!(query, SupportQuery::TakeSnapshot(_) | SupportQuery::ReadSnapshot { .. });
+                    is_query
+                        && query
+                            .calls()
+                            .all(|call| self.allows_operation(&may, session, call.operation, reads))
                 }
                 Query::Progress(progress) => may(Right::Manage, progress.path()),
                 Query::Troubles(_) => is_query && may(Right::Read, "/"),

@@ -1,7 +1,7 @@
 //! Calls that can change a resource. A panic in a program's own resource changes nothing (M5).
 
-use atomix_protocol::ResourceId;
 use atomix_protocol::oversize::OVERSIZE;
+use atomix_protocol::{Index, ResourceId, SessionId};
 use atomix_session::Context as EntryContext;
 
 use super::digest::has_digests;
@@ -25,6 +25,7 @@ struct Returned<T> {
     result: T,
     has_granted: bool,
     is_finished: bool,
+    overdue: Vec<(SessionId, Index)>,
 }
 
 impl State {
@@ -78,6 +79,9 @@ impl State {
         if returned.has_granted {
             self.record_token(entry, resource);
         }
+        for (session, through) in returned.overdue {
+            self.enforce_revocation(entry, resource, session, through);
+        }
         if returned.is_finished {
             self.remove(resource);
         }
@@ -94,6 +98,7 @@ impl State {
         let slot = self.resources.get_mut(&resource).expect("the caller has found the resource");
         let mut is_finished = false;
         let mut has_granted = false;
+        let mut overdue = Vec::new();
         let context = Context {
             entry,
             encoding: slot.machine.encoding(),
@@ -108,12 +113,14 @@ impl State {
             revocations: &self.revocations,
             finished: &mut is_finished,
             has_granted: &mut has_granted,
+            overdue: &mut overdue,
+            completions: &self.completions,
             garbage: &mut self.garbage,
             checked: None,
         };
         let result = change(unshared(&mut slot.machine), context);
         self.totals.update(resource, slot);
-        Returned { result, has_granted, is_finished }
+        Returned { result, has_granted, is_finished, overdue }
     }
 
     /// Calls a program's own resource. After a panic, undoes the call, stops the resource, and returns the

@@ -131,6 +131,8 @@ impl Record {
             revocations: &Revocations::default(),
             finished: &mut false,
             has_granted: &mut false,
+            overdue: &mut Vec::new(),
+            completions: &[],
             garbage: &mut Garbage::default(),
             checked: None,
         };

@@ -83,6 +83,7 @@ impl Registry {
                 levels.into_iter().flatten().chain([existence(&open.kind)]).collect()
             }
             Request::Query(Query::Reading(reading)) => reading.queries().filter_map(of_call).collect(),
+            Request::Query(Query::Support(query)) => query.calls().filter_map(of_call).collect(),
             Request::Delete(_) | Request::Resume(_) | Request::Query(_) | Request::Malformed => Vec::new(),
         }
     }

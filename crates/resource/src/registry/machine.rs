@@ -5,9 +5,10 @@ use std::io::{self, Write};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{Growth, Participants, RestoreError, Slice};
+use atomix_protocol::feature::Feature;
+use atomix_protocol::{ClusterTime, Sequence, SessionId};
+use atomix_session::{Growth, Participants, QueueGauges, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::releases::Release;
@@ -16,10 +17,12 @@ use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
 use crate::encoding::{Encoding, exceeds_limits, without_unknown_fields};
 use crate::fencing::FenceRefusal;
+use crate::own_writes::footprint::KeysWritten;
 use crate::state::context::{Caller, CommandContext, Context, QueryContext};
+use crate::state::hooks::KeysReadBy;
 use crate::state::operation::{Operations, Reply};
 use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource};
-use crate::state::size::{self, StateSize};
+use crate::state::size::{self, SizeChange, StateSize};
 use crate::state::snapshot;
 
 /// A resource of any kind. Snapshots that are still being written share it.
@@ -77,9 +80,10 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>>;
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index);
     /// Ignores a configuration that does not decode.
-    fn opened_unused(&mut self, configuration: &Bytes);
+    fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool);
     fn session_closes(&mut self, session: SessionId);
-    fn dead_tasks(&self) -> u64;
+    fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
+    fn size_change(&self, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
     fn version(&self) -> u16;
     fn release(&self) -> Release;
     fn encoding(&self) -> Encoding;
@@ -145,11 +149,11 @@ impl<R: Resource> Machine for R {
         run::<R, _>(|| Resource::revoke_grants(self, cx, session, through));
     }
 
-    fn opened_unused(&mut self, configuration: &Bytes) {
+    fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool) {
         if let Some(opened_unused) = R::HOOKS.opened_unused
             && let Ok(configuration) = read_configuration::<R>(configuration)
         {
-            opened_unused(self, configuration);
+            opened_unused(self, configuration, is_on);
         }
     }
 
@@ -159,8 +163,12 @@ impl<R: Resource> Machine for R {
         }
     }
 
-    fn dead_tasks(&self) -> u64 {
-        (R::HOOKS.dead_tasks)(self)
+    fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges> {
+        (R::HOOKS.queue_gauges)(self, now)
+    }
+
+    fn size_change(&self, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange> {
+        (R::HOOKS.size_change)(self, caller, number, body)
     }
 
     fn version(&self) -> u16 {
@@ -230,6 +238,9 @@ pub(crate) struct Kind {
     pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
     /// Returns what the command with this number and body can do to the size of the state.
     pub(crate) growth: fn(u16, &Bytes) -> Growth,
+    pub(crate) completed_request: fn(u16, &Bytes) -> Option<Sequence>,
+    pub(crate) keys_read: KeysReadBy,
+    pub(crate) keys_written: fn(u16, &Bytes) -> KeysWritten,
     pub(crate) reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
@@ -250,6 +261,12 @@ impl Kind {
         } else {
             self.in_transactions.contains(&number)
         }
+    }
+
+    /// Returns whether this is one of Atomix's own kinds with operations for transactions. A copy of its state
+    /// is cheap.
+    pub(crate) fn is_for_snapshots(&self) -> bool {
+        !is_guarded(self.name) && !self.in_transactions.is_empty()
     }
 
     pub(crate) fn of<R: Resource>() -> Self {
@@ -280,6 +297,9 @@ impl Kind {
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,
             growth: growth::<R>,
+            completed_request: R::HOOKS.completed_request,
+            keys_read: R::HOOKS.keys_read,
+            keys_written: R::HOOKS.keys_written,
             reply_for_receipt: R::HOOKS.reply_for_receipt,
             create,
             restore,

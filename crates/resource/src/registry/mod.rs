@@ -7,6 +7,7 @@ mod calls;
 mod checksums;
 mod comparison;
 pub(crate) mod digest;
+mod growth;
 mod journal;
 mod levels;
 pub(crate) mod local;
@@ -48,6 +49,7 @@ use crate::state::context::{Caller, QueryContext, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource};
 use crate::state::size::StateSize;
+use crate::transaction::support::Support;
 
 /// Beginning of the error of a query that has panicked.
 pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";
@@ -67,6 +69,8 @@ pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goe
 pub struct Registry {
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
     pub(crate) state: State,
+    /// What this server keeps for transactions that run. Not replicated.
+    pub(crate) support: Support,
     /// The features that [`Registry::as_of`] has removed.
     lacking: BTreeSet<Feature>,
 }

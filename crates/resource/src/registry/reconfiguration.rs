@@ -6,6 +6,7 @@
 //! configuration, so it [marks](crate::request::marks) its opening.
 
 use atomix_protocol::envelope::OpenResource;
+use atomix_session::Context as EntryContext;
 
 use super::machine::unshared;
 use crate::registry::Registry;
@@ -14,7 +15,7 @@ use crate::state::resource::Resource;
 
 impl Registry {
     /// Passes the configuration of an unmarked opening to its resource, if no session has the resource open.
-    pub(crate) fn reconfigure_unused(&mut self, open: &OpenResource) {
+    pub(crate) fn reconfigure_unused(&mut self, cx: &EntryContext<'_>, open: &OpenResource) {
         if !self.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.keeps_configuration) {
             return;
         }
@@ -23,7 +24,8 @@ impl Registry {
             return;
         }
         if let Some(slot) = self.state.resources.get_mut(resource).filter(|slot| slot.kind == open.kind) {
-            unshared(&mut slot.machine).opened_unused(&open.configuration);
+            unshared(&mut slot.machine)
+                .opened_unused(&open.configuration, &|feature| cx.level(feature.name()) > 0);
             self.state.journals.forget(*resource);
         }
     }

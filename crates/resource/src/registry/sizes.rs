@@ -1,4 +1,4 @@
-//! The sizes of resources, their sum, and which commands make them larger. None of this is replicated.
+//! The sizes of resources, and their sum. None of this is replicated.
 //!
 //! Atomix's own kinds count their bytes with each change. Other resources are measured after a change, on
 //! another thread. So no request waits while a large state is encoded.
@@ -6,10 +6,9 @@
 use std::io::{self, Write};
 use std::mem;
 
-use atomix_protocol::envelope::{OpenResource, Operation};
 use atomix_protocol::sizes::{ListSizes, ResourceSize, SizesPage};
-use atomix_protocol::{ResourceId, SessionId};
-use atomix_session::{Growth, Measured, Measurement, Sizes};
+use atomix_protocol::{ClusterTime, ResourceId, SessionId};
+use atomix_session::{Growth, Measured, Measurement, QueuePage, Sizes};
 use bytes::Bytes;
 use imbl::OrdMap;
 
@@ -17,8 +16,6 @@ use super::Registry;
 use super::machine::Machine;
 use super::state::{Slot, State};
 use super::stopped::guarded;
-use crate::fencing::wire;
-use crate::request::Request;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
 
@@ -33,8 +30,6 @@ const MEASURED_PER_PAGE: u64 = 512 << 10;
 /// A state above this size is measured again only after commands of [`CHANGED_SHARE`] of its size.
 const LARGE: u64 = 1 << 20;
 const CHANGED_SHARE: u64 = 16;
-/// Longest command that counts as a release, although no resource says so.
-const RELEASE_BYTES: usize = 1 << 10;
 
 /// The sum of all sizes, and the resources whose sizes are out of date.
 #[derive(Clone, Default)]
@@ -166,29 +161,6 @@ impl Write for ByteCounter {
     }
 }
 
-impl Registry {
-    /// Returns `None` if this binary lacks the kind.
-    fn growth_by_opening(&self, open: &OpenResource, is_marked: bool) -> Option<Growth> {
-        let kind = self.kinds.get(open.kind.as_str())?;
-        let goes_unused = kind.is_removed_unused || (kind.is_removed_unwritten && is_marked);
-        let exists = self.state.paths.contains_key(open.path.as_str());
-        Some(if goes_unused || exists { Growth::Reads } else { Growth::Stores })
-    }
-
-    /// Returns `None` if the operation finds no resource.
-    pub(crate) fn growth_by_operation(
-        &self,
-        session: SessionId,
-        operation: Operation,
-        body: Bytes,
-    ) -> Option<Growth> {
-        let resource = self.state.instance_of(session, operation.instance)?;
-        let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
-        let (number, body) = wire::innermost(operation.number, body);
-        Some((kind.growth)(number, &body))
-    }
-}
-
 impl Sizes for Registry {
     fn state_bytes(&self) -> u64 {
         self.state.totals.bytes
@@ -201,21 +173,11 @@ impl Sizes for Registry {
     }
 
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth {
-        let known = match Request::decode(command) {
-            Request::Operation { operation, body, .. } => self.growth_by_operation(session, operation, body),
-            Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
-            Request::Commit(open) => Some(self.growth_by_transaction(session, &open.configuration)),
-            Request::Keyed(open) => Some(self.growth_by_keyed(session, &open.configuration)),
-            Request::Delete(_)
-            | Request::Resume(_)
-            | Request::AnnounceFencing(_)
-            | Request::AnnounceRemovals(_)
-            | Request::Order(_)
-            | Request::Query(_)
-            | Request::Malformed => None,
-        };
-        // What is left are deletions, other commands of operators, and releases at deleted resources.
-        known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })
+        self.growth_by(session, command)
+    }
+
+    fn queues(&self, after: &str, now: ClusterTime) -> QueuePage {
+        self.state.queues(after, now)
     }
 
     fn begin_measuring(&mut self, is_complete: bool) -> Measurement {

@@ -22,6 +22,7 @@ use crate::path::counted_prefixes;
 use crate::permissions;
 use crate::receipts::Receipts;
 use crate::revocation::Revocations;
+use crate::state::context::Caller;
 use crate::state::garbage::Garbage;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
@@ -83,6 +84,8 @@ pub(crate) struct State {
     pub(crate) receipts: Receipts,
     /// The agreed releases of a program's own kinds.
     pub(crate) releases: Releases,
+    /// The requests that the present transaction completes. Empty between entries.
+    pub(crate) completions: Vec<Caller>,
     /// What undoes calls of a program's own resources. Not replicated.
     pub(crate) journals: Journals,
     /// What servers compare. Not replicated.

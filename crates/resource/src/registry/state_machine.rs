@@ -24,6 +24,7 @@ use crate::path::is_valid_path;
 use crate::request::{Query, Request};
 use crate::state::operation::Reply;
 use crate::state::resource::kind_name;
+use crate::transaction::support::Support;
 use crate::transaction::wire::Commit;
 
 /// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
@@ -40,6 +41,7 @@ impl StateMachine for Registry {
             return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
         };
         self.state.receipts.expire(cx.time());
+        self.follow_change(cx.time(), command.len());
         match Request::decode(command) {
             Request::Operation { operation, body, is_marked } => {
                 self.apply_operation(cx, session, operation, &body, is_marked)
@@ -92,7 +94,11 @@ impl StateMachine for Registry {
             {
                 unknown()
             }
-            Query::Reading(reading) => self.answer_reading(cx, &reading),
+            Query::Reading(reading) => self.answer_reading(cx, &reading, false),
+            Query::Support(query) if query.calls().any(|call| self.lacks_query(cx, call.operation)) => {
+                unknown()
+            }
+            Query::Support(query) => self.answer_support(cx, &query),
             Query::List(list) => List::answer(&self.state.list(&list)),
             Query::Progress(progress) => self.state.progress(&progress),
             Query::Sizes(list) => self.state.list_sizes(&list).encode(),
@@ -176,6 +182,7 @@ impl StateMachine for Registry {
     }
 
     fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        self.follow_change(cx.time(), 0);
         self.state.end_grace(cx, timer);
         // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
         // is ignored.
@@ -275,6 +282,7 @@ impl StateMachine for Registry {
         Some(Box::new(Registry {
             kinds: self.kinds.clone(),
             state: State::default(),
+            support: Support::default(),
             lacking: self.lacking.clone(),
         }))
     }

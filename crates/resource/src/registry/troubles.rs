@@ -1,8 +1,10 @@
-//! Finds the resources that wait for an operator.
+//! Finds the resources that wait for an operator, and the queues for metrics.
 
 use std::ops::Bound;
 
+use atomix_protocol::ClusterTime;
 use atomix_protocol::trouble::{FindTroubles, Trouble, TroublePage};
+use atomix_session::QueuePage;
 
 use super::state::State;
 
@@ -10,6 +12,8 @@ use super::state::State;
 const MOST_EXAMINED: usize = 5_000;
 /// Most troubles in one answer. With the longest paths and reasons, they fit a frame.
 const MOST_FOUND: usize = 100;
+/// Most queues in one page.
+const MOST_QUEUES: usize = 500;
 
 impl State {
     pub(crate) fn troubles(&self, query: &FindTroubles) -> TroublePage {
@@ -18,13 +22,29 @@ impl State {
         for (examined, (path, resource)) in (1..).zip(behind) {
             let mut trouble = Trouble::default();
             trouble.stop_reason = self.stopped.get(resource).map(|stopped| stopped.reason.clone());
-            trouble.dead_tasks = self.resources.get(resource).map_or(0, |slot| slot.machine.dead_tasks());
+            let gauges =
+                self.resources.get(resource).and_then(|slot| slot.machine.queue_gauges(ClusterTime::ZERO));
+            trouble.dead_tasks = gauges.map_or(0, |gauges| gauges.dead);
             if trouble != Trouble::default() {
                 trouble.path = path.to_string();
                 page.troubles.push(trouble);
             }
             if examined == MOST_EXAMINED || page.troubles.len() == MOST_FOUND {
                 page.next = Some(FindTroubles::after(path));
+                break;
+            }
+        }
+        page
+    }
+
+    pub(super) fn queues(&self, after: &str, now: ClusterTime) -> QueuePage {
+        let mut page = QueuePage::default();
+        let behind = self.paths.range::<_, str>((Bound::Excluded(after), Bound::Unbounded));
+        for (examined, (path, resource)) in (1..).zip(behind) {
+            let gauges = self.resources.get(resource).and_then(|slot| slot.machine.queue_gauges(now));
+            page.queues.extend(gauges.map(|gauges| (path.clone(), gauges)));
+            if examined == MOST_EXAMINED || page.queues.len() == MOST_QUEUES {
+                page.next = Some(path.clone());
                 break;
             }
         }

@@ -19,6 +19,7 @@ use atomix_protocol::trouble::FindTroubles;
 use bytes::Bytes;
 
 use crate::revocation::Progress;
+use crate::transaction::support::wire::SupportQuery;
 use crate::transaction::wire::Reading;
 
 /// A command or a query.
@@ -59,6 +60,7 @@ pub(crate) enum Query {
     Exists(String),
     List(List),
     Reading(Reading),
+    Support(SupportQuery),
     Progress(Progress),
     Sizes(ListSizes),
     Troubles(FindTroubles),
@@ -95,6 +97,7 @@ impl Request {
             tags::RESUME => return Resume::decode(bytes).map(Request::Resume),
             tags::LIST => Query::List(List::decode(bytes)?),
             tags::READING => Query::Reading(Reading::decode(bytes)?),
+            tags::TRANSACTION_SUPPORT => Query::Support(SupportQuery::decode(bytes)?),
             tags::PROGRESS => Query::Progress(Progress::decode(bytes)?),
             tags::LIST_SIZES => Query::Sizes(ListSizes::decode(bytes)?),
             tags::FIND_TROUBLES => Query::Troubles(FindTroubles::decode(bytes)?),

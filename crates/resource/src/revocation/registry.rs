@@ -171,6 +171,22 @@ impl State {
         OrderReply::Revoked { operator: Box::new(cx.client_of(operator).unwrap_or_default()), holdings }
     }
 
+    /// Begins the grace period of grants that their resource has revoked by itself.
+    pub(crate) fn enforce_revocation(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        resource: ResourceId,
+        session: SessionId,
+        through: Index,
+    ) {
+        let (Some(timeout), Some(slot)) = (cx.timeout_of(session), self.resources.get(&resource)) else {
+            return;
+        };
+        let deadline = cx.time().plus(timeout / 2);
+        self.revocations.graces.insert(cx.timers().set(deadline), Grace { resource, session, through });
+        cx.intervene(Intervention::Overdue { session, path: slot.path.to_string(), token: through });
+    }
+
     /// Expels a holder that still has its revoked grants, if this timer ends its grace period.
     pub(crate) fn end_grace(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         let Some(grace) = self.revocations.graces.remove(&timer) else { return };

@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, InstanceId, ResourceId, Sequence, SessionId};
 use atomix_session::{EVENT_ROOM, TimerId, Timers};
 use bytes::Bytes;
@@ -29,6 +30,7 @@ type Instances = Vec<(SessionId, InstanceId)>;
 pub(crate) trait AnyEntryContext: fmt::Debug {
     fn index(&self) -> Index;
     fn time(&self) -> ClusterTime;
+    fn is_on(&self, feature: Feature) -> bool;
     fn timers(&mut self) -> &mut Timers;
     fn publish(&mut self, to: Instances, body: Bytes);
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
@@ -48,6 +50,10 @@ impl AnyEntryContext for atomix_session::Context<'_> {
 
     fn time(&self) -> ClusterTime {
         atomix_session::Context::time(self)
+    }
+
+    fn is_on(&self, feature: Feature) -> bool {
+        self.level(feature.name()) > 0
     }
 
     fn timers(&mut self) -> &mut Timers {
@@ -125,6 +131,10 @@ pub struct Context<'a> {
     pub(crate) finished: &'a mut bool,
     /// Set to `true` if the resource grants a fencing token in this call.
     pub(crate) has_granted: &'a mut bool,
+    /// The holders that must give revoked grants back, each with the greatest token of those.
+    pub(crate) overdue: &'a mut Vec<(SessionId, Index)>,
+    /// The requests that the present transaction completes, if it takes effect.
+    pub(crate) completions: &'a [Caller],
     pub(crate) garbage: &'a mut Garbage,
     /// The lock's answer about the token of the command, if the registry has asked.
     pub(crate) checked: Option<TokenCheck>,
@@ -313,6 +323,31 @@ impl Context<'_> {
     #[must_use]
     pub fn is_expelled(&self, session: SessionId) -> bool {
         self.taped_flag(self.revocations.is_expelled(session))
+    }
+}
+
+/// What only Atomix's own kinds use. The tape does not record it.
+impl Context<'_> {
+    /// Returns whether this entry may use a feature.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_on(&self, feature: Feature) -> bool {
+        self.entry.is_on(feature)
+    }
+
+    /// Returns the requests that the present transaction completes. If one of them has lost its grant, the
+    /// transaction is undone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn completions(&self) -> &[Caller] {
+        self.completions
+    }
+
+    /// Expels a session unless it gives back its revoked grants up to a token in time, as after an operator's
+    /// [revocation](crate::revocation).
+    #[doc(hidden)]
+    pub fn enforce_revocation(&mut self, session: SessionId, through: Index) {
+        self.overdue.push((session, through));
     }
 }
 

@@ -1,10 +1,13 @@
 //! What only Atomix's own kinds tell the registry and their handles.
 
-use atomix_protocol::{Index, SessionId};
+use atomix_protocol::feature::Feature;
+use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
+use atomix_session::QueueGauges;
 use bytes::Bytes;
 
+use super::context::Caller;
 use super::resource::Resource;
-use super::size::StateSize;
+use super::size::{SizeChange, StateSize};
 use crate::fencing::FenceRefusal;
 use crate::own_writes::footprint::{KeysRead, KeysWritten};
 
@@ -15,6 +18,12 @@ pub(crate) type KeysReadBy = fn(u16, &Bytes, Option<&[u8]>) -> Option<KeysRead>;
 /// Decides about a token. `None` leaves that to [`Resource::held_tokens`].
 type JudgeToken<R> = fn(&R, Index) -> Option<Result<(), FenceRefusal>>;
 
+/// Takes a configuration. The last argument tells which features are on.
+type Reconfigure<R> = fn(&mut R, <R as Resource>::Configuration, &dyn Fn(Feature) -> bool);
+
+/// Predicts the effect of a command on the size, from its caller, its number and its body.
+type PredictChange<R> = fn(&R, Caller, u16, &Bytes) -> Option<SizeChange>;
+
 /// The hooks of a kind. A kind sets those that it needs, and takes the rest from [`Hooks::NONE`].
 #[derive(Debug)]
 pub struct Hooks<R: Resource> {
@@ -23,9 +32,14 @@ pub struct Hooks<R: Resource> {
     pub state_size: Option<fn(&R) -> StateSize>,
     /// Returns whether the arguments of a command make it one that only removes data.
     pub is_removal: fn(u16, &Bytes) -> bool,
-    /// Only clients call this.
+    /// Returns what a command would do to the size of the present state. With `None`, a command that stores
+    /// counts with its length. Only the leader calls this, at the quota.
+    pub size_change: PredictChange<R>,
+    /// Returns the request that a command completes. Its reply must be whether that request had a grant.
+    pub completed_request: fn(u16, &Bytes) -> Option<Sequence>,
+    /// No replicated state depends on this.
     pub keys_read: KeysReadBy,
-    /// Returns what a command changes. Only clients call this.
+    /// Returns what a command changes. No replicated state depends on this.
     pub keys_written: fn(u16, &Bytes) -> KeysWritten,
     /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas keep
     /// the result, so it never changes after a release.
@@ -40,12 +54,12 @@ pub struct Hooks<R: Resource> {
     /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of
     /// a client does not count. This is for a kind that was released without keeping its configuration while it
     /// is unused.
-    pub opened_unused: Option<fn(&mut R, R::Configuration)>,
+    pub opened_unused: Option<Reconfigure<R>>,
     /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after
     /// an expiry.
     pub session_closes: Option<fn(&mut R, SessionId)>,
-    /// Returns the number of tasks that have failed for good, for `atomix doctor`. It must not panic.
-    pub dead_tasks: fn(&R) -> u64,
+    /// Returns the numbers of a queue at a time, for metrics and `atomix doctor`. It must not panic.
+    pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
 }
 
 impl<R: Resource> Hooks<R> {
@@ -53,6 +67,8 @@ impl<R: Resource> Hooks<R> {
     pub const NONE: Self = Hooks {
         state_size: None,
         is_removal: |_, _| false,
+        size_change: |_, _, _, _| None,
+        completed_request: |_, _| None,
         keys_read: |_, _, _| None,
         keys_written: |command, _| {
             if R::COMMANDS_OF_READERS.contains(&command) {
@@ -66,6 +82,6 @@ impl<R: Resource> Hooks<R> {
         judge_token: |_, _| None,
         opened_unused: None,
         session_closes: None,
-        dead_tasks: |_| 0,
+        queue_gauges: |_, _| None,
     };
 }

@@ -40,6 +40,17 @@ impl StateSize {
     }
 }
 
+/// What a command replaces in a state, in bytes. The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SizeChange {
+    /// Names the replaced data within its resource, so that a transaction counts it once. Empty for all data.
+    pub key: Bytes,
+    /// Size of that data.
+    pub before: usize,
+    /// Size of what takes its place.
+    pub after: usize,
+}
+
 /// Decodes a command in postcard, if it is `O` or the fenced form of `O`.
 #[must_use]
 pub fn decode_as<O: Fenceable + DeserializeOwned>(number: u16, body: &Bytes) -> Option<O> {

@@ -73,11 +73,14 @@ mod error;
 mod failures;
 mod guard;
 mod nesting;
+mod read;
 mod reads;
 mod registry;
 mod running;
 mod scope;
+pub(crate) mod support;
 mod targets;
+mod turn;
 pub(crate) mod wire;
 
 use std::fmt;
@@ -88,7 +91,7 @@ pub use self::deferred::Deferred;
 use self::draft::SharedDraft;
 pub use self::error::{Label, Part, Refusal, TransactionError};
 pub use self::guard::{Held, Proof};
-pub use self::reads::Read;
+pub use self::read::Read;
 #[doc(hidden)]
 pub use self::scope::EffectId;
 pub use self::scope::{Scope, Within, describe};
@@ -120,6 +123,10 @@ impl Transaction {
     ///
     /// The closure never runs again for a conflict that its own write has caused. A transaction within the
     /// closure is refused if it would change what the closure has read.
+    ///
+    /// A closure that only reads Atomix's own kinds ends beside any writers, because it goes on with a snapshot.
+    /// After three conflicts, a closure gets a turn: other closures that would change what it has read wait for
+    /// it, for at most 4 s. Plain writes never wait.
     ///
     /// If this future is dropped during the commit, the commit still takes effect.
     ///

@@ -4,26 +4,32 @@
 //! answer has the replies that differ. So after each answer, the client has all replies of one state. If the
 //! program has seen a reply that has changed, the attempt has a conflict. The next attempt begins with the
 //! new replies, and so needs no request for them.
+//!
+//! After a few requests, or after such a conflict, the server keeps the state of its answer as a snapshot.
+//! Further requests have only the new reads, until that snapshot is lost (M17).
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use atomix_protocol::Index;
-use atomix_session::{Completion, NotDone};
+use atomix_session::{Completion, NotDone, Outcome, SessionError};
 use bytes::Bytes;
 
-use super::draft::{Draft, SharedDraft};
+use super::draft::Draft;
 use super::error::{Part, TransactionError};
 use super::failures::{decision_in, error_of_cause};
-use super::targets::Request;
-use super::wire::{Call, Expectation, Failure, Reading};
+use super::support::wire::{Answer, Note, SupportQuery};
+use super::targets::{Lease, Request};
+use super::wire::{Call, Expectation, Failure, READ_BYTES, Reading, decode_decision};
 use crate::client::call::own_reply;
-use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::own_writes::{Moment, SeenRead};
+use crate::registry::stopped::is_guarded;
+
+/// Requests of one attempt after which it asks for a snapshot.
+const REQUESTS_BEFORE_SNAPSHOT: u32 = 3;
 
 /// Identifies a read: the path, and the number and the arguments of the query.
 pub(super) type Key = (Arc<str>, u16, Bytes);
@@ -52,11 +58,42 @@ pub(super) struct Reads {
     pub(super) asked_at: Moment,
     /// Whether that state is known to be out of date. The next read then asks for all replies again.
     pub(super) is_old: bool,
-    /// The request that is under way, with its reads in order, and the moment before it was sent.
-    request: Option<(Completion, Vec<Key>, Moment)>,
+    /// The reads that were asked for since the last request, and have no reply.
+    new: Vec<Key>,
+    /// Bytes of all replies.
+    bytes: usize,
+    /// Number of requests of this attempt.
+    requests: u32,
+    /// The server's note in the last answer. `None` if the server has no snapshots and no turns.
+    pub(super) note: Option<Note>,
+    /// The server's snapshot of that state.
+    pub(super) snapshot: Option<Lease>,
+    snapshot_wish: SnapshotWish,
+    request: Option<(Completion, Asked)>,
     /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
     /// other.
     waiters: Arc<Waiters>,
+}
+
+/// When a transaction asks for a snapshot.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum SnapshotWish {
+    #[default]
+    AfterSomeRequests,
+    /// A read has had a conflict.
+    AtOnce,
+    /// Snapshots don't help this transaction.
+    Never,
+}
+
+/// What the request that is under way has asked for.
+struct Asked {
+    /// Its reads, in order.
+    keys: Vec<Key>,
+    /// The moment before it was sent. `None` if it reads from the snapshot.
+    at: Option<Moment>,
+    /// Whether it is a [`SupportQuery`].
+    needs_support: bool,
 }
 
 #[derive(Default)]
@@ -97,6 +134,9 @@ impl Reads {
             is_seen: false,
             first_ready_at: None,
         };
+        if self.snapshot.is_some() || self.request.is_some() {
+            self.new.push(key.clone());
+        }
         let known = self.known.entry(key).or_insert_with(new);
         if !std::mem::replace(&mut known.is_wanted, true) {
             known.part = part;
@@ -107,6 +147,11 @@ impl Reads {
     pub(super) fn seen(&self) -> impl Iterator<Item = (&Known, &Expectation)> {
         let seen = self.known.values().filter(|known| known.is_seen);
         seen.filter_map(|known| Some((known, &known.reply.as_ref()?.1)))
+    }
+
+    /// Returns the calls of all reads.
+    pub(super) fn calls(&self) -> impl Iterator<Item = &Call> {
+        self.known.values().map(|known| &known.call)
     }
 
     /// Wakes all reads that wait.
@@ -126,13 +171,17 @@ impl Reads {
             known.first_ready_at = None;
             std::mem::take(&mut known.is_wanted) && known.reply.is_some()
         });
-        Reads { request: None, waiters: Arc::default(), ..self }
+        Reads { request: None, new: Vec::new(), requests: 0, waiters: Arc::default(), ..self }
     }
 }
 
 impl Draft {
     /// Returns the reply of a read that was asked for. Requests it, if no earlier answer has had it.
-    fn poll_reply(&mut self, key: &Key, cx: &mut Context<'_>) -> Poll<Result<Bytes, TransactionError>> {
+    pub(super) fn poll_reply(
+        &mut self,
+        key: &Key,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, TransactionError>> {
         loop {
             match (&self.error, &self.runner) {
                 // The runner drops the closure's future, so the program never has to handle a conflict.
@@ -176,25 +225,90 @@ impl Draft {
         Some(reply.map_err(|error| TransactionError::Failed(part.clone(), error)))
     }
 
+    /// Submits a request for the new reads alone, if the snapshot can answer them.
+    fn ask_snapshot(&mut self) -> Option<(Completion, Asked)> {
+        let Reads { known, new, snapshot, is_old, bytes, .. } = &mut self.reads;
+        let snapshot = snapshot.as_ref().filter(|_| !*is_old && *bytes <= READ_BYTES)?.id;
+        let mut keys = std::mem::take(new);
+        keys.sort_unstable();
+        keys.dedup();
+        keys.retain(|key| known.get(key).is_some_and(|known| known.reply.is_none()));
+        let reads = Vec::from_iter(keys.iter().filter_map(|key| Some(known.get(key)?.call.clone())));
+        if reads.is_empty() || reads.iter().any(|read| is_guarded(self.targets.of(read).kind)) {
+            return None;
+        }
+        // Only a closure's own writes are followed. Other programs could miss theirs in an old snapshot.
+        let query = SupportQuery::ReadSnapshot { snapshot, reads, must_be_current: self.runner.is_none() };
+        let completion = self.targets.submit(Request::Support(query), self.bytes);
+        Some((completion, Asked { keys, at: None, needs_support: true }))
+    }
+
+    /// Submits a request for all reads in the present state.
+    fn ask_all(&mut self) -> (Completion, Asked) {
+        let reads = &mut self.reads;
+        reads.snapshot = None;
+        reads.new.clear();
+        reads.requests += 1;
+        let read = |known: &Known| (known.call.clone(), known.reply.as_ref().map(|(_, same)| same.clone()));
+        let reading = Reading { conditions: Vec::new(), reads: reads.known.values().map(read).collect() };
+        let takes_snapshot = reads.note.is_some()
+            && match reads.snapshot_wish {
+                SnapshotWish::AfterSomeRequests => reads.requests > REQUESTS_BEFORE_SNAPSHOT,
+                SnapshotWish::AtOnce => true,
+                SnapshotWish::Never => false,
+            };
+        let request = if takes_snapshot {
+            Request::Support(SupportQuery::TakeSnapshot(reading))
+        } else {
+            Request::Reading(reading)
+        };
+        let asked = Asked {
+            keys: reads.known.keys().cloned().collect(),
+            at: Some(Moment::now()),
+            needs_support: takes_snapshot,
+        };
+        (self.targets.submit(request, self.bytes), asked)
+    }
+
     /// Waits for the next answer, and takes its replies.
     fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransactionError>> {
-        let Reads { known, request, waiters, .. } = &mut self.reads;
-        let (completion, ..) = request.get_or_insert_with(|| {
-            let read =
-                |known: &Known| (known.call.clone(), known.reply.as_ref().map(|(_, same)| same.clone()));
-            let reading = Reading { conditions: Vec::new(), reads: known.values().map(read).collect() };
-            let asked_at = Moment::now();
-            let completion = self.targets.submit(Request::Reading(reading), self.bytes);
-            (completion, known.keys().cloned().collect(), asked_at)
-        });
-        waiters.add(cx.waker());
-        let all = Waker::from(waiters.clone());
-        let outcome = ready!(Pin::new(completion).poll(&mut Context::from_waker(&all)));
+        let request = self.reads.request.take().or_else(|| self.ask_snapshot());
+        let (mut completion, asked) = request.unwrap_or_else(|| self.ask_all());
+        self.reads.waiters.add(cx.waker());
+        let all = Waker::from(self.reads.waiters.clone());
+        let Poll::Ready(outcome) = Pin::new(&mut completion).poll(&mut Context::from_waker(&all)) else {
+            self.reads.request = Some((completion, asked));
+            return Poll::Pending;
+        };
         // The answer may have arrived before the other tasks were woken.
         all.wake();
-        let (keys, asked_at) = request.take().map(|(_, keys, asked_at)| (keys, asked_at)).unwrap_or_default();
+        Poll::Ready(self.take_answer(outcome, &asked))
+    }
 
-        let parts = keys.iter().filter_map(|key| known.get(key)).map(|known| &known.part);
+    fn take_answer(
+        &mut self,
+        outcome: Result<Outcome, SessionError>,
+        asked: &Asked,
+    ) -> Result<(), TransactionError> {
+        let reads = &mut self.reads;
+        if let Ok(Outcome { body, .. }) = &outcome
+            && asked.needs_support
+            && decode_decision(body).is_none()
+        {
+            // The snapshot is lost, or the server has none. The next request has all reads.
+            reads.snapshot = None;
+            reads.note.take_if(|_| Answer::decode(body).is_none());
+            if self.runner.is_none() {
+                reads.snapshot_wish = SnapshotWish::Never;
+            }
+            return Ok(());
+        }
+        if asked.needs_support && outcome == Err(SessionError::NotDone(NotDone::Forbidden)) {
+            // Under rules, a server without snapshots refuses what it does not know. A plain read tells the truth.
+            (reads.snapshot, reads.note) = (None, None);
+            return Ok(());
+        }
+        let parts = asked.keys.iter().filter_map(|key| reads.known.get(key)).map(|known| &known.part);
         let answer = decision_in(outcome, &self.targets, parts.clone(), &[]).and_then(|(index, decision)| {
             let error = |Failure { position, cause }| error_of_cause(parts.clone().nth(position), &cause);
             Ok((index, decision.map_err(error)?))
@@ -205,68 +319,46 @@ impl Draft {
             Err(
                 TransactionError::Failed(..)
                 | TransactionError::Resource(ResourceError::NotDone(NotDone::TooLarge)),
-            ) if keys.iter().any(|key| known.get(key).is_none_or(|known| !known.is_wanted)) => {
-                self.reads.forget_unwanted();
-                return Poll::Ready(Ok(()));
+            ) if asked.keys.iter().any(|key| reads.known.get(key).is_none_or(|known| !known.is_wanted)) => {
+                reads.forget_unwanted();
+                return Ok(());
             }
-            Err(error) => return Poll::Ready(Err(error)),
+            Err(error) => return Err(error),
         };
+        let mut replies = replies.into_iter();
+        let conflict = reads.take_replies(&asked.keys, &mut replies);
+        if let Some(asked_at) = asked.at {
+            reads.known.retain(|_, known| known.is_wanted || known.reply.is_some());
+            reads.bytes = reads.known.values().filter_map(|known| Some(known.reply.as_ref()?.0.len())).sum();
+            reads.index = index;
+            reads.asked_at = asked_at;
+            reads.is_old = false;
+            reads.note = replies.next().flatten().and_then(|note| Note::decode(&note));
+            let snapshot = reads.note.and_then(|note| note.snapshot).zip(self.targets.session());
+            reads.snapshot = snapshot.map(|(id, session)| Lease { id, session });
+        }
+        let Some(part) = conflict else { return Ok(()) };
+        reads.snapshot_wish = SnapshotWish::AtOnce;
+        Err(TransactionError::Conflict(part))
+    }
+}
+
+impl Reads {
+    /// Stores the replies of these reads. Returns the first one that the program has seen with another reply.
+    fn take_replies(&mut self, keys: &[Key], replies: impl Iterator<Item = Option<Bytes>>) -> Option<Part> {
         let mut conflict = None;
         for (key, reply) in keys.iter().zip(replies) {
-            if let Some((known, reply)) = known.get_mut(key).zip(reply) {
-                // A changed reply for which the answer had no room is empty.
-                known.reply = (!reply.is_empty()).then(|| (reply.clone(), Expectation::same(&reply)));
-                if known.is_seen {
-                    conflict.get_or_insert_with(|| known.part.clone());
-                }
+            let Some((known, reply)) = self.known.get_mut(key).zip(reply) else { continue };
+            self.bytes += reply.len();
+            // A changed reply for which the answer had no room is empty.
+            known.reply = (!reply.is_empty()).then(|| (reply.clone(), Expectation::same(&reply)));
+            if reply.is_empty() {
+                self.new.push(key.clone());
+            }
+            if known.is_seen {
+                conflict.get_or_insert_with(|| known.part.clone());
             }
         }
-        known.retain(|_, known| known.is_wanted || known.reply.is_some());
-        self.reads.index = index;
-        self.reads.asked_at = asked_at;
-        self.reads.is_old = false;
-        Poll::Ready(conflict.map_or(Ok(()), |part| Err(TransactionError::Conflict(part))))
-    }
-}
-
-/// A read of a transaction. All reads that were begun before one of them is polled share one request.
-#[must_use = "a read counts only when it is awaited"]
-pub struct Read<T> {
-    pub(super) draft: SharedDraft,
-    pub(super) part: Part,
-    pub(super) key: Result<Key, TransactionError>,
-    pub(super) decode: fn(&[u8]) -> Result<T, EncodingError>,
-}
-
-impl<T> Read<T> {
-    /// Waits for the reply, and converts it. An error of `convert` names this part.
-    ///
-    /// # Errors
-    /// As awaiting the read, and those of `convert`.
-    pub async fn and_then<U, E: fmt::Display>(
-        self,
-        convert: impl FnOnce(T) -> Result<U, E>,
-    ) -> Result<U, TransactionError> {
-        let part = self.part.clone();
-        convert(self.await?).map_err(|error| TransactionError::declined(part, error))
-    }
-}
-
-impl<T> Future for Read<T> {
-    type Output = Result<T, TransactionError>;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let key = self.key.as_ref().map_err(Clone::clone)?;
-        let reply = ready!(self.draft.lock().poll_reply(key, cx))?;
-        let unreadable = |error| {
-            TransactionError::declined(self.part.clone(), format!("its reply can't be read: {error}"))
-        };
-        Poll::Ready((self.decode)(&reply).map_err(unreadable))
-    }
-}
-
-impl<T> fmt::Debug for Read<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Read").field(&self.part).finish()
+        conflict
     }
 }

@@ -6,7 +6,7 @@ use atomix_protocol::envelope::OperationStatus;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::stop::stop_reason;
 use atomix_protocol::{Sequence, SessionId};
-use atomix_session::{Context as EntryContext, Growth, QueryContext as EntryQueryContext};
+use atomix_session::{Context as EntryContext, QueryContext as EntryQueryContext};
 use bytes::Bytes;
 
 use super::wire::{
@@ -20,10 +20,11 @@ use crate::registry::digest::has_digests;
 use crate::registry::state::Slot;
 use crate::registry::stopped::{guarded, reason};
 use crate::registry::{QUERY_PANICKED, Registry};
+use crate::state::context::Caller;
 use crate::state::operation::Reply;
 
 /// Bytes that a transaction may still use.
-struct Budget {
+pub(super) struct Budget {
     left: usize,
     cause: Cause,
 }
@@ -33,11 +34,11 @@ impl Budget {
         Budget { left: READ_BYTES, cause: Cause::ReadTooMuch }
     }
 
-    fn of_results() -> Self {
+    pub(super) fn of_results() -> Self {
         Budget { left: RESULT_BYTES, cause: Cause::ResultsTooLarge }
     }
 
-    fn spend(&mut self, reply: Bytes) -> Result<Bytes, Cause> {
+    pub(super) fn spend(&mut self, reply: Bytes) -> Result<Bytes, Cause> {
         self.left = self.left.checked_sub(reply.len()).ok_or_else(|| self.cause.clone())?;
         Ok(reply)
     }
@@ -67,15 +68,21 @@ impl Registry {
         encode_decision(&checked.and_then(|()| self.apply_all_or_none(cx, session, &commit)))
     }
 
-    /// Answers the reads of a transaction, all from the present state.
-    pub(crate) fn answer_reading(&self, cx: &EntryQueryContext<'_>, reading: &Reading) -> Bytes {
+    /// Answers the reads of a transaction, all from the present state. With `takes_snapshot`, the server keeps
+    /// that state for further reads.
+    pub(crate) fn answer_reading(
+        &self,
+        cx: &EntryQueryContext<'_>,
+        reading: &Reading,
+        takes_snapshot: bool,
+    ) -> Bytes {
         if !self.offers(Feature::Transactions) || cx.level(LEVEL) == 0 {
             return Reply::refused(OperationStatus::Malformed).into_bytes();
         }
         let mut reads = Budget::of_reads();
         let mut results = Budget::of_results();
         let mut changes = Budget { left: CHANGED_BYTES, ..Budget::of_results() };
-        let decision = self.check(cx, &reading.conditions, &mut reads).and_then(|()| {
+        let mut decision: Decision = self.check(cx, &reading.conditions, &mut reads).and_then(|()| {
             let mut read = |query, known: &Option<Expectation>| {
                 let reply = self.evaluate(cx, query, &mut reads)?;
                 match known {
@@ -90,6 +97,9 @@ impl Registry {
             })
             .collect()
         });
+        if let Ok(replies) = &mut decision {
+            replies.push(Some(self.note_for(cx, reading, takes_snapshot).encode()));
+        }
         encode_decision(&decision)
     }
 
@@ -102,23 +112,16 @@ impl Registry {
         Commit::decode(commit).is_some_and(|commit| commit.commands().all(admits))
     }
 
-    /// Returns the most that an effect of an encoded [`Commit`] can do to the size of the state.
-    pub(crate) fn growth_by_transaction(&self, session: SessionId, commit: &[u8]) -> Growth {
-        let Some(commit) = Commit::decode(commit) else { return Growth::Stores };
-        let growth = |command: &Call| {
-            self.growth_by_operation(session, command.operation, command.body.clone())
-                .unwrap_or(Growth::Stores)
-        };
-        let rank = |growth: &Growth| match growth {
-            Growth::Frees => 0,
-            Growth::Reads => 1,
-            Growth::Passing => 2,
-            _ => 3,
-        };
-        commit.commands().map(growth).max_by_key(rank).unwrap_or(Growth::Reads)
+    /// Returns the request that an effect completes, if the transaction depends on that.
+    pub(crate) fn completion_by(&self, session: SessionId, effect: &Effect) -> Option<Caller> {
+        let Call { operation, body } = &effect.call;
+        let kind = self.kinds.get(self.slot_of(session, &effect.call)?.kind)?;
+        let sequence = (kind.completed_request)(operation.number, body)?;
+        let is_required = effect.expectation == Expectation::done(&[true.into()]);
+        is_required.then_some(Caller { session, instance: operation.instance, sequence })
     }
 
-    fn slot_of(&self, session: SessionId, call: &Call) -> Option<&Slot> {
+    pub(super) fn slot_of(&self, session: SessionId, call: &Call) -> Option<&Slot> {
         self.state.resources.get(&self.state.instance_of(session, call.operation.instance)?)
     }
 
@@ -226,6 +229,10 @@ impl Registry {
             Condition::Query(..) | Condition::Granted(..) => None,
         });
         let held: Vec<_> = held.collect();
+        if self.is_on(cx, Feature::TaskQueues) {
+            let completions = commit.effects.iter().filter_map(|effect| self.completion_by(session, effect));
+            self.state.completions = completions.collect();
+        }
         let savepoint = cx.savepoint();
         let timers = self.state.timers.clone();
         let tokens = self.state.tokens.clone();
@@ -245,6 +252,7 @@ impl Registry {
             })
         };
         let decision: Decision = (commit.conditions.len()..).zip(&commit.effects).map(apply).collect();
+        self.state.completions.clear();
         if decision.is_err() {
             for mark in marks.into_values().flatten() {
                 self.state.return_to(cx, mark);

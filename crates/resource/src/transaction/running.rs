@@ -8,22 +8,19 @@ use std::time::Duration;
 
 use atomix_protocol::LocalTime;
 use atomix_session::Session;
-use rand::rngs::Xoshiro256PlusPlus;
-use rand::{Rng, SeedableRng};
 
 use super::Transaction;
 use super::draft::{Draft, SharedDraft};
-use super::error::TransactionError;
+use super::error::{Part, TransactionError};
+use super::turn::Turn;
+use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
 use crate::own_writes::ClosureLog;
 use crate::turns::{Update, Updates};
 
-/// Time after which no further attempt begins. It counts from the first conflict, or from the first turn.
+/// Time after which no further attempt begins. It counts from the first conflict, or from the end of the wait
+/// behind the client's other closures.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Longest pause between two attempts.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Most times that the pause doubles.
-const MOST_DOUBLINGS: u32 = 8;
 
 pub(super) async fn run<T, E, F>(mut closure: impl FnMut(Transaction) -> F) -> Result<T, E>
 where
@@ -51,7 +48,7 @@ where
     }
 }
 
-/// The line in which a closure waits for its turn, and the session that is its clock.
+/// The line in which the closures of a client wait for each other, and the session that is its clock.
 type Queue = OnceLock<(Arc<Updates>, Arc<dyn Session>)>;
 
 /// The state of one closure between its attempts.
@@ -60,7 +57,9 @@ struct Attempts<'a> {
     shared: Option<SharedDraft>,
     log: Arc<ClosureLog>,
     queue: &'a Queue,
-    turn: Option<Update<'a>>,
+    /// The first place in that line, once the closure has it.
+    place: Option<Update<'a>>,
+    turn: Turn,
     conflicts: Conflicts,
     /// The draft, while no attempt runs.
     draft: Draft,
@@ -72,7 +71,8 @@ impl<'a> Attempts<'a> {
             shared: None,
             log: Arc::default(),
             queue,
-            turn: None,
+            place: None,
+            turn: Turn::default(),
             conflicts: Conflicts::default(),
             draft: Draft::default(),
         }
@@ -120,6 +120,9 @@ impl<'a> Attempts<'a> {
     }
 
     async fn commit(&mut self) -> Result<(), TransactionError> {
+        // No later attempt can use the snapshot, and the wait for one may be long.
+        self.draft.reads.snapshot = None;
+        self.turn.give_way(&mut self.draft).await;
         let submitted = self.draft.submit()?;
         self.log.end_attempt();
         self.draft.finish(submitted).await.map(drop)
@@ -131,16 +134,17 @@ impl<'a> Attempts<'a> {
         self.log.allow_retry(conflict.part())?;
         // Closures of one client that collide wait for each other. Otherwise their attempts would grow with
         // the square of their number.
-        if self.turn.is_none()
+        if self.place.is_none()
             && self.draft.reads.is_old
             && let Some((part, session)) = conflict.part().zip(self.draft.targets.clock())
         {
             let path = part.path().unwrap_or_default();
             let (updates, session) = self.queue.get_or_init(|| (Updates::at(&*session, path), session));
-            self.turn = Some(updates.begin(session, part.encoded_key()).await);
+            self.turn.end();
+            self.place = Some(updates.begin(session, part.encoded_key()).await);
             self.conflicts = Conflicts::default();
         }
-        if !self.conflicts.outlast(&mut self.draft).await {
+        if !self.conflicts.outlast(&mut self.draft, &mut self.turn, conflict.part()).await {
             return Err(last_conflict(conflict, &self.log));
         }
         self.draft = std::mem::take(&mut self.draft).for_next_attempt();
@@ -165,29 +169,26 @@ struct Conflicts {
     first: Option<LocalTime>,
     /// When the last attempt began. `None` for the first one, which has no session at its beginning.
     attempted_at: Option<LocalTime>,
+    count: u32,
     /// Number of commits that have had a conflict.
     commits: u32,
 }
 
 impl Conflicts {
     /// Waits until the next attempt may begin. Returns `false` if the time for attempts is over.
-    async fn outlast(&mut self, draft: &mut Draft) -> bool {
+    async fn outlast(&mut self, draft: &mut Draft, turn: &mut Turn, part: Option<&Part>) -> bool {
         let Some(clock) = draft.targets.clock() else { return false };
         let now = clock.now();
         if now.since(*self.first.get_or_insert(now)) >= PATIENCE {
             return false;
         }
+        let attempt = self.attempted_at.map_or(Duration::ZERO, |begin| now.since(begin));
         // After a conflict of a read, the draft has the new replies. A pause would only make them old.
-        if draft.reads.is_old {
-            self.commits += 1;
-            let attempt = self.attempted_at.map_or(Duration::ZERO, |begin| now.since(begin));
-            let window = attempt.saturating_mul(1 << self.commits.min(MOST_DOUBLINGS)).min(LONGEST_PAUSE);
-            // Attempts that have collided must pause for different times. Each commit has an index of its
-            // own.
-            let share = Xoshiro256PlusPlus::seed_from_u64(draft.reads.index.0).next_u32();
-            if !window.is_zero() {
-                clock.sleep_until(now + window * share / u32::MAX).await;
-            }
+        let is_of_commit = draft.reads.is_old;
+        self.count += 1;
+        self.commits += u32::from(is_of_commit);
+        if !turn.follow_conflict(draft, part, self.count, attempt).await && is_of_commit {
+            pause_after_conflict(&*clock, attempt, self.commits, draft.reads.index.0).await;
         }
         self.attempted_at = Some(clock.now());
         true

@@ -7,6 +7,7 @@ use atomix_protocol::client::Consistency;
 use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session, SessionError};
 use bytes::Bytes;
 
+use super::support::wire::{Id, SupportQuery};
 use super::wire::{Call, Commit, Condition, Reading};
 use crate::client::handle::refusal;
 use crate::client::instance::{InstanceRef, OpenInstance};
@@ -42,6 +43,7 @@ impl Target {
 pub(super) enum Request {
     Commit(Commit),
     Reading(Reading),
+    Support(SupportQuery),
 }
 
 /// The handles that a transaction has used.
@@ -153,6 +155,22 @@ impl Targets {
             }
             Request::Commit(commit) => session.submit(commit.encode(path), &mut |_| ()),
             Request::Reading(reading) => session.query(reading.encode(), Consistency::Linearizable),
+            Request::Support(query) => session.query(query.encode(), Consistency::Linearizable),
+        }
+    }
+}
+
+/// A snapshot or a turn that a server keeps for this client. Dropping it ends that.
+pub(super) struct Lease {
+    pub(super) id: Id,
+    pub(super) session: Arc<dyn Session>,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if !self.session.state().is_final() {
+            let ending = self.session.query(SupportQuery::End(self.id).encode(), Consistency::Linearizable);
+            self.session.spawn(Box::pin(async move { drop(ending.await) })).detach();
         }
     }
 }
@@ -161,7 +179,7 @@ impl Request {
     fn kind(&self) -> CallKind {
         match self {
             Request::Commit(_) => CallKind::Command,
-            Request::Reading(_) => CallKind::Query,
+            Request::Reading(_) | Request::Support(_) => CallKind::Query,
         }
     }
 
@@ -171,10 +189,16 @@ impl Request {
                 effects.iter_mut().for_each(|effect| change(&mut effect.call));
                 conditions
             }
-            Request::Reading(Reading { conditions, reads }) => {
-                reads.iter_mut().for_each(|(query, _)| change(query));
-                conditions
+            Request::Reading(reading) | Request::Support(SupportQuery::TakeSnapshot(reading)) => {
+                reading.reads.iter_mut().for_each(|(query, _)| change(query));
+                &mut reading.conditions
             }
+            Request::Support(
+                SupportQuery::ReadSnapshot { reads: calls, .. }
+                | SupportQuery::TakeTurn { reads: calls, .. }
+                | SupportQuery::MayWrite(calls),
+            ) => return calls.iter_mut().for_each(change),
+            Request::Support(SupportQuery::End(_)) => return,
         };
         for condition in conditions {
             if let Condition::Query(query, _) = condition {

@@ -139,7 +139,8 @@ impl Commit {
 }
 
 /// The query that reads at one point in time. Its results are the replies that the client does not know.
-/// A changed reply is empty if it exceeds [`CHANGED_BYTES`].
+/// A changed reply is empty if it exceeds [`CHANGED_BYTES`]. A [`Note`](super::support::wire::Note) follows the
+/// results, and earlier clients ignore it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reading {
     pub(crate) conditions: Vec<Condition>,
@@ -154,7 +155,11 @@ impl Reading {
 
     pub(crate) fn decode(query: &[u8]) -> Option<Self> {
         let reading: Self = codec::from_bytes(query.strip_prefix(&[READING])?).ok()?;
-        (reading.conditions.len() + reading.reads.len() <= MOST_PARTS).then_some(reading)
+        reading.is_within_limits().then_some(reading)
+    }
+
+    pub(crate) fn is_within_limits(&self) -> bool {
+        self.conditions.len() + self.reads.len() <= MOST_PARTS
     }
 
     pub(crate) fn queries(&self) -> impl Iterator<Item = &Call> {

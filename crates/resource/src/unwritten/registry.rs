@@ -91,7 +91,7 @@ impl Registry {
             open.configuration = Bytes::new();
         }
         if !has_mark {
-            self.reconfigure_unused(&open);
+            self.reconfigure_unused(cx, &open);
         }
         let reply = self.open(cx, session, &open);
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };

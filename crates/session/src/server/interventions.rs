@@ -1,10 +1,10 @@
-//! What a state machine does to sessions on behalf of an operator.
+//! What a state machine does to sessions on behalf of an operator, or of a resource.
 
 use std::time::Duration;
 
 use atomix_protocol::{Index, SessionId};
 
-/// A step of an operator's command. The state machine reports it with
+/// A step of a revocation, or of the end of a session. The state machine reports it with
 /// [`Context::intervene`](crate::Context::intervene), and servers write it to their log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -31,6 +31,15 @@ pub enum Intervention {
         /// Greatest token of the revoked grants.
         token: Index,
     },
+    /// A session has missed the deadline of a hand-over, so the resource has revoked its grants.
+    Overdue {
+        /// The holder.
+        session: SessionId,
+        /// Path of the resource.
+        path: String,
+        /// Greatest token of the revoked grants.
+        token: Index,
+    },
     /// An operator has ended a session. The table gives the session up.
     Ended {
         /// The operator's session.
@@ -46,6 +55,7 @@ impl Intervention {
     pub fn session(&self) -> SessionId {
         let (Intervention::Revoked { session, .. }
         | Intervention::Ignored { session, .. }
+        | Intervention::Overdue { session, .. }
         | Intervention::Ended { session, .. }) = self;
         *session
     }
@@ -54,7 +64,7 @@ impl Intervention {
     #[must_use]
     pub fn expelled(&self) -> Option<SessionId> {
         match self {
-            Intervention::Revoked { .. } => None,
+            Intervention::Revoked { .. } | Intervention::Overdue { .. } => None,
             Intervention::Ignored { session, .. } | Intervention::Ended { session, .. } => Some(*session),
         }
     }
@@ -64,7 +74,7 @@ impl Intervention {
     pub fn operator(&self) -> Option<SessionId> {
         match self {
             Intervention::Revoked { operator, .. } | Intervention::Ended { operator, .. } => Some(*operator),
-            Intervention::Ignored { .. } => None,
+            Intervention::Ignored { .. } | Intervention::Overdue { .. } => None,
         }
     }
 }

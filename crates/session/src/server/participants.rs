@@ -4,6 +4,10 @@ use atomix_protocol::introduction::cut;
 use atomix_protocol::overview::Role;
 use atomix_protocol::{ClusterTime, Index, ResourceId, SessionId};
 
+/// Beginning of the detail of a waiter that gets little or no work, because it keeps failing. `doctor` names it.
+#[doc(hidden)]
+pub const FAILING: &str = "failing: ";
+
 /// The sessions that hold something of one resource, wait for it, or watch it. Operators see the list with
 /// the client of each session, and with durations.
 ///

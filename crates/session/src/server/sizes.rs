@@ -1,8 +1,10 @@
 //! How large the state of a state machine is, and which commands make it larger.
 
 use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
 
-use atomix_protocol::{ResourceId, SessionId};
+use atomix_protocol::{ClusterTime, ResourceId, SessionId};
 use bytes::Bytes;
 
 /// The sizes of a state machine. They are not replicated, so no log entry may depend on them.
@@ -28,6 +30,32 @@ pub trait Sizes {
 
     /// Takes the result of that work. A state that was restored meanwhile ignores it.
     fn end_measuring(&mut self, measured: &[Measured]);
+
+    /// Returns the next queues behind a path, with their gauges at a time. The cost of a call must be bounded.
+    #[doc(hidden)]
+    fn queues(&self, _after: &str, _now: ClusterTime) -> QueuePage {
+        QueuePage::default()
+    }
+}
+
+/// The numbers of one queue, for metrics.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueGauges {
+    pub waiting: u64,
+    /// How long the oldest task has been due.
+    pub longest_wait: Duration,
+    pub running: u64,
+    pub dead: u64,
+}
+
+/// Some queues, in the order of their paths.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct QueuePage {
+    pub queues: Vec<(Arc<str>, QueueGauges)>,
+    /// The path behind which the next page begins. `None` in the last page.
+    pub next: Option<Arc<str>>,
 }
 
 /// What a command can do to the size of the state.
@@ -42,6 +70,11 @@ pub enum Growth {
     Passing,
     /// It may add data.
     Stores,
+    /// It stores no more than it replaces. It passes above the quota.
+    Replaces,
+    /// It stores no more than it removes elsewhere, unless an earlier command removes the same data. Above the
+    /// quota, one such command passes at a time.
+    Exchanges,
 }
 
 /// The size of a resource that was measured.

@@ -4,7 +4,7 @@ use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Operation,
-    Participants, QueryContext, Resource, SessionId, Slice, StateSize,
+    Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize,
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,7 @@ impl Resource for Long {
     const KIND: &'static str = "std/long";
     const HOOKS: Hooks<Self> = Hooks {
         state_size: Some(Self::state_size),
+        size_change: |_, _, _, _| Some(SizeChange::default()),
         keys_read: Self::keys_read,
         keys_written: Self::keys_written,
         has_written: Some(Self::has_written),

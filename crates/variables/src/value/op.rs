@@ -23,7 +23,7 @@ operations! {
         /// last log entry.
         9: TimeLeft() -> Ttl [for_readers],
         /// Asks for a turn to update the value.
-        10: TakeTurn(request: TurnRequest) -> Turn,
+        10: TakeTurn(request: TurnRequest) -> Turn [without_data],
         /// Ends a [`TakeTurn`] made by the same instance.
         11: EndTurn(turn: Sequence) -> () [frees],
     }

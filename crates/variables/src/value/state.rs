@@ -10,7 +10,7 @@ use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Participants,
-    QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
+    QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl, decode_as,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,7 @@ impl Resource for Value {
     const HOOKS: Hooks<Self> = Hooks {
         state_size: Some(Self::state_size),
         is_removal: Self::is_removal,
+        size_change: Self::size_change,
         keys_read: Self::keys_read,
         keys_written: Self::keys_written,
         reply_for_receipt: Self::reply_for_receipt,
@@ -84,8 +85,16 @@ impl Value {
     }
 
     fn is_removal(command: u16, body: &Bytes) -> bool {
-        decode_as::<Set>(command, body).is_some_and(|set| set.value.is_none())
-            || decode_as::<SetKeeping>(command, body).is_some_and(|set| set.value.is_none())
+        written_by(command, body).is_some_and(|(value, _)| value.is_none())
+    }
+
+    fn size_change(&self, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+        let (value, when) = written_by(command, body)?;
+        let after = value.map_or(0, |value| value.len());
+        let before = self.held.as_ref().map_or(0, |held| held.value.len());
+        // A write whose condition fails frees nothing.
+        let before = if self.meets(when) { before } else { before.min(after) };
+        Some(SizeChange { key: Bytes::new(), before, after })
     }
 
     fn keys_read(_: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
@@ -93,9 +102,7 @@ impl Value {
     }
 
     fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
-        let set = set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)));
-        let Some((value, when)) = set else { return KeysWritten::Nothing };
+        let Some((value, when)) = written_by(command, body) else { return KeysWritten::Nothing };
         let condition = match when {
             When::Always => Precondition::Always,
             When::Absent => Precondition::Absent,
@@ -118,6 +125,12 @@ impl Value {
     }
 }
 
+/// Returns the value and the condition of a command that sets the value or removes it.
+fn written_by(command: u16, body: &Bytes) -> Option<(Option<Bytes>, When)> {
+    let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
+    set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)))
+}
+
 impl Guarded for Value {
     fn fences(&mut self) -> &mut Fences {
         &mut self.fences
@@ -130,6 +143,15 @@ impl TakesTurns for Value {
 }
 
 impl Value {
+    fn meets(&self, when: When) -> bool {
+        match when {
+            When::Always => true,
+            When::Absent => self.held.is_none(),
+            // Another client has written since the read.
+            When::Version(version) => self.held.as_ref().is_some_and(|held| held.version == version),
+        }
+    }
+
     fn replace(&mut self, cx: &mut Context<'_>, value: Option<Bytes>) -> Option<Held> {
         let now = value.map(|value| Held { value, version: cx.index() });
         let before = std::mem::replace(&mut self.held, now);
@@ -146,12 +168,7 @@ impl Value {
         Set { value, when, keep_ms }: Set,
         keeps_deadline: bool,
     ) -> Written {
-        let is_done = match when {
-            When::Always => true,
-            When::Absent => self.held.is_none(),
-            // Another client has written since the read.
-            When::Version(version) => self.held.as_ref().is_some_and(|held| held.version == version),
-        };
+        let is_done = self.meets(when);
         if !is_done {
             return Written { is_done, before: self.held.clone() };
         }

@@ -35,7 +35,8 @@ const EXEMPT: &[(&str, &str)] = &[
          Taken::returned GroupMember::id GroupMember::status Request::message MapView::len MapView::is_empty Atomix::states \
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
          TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
-         Attempt::is_suspect Atomix::missing_right",
+         Attempt::is_suspect Attempt::group Attempt::header Attempt::headers DistributedTaskQueue::note_outlived \
+         Atomix::missing_right",
     ),
     (
         "builds a plain value",
@@ -47,7 +48,7 @@ const EXEMPT: &[(&str, &str)] = &[
         "Layout::* ShardId::* Shard::id Shard::count Shard::contains Shard::token Shard::is_stopping ShardOwner::shard \
          ShardOwner::member ShardOwner::session ShardOwner::token ShardTable::owner_of ShardTable::owner \
          ShardTable::owners ShardTable::is_confirmed ShardMember::grace ShardMember::stop_timeout \
-         ShardMember::never_drop_handlers LeaderWithData::session LeaderWithData::epoch",
+         ShardMember::never_drop_handlers ShardMember::release LeaderWithData::session LeaderWithData::epoch",
     ),
     ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
     ("is a part of each row of transactions", "Transaction::new *::within"),

@@ -212,10 +212,11 @@ fn rest(world: &mut World, model: &Model, members: &[usize]) -> Vec<usize> {
 
 fn join(world: &mut World, model: &Model, _: usize, _: &[usize]) {
     let grants = model.grants.get();
-    model.wanted.iter().find(|wanted| !wanted.get()).expect("a free machine").set(true);
+    let newcomer = model.wanted.iter().position(|wanted| !wanted.get()).expect("a free machine");
+    model.wanted[newcomer].set(true);
     let members = model.members();
-    rest(world, model, &members);
-    assert_eq!(model.grants.get() - grants, model.count as usize / members.len(), "the newcomer's share");
+    let share = rest(world, model, &members).into_iter().filter(|owner| *owner == newcomer).count();
+    assert_eq!(model.grants.get() - grants, share, "only the newcomer's share moves");
     mark("shards: join");
 }
 

@@ -6,6 +6,7 @@
 mod bus;
 mod clients;
 mod groups;
+mod guide;
 mod locks;
 mod maps;
 mod queues;

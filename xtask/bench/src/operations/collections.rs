@@ -115,7 +115,6 @@ fn queue(stage: Stage, size: u32) -> Scene {
     let ((worker, claim), (watcher, watch)) = (middle(&workers), middle(&watchers));
     let (_, dead): (u64, Index) = scene.ask(16, Index::ZERO).begins();
     let (it, new) = (count * 3 / 4, value(count));
-    let settings = ((Some(3_u32), NONE, NONE), (1_000_u64, 60_000_u64, NONE));
     scene.command(1, "Push", me, &new).gives(FIRST);
     scene.command(2, "Submit", me, &new).gives(WAITING);
     scene.command(3, "Pop", me, ()).gives(SOME);
@@ -128,8 +127,6 @@ fn queue(stage: Stage, size: u32) -> Scene {
     scene.command(10, "Discard", me, dead).gives(true);
     scene.command(11, "Watch", me, ());
     scene.command(12, "Unwatch", *watcher, watch.sequence);
-    scene.command(18, "Declare", me, Some(settings));
-    scene.command(19, "Configure", me, settings);
     scene.command(20, "Enqueue", me, vec![task(count)]).gives(FIRST);
     scene.command(21, "Claim", me, (FOREVER, 0_u32)).gives(FIRST);
     scene.command(22, "Extend", *worker, (claim.sequence, 1_000_u64)).gives(true);
@@ -137,6 +134,7 @@ fn queue(stage: Stage, size: u32) -> Scene {
     scene.command(24, "Cancel", me, (BY_KEY, key(it))).gives(true);
     scene.command(25, "Tick", me, (key(9), "* * * * *", 1_u64, 2_u64, Some(task(count)))).gives(FIRST);
     scene.command(26, "Unschedule", me, key(9)).gives(true);
+    add_settings_and_extras(&mut scene, count, dead);
     scene.query(13, "Peek", ()).gives(SOME);
     scene.query(14, "Contains", value(it)).gives(true);
     scene.query(14, "Contains, absent", &new).gives(false);
@@ -152,6 +150,28 @@ fn queue(stage: Stage, size: u32) -> Scene {
     scene.query(31, "Schedules, one", Some(key(9))).gives(1_u8);
     scene.endings(Some(17), *worker);
     scene
+}
+
+/// Adds the cases for the settings of a queue, and for the operations of version 0.1.3.
+fn add_settings_and_extras(scene: &mut Scene, count: u32, dead: Index) {
+    let me = scene.me;
+    let settings = ((Some(3_u32), NONE, NONE), (1_000_u64, 60_000_u64, NONE));
+    scene.command(18, "Declare", me, Some(settings));
+    scene.command(19, "Configure", me, settings);
+    let rated = (settings, Some((100_u32, 1_000_u64)));
+    let extras = (Some("group"), [("trace", "id")].as_slice(), false);
+    let local_tick = (key(9), "* * * * *", 1_u64, 2_u64, Some((1_u64, 2_u64)), Some((task(count), extras)));
+    scene.command(32, "Agree", me, rated);
+    scene.command(33, "Reconfigure", me, rated);
+    scene.command(34, "Add", me, vec![(task(count), extras)]).gives(FIRST);
+    scene.command(35, "LocalTick", me, local_tick).gives(FIRST);
+    scene.command(36, "Pause", me, true).gives(true);
+    scene.command(37, "ReviveAll", me, NONE);
+    scene.command(38, "DiscardAll", me, NONE);
+    scene.command(39, "Acquit", me, vec![(dead, 1_u32)]);
+    scene.query(40, "Status", ());
+    scene.query(41, "ListExtras", (0_u8, Index::ZERO));
+    scene.query(42, "FindExtras", (FIRST, dead)).gives(SOME);
 }
 
 /// An empty queue, at which many workers wait.

@@ -186,6 +186,11 @@ fn shards(stage: Stage, size: u32) -> Scene {
     scene.command(6, "SetLayout", me, numbered(count + 1)).gives(FIRST);
     scene.command(7, "Watch", me, ());
     scene.command(8, "Unwatch", *watcher, watch.sequence);
+    let terms = (Some(5_000_u64), Some("release"), 7_u64);
+    scene.command(15, "JoinWith", me, ("new", value(0), 10_000_u64, terms)).gives(FIRST).because(REBALANCES);
+    scene.command(16, "SetTerms", member, (process, terms));
+    scene.command(17, "Fail", member, (claim, "failed"));
+    scene.query(18, "Suspensions", ()).because("It looks at each of at most 1,024 members.");
     scene.query(9, "OwnerOfKey", "key");
     scene.query(10, "OwnerOfShard", shard).gives(SOME);
     scene.query(11, "Inspect", ()).gives(count).because(COUNTS_SHARDS);

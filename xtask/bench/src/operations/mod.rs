@@ -4,6 +4,7 @@ mod collections;
 mod coordination;
 #[cfg(any(test, feature = "etcd"))]
 mod etcd;
+pub(crate) mod groups;
 mod others;
 mod scene;
 mod stage;

@@ -31,6 +31,7 @@ pub(crate) fn run(benchmark: Benchmark) -> Result<End> {
         Benchmark::Log => Ok(log::run()?.into()),
         Benchmark::Recovery => Ok(recovery::run()?.into()),
         Benchmark::Operations => Ok(crate::operations::run()?.into()),
+        Benchmark::Groups => Ok(crate::operations::groups::run().into()),
         _ => server::run(with_servers(benchmark)),
     }
 }

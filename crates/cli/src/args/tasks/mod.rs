@@ -24,6 +24,7 @@ pub(crate) enum Tasks {
 Examples:
   atomix tasks submit /mails ada@example.org --attempts 3 --cluster 127.0.0.1:8701
   atomix tasks submit /mails ada@example.org --delay 1h --key reminder/ada --long --cluster 127.0.0.1:8701
+  atomix tasks submit /orders 'order 17 paid' --group customer/7 --header traceparent=00-4bf92f-01 --cluster 127.0.0.1:8701
   atomix tasks submit /mails --lines addresses.txt --priority -1 --cluster 127.0.0.1:8701
 
 The task is done at least once, or ends as dead. If a task with its key waits or is in hand, nothing is added, and the exit code is 0.
@@ -31,7 +32,7 @@ The task is done at least once, or ends as dead. If a task with its key waits or
 --lines skips blank lines, and spaces at the end of a line. It checks all lines before it adds the first task. If it fails later, it exits
 with 4 and names the line at which to go on.
 
-The given settings must be those of the queue, unless the queue is new, or empty and unused. After `atomix tasks configure` has changed
+The given settings must be those of the queue, unless it has the default ones, or is empty and unused. After `atomix tasks configure` has changed
 them, other settings only cause a warning.")]
     Submit(Submit),
     /// Waits for a task, and runs a command for it
@@ -40,7 +41,8 @@ Example:
   atomix tasks run /mails --cluster 127.0.0.1:8701 -- sh -c 'echo \"a mail to $ATOMIX_TASK\"'
 
 The command gets ATOMIX_TASK: text, or JSON if the task is not text. ATOMIX_TASK_ATTEMPT is the number of this attempt. It also gets
-ATOMIX_TASK_ID and the fencing token ATOMIX_TASK_TOKEN, and ATOMIX_TASK_KEY and ATOMIX_TASK_TICK if the task has them.
+ATOMIX_TASK_ID and the fencing token ATOMIX_TASK_TOKEN, and ATOMIX_TASK_KEY, ATOMIX_TASK_GROUP, ATOMIX_TASK_TICK and
+ATOMIX_TASK_HEADERS, which is a JSON object, if the task has them.
 
 If the command exits with 0, the task is done. Otherwise a worker gets it again after the backoff of the queue. When the task is lost, the
 command is ended, and `tasks run` exits with 5.
@@ -112,10 +114,14 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
         #[arg(long)]
         long: bool,
     },
-    /// Returns a dead task to the queue
-    Revive(TaskAt),
-    /// Removes a dead task
-    Discard(TaskAt),
+    /// Returns a dead task to the queue, or all
+    Revive(DeadTasks),
+    /// Removes a dead task, or all
+    Discard(DeadTasks),
+    /// Hands out no further task until `resume`; attempts that are under way go on, and clients can submit
+    Pause(At),
+    /// Ends a pause
+    Resume(At),
     /// Changes settings, also while the queue is in use, and prints all settings
     #[command(after_help = "\
 Examples:
@@ -166,7 +172,7 @@ pub(crate) struct Submit {
     #[arg(long)]
     pub(crate) long: bool,
     /// Wait for the task, and print its outcome; exits with 1 if it was not done
-    #[arg(long, conflicts_with_all = ["lines", "unique", "long", "delay", "priority", "key"])]
+    #[arg(long, conflicts_with_all = ["lines", "unique", "long", "delay", "priority", "key", "rerun", "group", "header"])]
     pub(crate) outcome: bool,
     #[command(flatten)]
     pub(crate) options: Submission,
@@ -212,13 +218,17 @@ pub(crate) struct ChosenTask {
     pub(crate) key: Option<String>,
 }
 
-/// A dead task.
+/// A dead task, or all.
 #[derive(Debug, Args)]
-pub(crate) struct TaskAt {
+pub(crate) struct DeadTasks {
     #[command(flatten)]
     pub(crate) at: At,
     /// The id, as `atomix tasks dead` prints it
-    pub(crate) id: u64,
+    #[arg(required_unless_present = "all")]
+    pub(crate) id: Option<u64>,
+    /// All dead tasks; prints their number
+    #[arg(long, conflicts_with = "id")]
+    pub(crate) all: bool,
 }
 
 /// A schedule to run.

@@ -32,6 +32,10 @@ pub(crate) struct TaskSettings {
     /// How many tasks the queue may have, including dead ones, or `none` [default: any number]
     #[arg(long, value_name = "NUMBER", value_parser = |text: &str| bound(text, capacity))]
     pub(crate) capacity: Option<Bound<u64>>,
+    /// How many attempts all workers together may begin in a period, as in 10/s or 100/5m, or `none`
+    /// [default: any number]
+    #[arg(long, value_name = "NUMBER/PERIOD", value_parser = |text: &str| bound(text, rate_limit))]
+    pub(crate) rate_limit: Option<Bound<(u32, Duration)>>,
 }
 
 /// Options of a new task.
@@ -46,6 +50,15 @@ pub(crate) struct Submission {
     /// Do not add the task while another one with this key waits or is in hand
     #[arg(long, value_parser = task_key)]
     pub(crate) key: Option<String>,
+    /// If a worker has the task with the same key, add this one all the same, to run afterwards
+    #[arg(long)]
+    pub(crate) rerun: bool,
+    /// The tasks of a group run one at a time, in the order of their submission; groups take turns
+    #[arg(long, value_name = "NAME", value_parser = task_key)]
+    pub(crate) group: Option<String>,
+    /// A header for the worker, such as a trace context; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = header)]
+    pub(crate) header: Vec<(String, String)>,
 }
 
 /// The command that does a task, and the meaning of its exit codes.
@@ -85,6 +98,22 @@ fn attempts(text: &str) -> Result<u32, String> {
 
 fn capacity(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| "write a whole number such as 1000, or `none`".into())
+}
+
+/// Parses `10/s` or `100/5m`.
+fn rate_limit(text: &str) -> Result<(u32, Duration), String> {
+    let form = "write a number above zero and a period, as in 10/s or 100/5m, or `none`";
+    let (tasks, period) = text.split_once('/').ok_or(form)?;
+    let tasks = tasks.trim().parse().ok().filter(|tasks| *tasks > 0).ok_or(form)?;
+    let count = if period.trim_start().starts_with(char::is_alphabetic) { "1" } else { "" };
+    Ok((tasks, positive_duration(&format!("{count}{}", period.trim())).map_err(|_| form)?))
+}
+
+fn header(text: &str) -> Result<(String, String), String> {
+    let is_name = |name: &str| !name.is_empty() && !name.contains([' ', ':']);
+    let parts = text.split_once('=').filter(|(name, _)| is_name(name));
+    let (name, value) = parts.ok_or("write a name and a value, as in traceparent=00-4bf92f-00f067-01")?;
+    Ok((name.into(), value.into()))
 }
 
 pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
@@ -131,6 +160,15 @@ mod tests {
         assert_eq!(backoff("default"), backoff("250ms..5m"));
         for wrong in ["", "1m..1s", "0s..1m", "1..2", "1s.."] {
             assert!(backoff(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_rate_has_a_number_and_a_period() {
+        assert_eq!(rate_limit("10/s"), Ok((10, Duration::from_secs(1))));
+        assert_eq!(rate_limit(" 100 / 5m "), Ok((100, Duration::from_secs(300))));
+        for wrong in ["", "10", "0/s", "10/", "10/0s", "10/5", "1.5/s", "/s"] {
+            assert!(rate_limit(wrong).is_err_and(|error| error.contains("10/s")), "{wrong}");
         }
     }
 

@@ -5,23 +5,26 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use atomix::resource::encoding::Any;
-use atomix::shards::{Departure, HandlerResult, Shard};
+use atomix::resource::is_shortage;
+use atomix::shards::{Departure, HandlerResult, Shard, ShardMember};
 use atomix::{Atomix, Error, ResourceError};
 use rustix::process::Signal;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{AnyShards, layout_of};
 use crate::args::ShardRun;
 use crate::client::session;
-use crate::exit::{Exit, Result, bail};
+use crate::exit::{Exit, Result, bail, note};
 use crate::output::text::typed;
 use crate::process::job::{self, Ending, Interrupt, Job};
 use crate::process::signals::Signals;
 
 /// Filter for the log lines about lost shards, failed commands and a name that is in use.
 const WARNINGS: &str = "atomix_coordination::shards=warn";
+/// Time between two attempts to create the shards at a full quota or disk.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: &ShardRun) -> Result {
     if args.job.command_only {
@@ -51,6 +54,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
         };
         // The command must have ended before its shard is released, also after a loss.
         let member = shards.member(&args.member, &data).grace(args.restart_grace).never_drop_handlers();
+        let member = args.release.iter().fold(member, ShardMember::release);
         member.run_until(stop, async |shard| run_command(args, grace, &shard, &starts).await).await?;
         if !can_start {
             bail!(Usage, "the command can't be started; this member has left");
@@ -63,9 +67,21 @@ pub(super) async fn run(args: &ShardRun) -> Result {
 }
 
 async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result<AnyShards> {
-    let opened = match layout_of(layout) {
-        Some(layout) => atomix.shards(&at.path, layout).await,
-        None => atomix.get(&at.path).await,
+    let mut has_told = false;
+    let opened = loop {
+        let opened = match layout_of(layout) {
+            Some(layout) => atomix.shards(&at.path, layout).await,
+            None => atomix.get(&at.path).await,
+        };
+        match opened {
+            Err(error) if is_shortage(&error) => {
+                if !std::mem::replace(&mut has_told, true) {
+                    note(&format!("waiting for room to create {}: {error}", at.path));
+                }
+                sleep(SHORTAGE_PAUSE).await;
+            }
+            opened => break opened,
+        }
     };
     match opened {
         Err(Error::Resource(ResourceError::NotConfigured(path))) => {

@@ -48,6 +48,11 @@ fn text(found: &Inspection) -> String {
     if found.members.is_empty() {
         return text + "\nno members";
     }
+    for member in &found.members {
+        if let Some(reason) = &member.suspension {
+            text += &format!("\n{} is suspended, because {}", name(&member.name), name(reason));
+        }
+    }
     let mut table =
         Table::new(["member", "state", "session", "assigned", "owned", "stopping", "standbys", "data"]);
     for member in &found.members {
@@ -86,6 +91,7 @@ fn status_json(found: &Inspection) -> Value {
             "owned": member.owned,
             "stopping": member.stopping,
             "standbys": member.standbys,
+            "suspension": member.suspension,
             "data": data(member).as_ref().map(as_json),
         })
     });

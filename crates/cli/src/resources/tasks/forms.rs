@@ -124,6 +124,12 @@ pub(super) fn as_text(task: &Task) -> String {
     table.row(["due", &due(task)]);
     table.row(["priority", &task.priority.to_string()]);
     table.row(["key", &or_dash(task.key.as_deref().map(escape))]);
+    if let Some(group) = &task.group {
+        table.row(["group", &escape(group)]);
+    }
+    for (name, value) in &task.headers {
+        table.row(["header", &escape(&format!("{name}={value}"))]);
+    }
     table.row(["tick", &or_dash(task.tick.map(utc))]);
     table.row(["task", &escape(&value(task))]);
     for AttemptError { attempt, age, reason: why, text, .. } in &task.errors {
@@ -157,6 +163,8 @@ pub(super) fn as_json(task: &Task) -> String {
         "reason": task.returned.is_some().then(|| reason(task.returned)),
         "priority": task.priority,
         "key": task.key,
+        "group": task.group,
+        "headers": task.headers,
         "tick": task.tick.map(utc),
         "errors": Vec::from_iter(task.errors.iter().map(error)),
     });

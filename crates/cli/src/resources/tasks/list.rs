@@ -1,5 +1,7 @@
 //! The commands that print tasks. They read page by page, so a queue may have any length.
 
+use std::time::Duration;
+
 use atomix::collections::queue::{TaskCounts, TaskState};
 use serde_json::json;
 
@@ -14,6 +16,8 @@ use crate::output::text::field;
 const LIMIT: u64 = 100;
 /// Most rows that wait in memory. A longer list is printed as several tables.
 const TABLE_ROWS: usize = 1_000;
+/// Shortest wait of a task that the text of `status` mentions.
+const NOTABLE_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs `atomix tasks list`.
 pub(super) async fn run(args: &TaskList) -> Result {
@@ -130,17 +134,27 @@ pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool)
 /// Runs `atomix tasks status`.
 pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result {
     let found = at.status(async |tasks: AnyTasks| {
-        let (counts, inspection, schedules) =
-            tokio::try_join!(tasks.counts(), tasks.inspect(), tasks.schedules())?;
-        Ok((counts, inspection.settings, schedules))
+        let (counts, inspection, schedules, is_paused, longest_wait) = tokio::try_join!(
+            tasks.counts(),
+            tasks.inspect(),
+            tasks.schedules(),
+            tasks.is_paused(),
+            tasks.longest_wait()
+        )?;
+        Ok((counts, inspection.settings, schedules, is_paused, longest_wait))
     });
     let (found, named) = found.await?;
     if found.is_none() && !json {
         say!("unused");
         return Ok(());
     }
-    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, settings, schedules) =
-        found.unwrap_or_default();
+    let (
+        TaskCounts { due, delayed, unreadable, in_hand, dead, .. },
+        settings,
+        schedules,
+        is_paused,
+        longest_wait,
+    ) = found.unwrap_or_default();
     if *json {
         let status = json!({
             "due": due,
@@ -148,6 +162,8 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
             "unreadable": unreadable,
             "in_hand": in_hand,
             "dead": dead,
+            "paused": is_paused,
+            "longest_wait_ms": forms::milliseconds(longest_wait),
             "settings": settings::as_json(&settings),
             "schedules": Vec::from_iter(schedules.iter().map(schedule::as_json)),
         });
@@ -155,6 +171,12 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
         return Ok(());
     }
     say!("{due} due, {delayed} delayed, {unreadable} unreadable, {in_hand} in hand, {dead} dead");
+    if is_paused {
+        say!("the queue is paused: workers get no task until `atomix tasks resume`");
+    }
+    if longest_wait >= NOTABLE_WAIT {
+        say!("the oldest task has been due for {}", forms::rough(longest_wait));
+    }
     if unreadable > 0 {
         say!(
             "unreadable tasks wait for a worker that can decode them: see `atomix tasks list --state unreadable`"

@@ -1,12 +1,12 @@
-//! The commands that change one task. After a refusal, they look the task up to name the reason.
+//! The commands of operators that change tasks. After a refusal, they look the task up to name the reason.
 
 use atomix::Index;
 use atomix::collections::queue::TaskState;
 
 use super::AnyTasks;
 use super::forms::Task;
-use crate::args::{ChosenTask, TaskAt};
-use crate::exit::{Failure, Result, bail, ensure, failure};
+use crate::args::{At, ChosenTask, DeadTasks};
+use crate::exit::{Failure, Result, bail, ensure, failure, note, say};
 use crate::output::text::excerpt;
 
 impl ChosenTask {
@@ -52,7 +52,17 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
 }
 
 /// Runs `atomix tasks revive`.
-pub(super) async fn revive(TaskAt { at, id }: &TaskAt) -> Result {
+pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
+    let Some(id) = id else {
+        let reviving =
+            at.find(async |tasks: AnyTasks| Ok((tasks.revive_all().await?, tasks.inspect().await?.dead)));
+        let (revived, dead) = reviving.await?;
+        say!("{revived}");
+        if dead > 0 {
+            note(&format!("still dead: {dead}; other tasks have their keys, or they have died since"));
+        }
+        return Ok(());
+    };
     let is_there = at.find(async |tasks: AnyTasks| {
         if tasks.revive(Index(*id)).await? {
             return Ok(true);
@@ -69,7 +79,35 @@ pub(super) async fn revive(TaskAt { at, id }: &TaskAt) -> Result {
 }
 
 /// Runs `atomix tasks discard`.
-pub(super) async fn discard(TaskAt { at, id }: &TaskAt) -> Result {
+pub(super) async fn discard(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
+    let Some(id) = id else {
+        let discarded = at.find(async |tasks: AnyTasks| Ok(tasks.discard_all().await?)).await?;
+        say!("{discarded}");
+        return Ok(());
+    };
     let is_there = at.find(async |tasks: AnyTasks| Ok(tasks.discard(Index(*id)).await?)).await?;
     ensure(is_there, format!("{} has no dead task {id}", at.path))
+}
+
+/// Runs `atomix tasks pause`. It creates no queue, so that a mistyped path does not look like a success.
+pub(super) async fn pause(at: &At) -> Result {
+    let was_running = at.find(async |tasks: AnyTasks| Ok(Some(tasks.pause().await?))).await?;
+    let Some(was_running) = was_running else {
+        bail!(
+            "there is no task queue at {}: check the path, or create it with `atomix tasks configure`",
+            at.path
+        )
+    };
+    if !was_running {
+        note(&format!("{} was paused already", at.path));
+    }
+    Ok(())
+}
+
+/// Runs `atomix tasks resume`.
+pub(super) async fn resume(at: &At) -> Result {
+    if !at.find(async |tasks: AnyTasks| Ok(tasks.resume().await?)).await? {
+        note(&format!("{} was not paused", at.path));
+    }
+    Ok(())
 }

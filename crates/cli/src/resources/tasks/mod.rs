@@ -5,7 +5,7 @@
 //! | `submit`, `input` | `submit`, and the lines of its file |
 //! | `worker` | `run` and `work` |
 //! | `list`, `forms` | `list`, `show`, `dead` and `status`; how tasks and times are printed |
-//! | `manage` | `cancel`, `revive` and `discard` |
+//! | `manage` | `cancel`, `revive`, `discard`, `pause` and `resume` |
 //! | `settings` | `configure`, and opening a queue with settings |
 //! | `schedule` | `schedule`, `schedules` and `forget-schedule` |
 
@@ -43,6 +43,8 @@ pub(crate) async fn run(args: Tasks) -> Result<u8> {
         Tasks::Cancel(task) => manage::cancel(&task).await?,
         Tasks::Revive(task) => manage::revive(&task).await?,
         Tasks::Discard(task) => manage::discard(&task).await?,
+        Tasks::Pause(at) => manage::pause(&at).await?,
+        Tasks::Resume(at) => manage::resume(&at).await?,
         Tasks::Configure { look, settings } => settings::configure(&look, &settings).await?,
         Tasks::Schedule(args) => schedule::run(&args).await?,
         Tasks::Schedules(look) => schedule::list(&look).await?,

@@ -18,6 +18,7 @@ use crate::process::signals::{INTERRUPTS, Signals};
 /// Runs `atomix tasks schedule`.
 pub(super) async fn run(args: &TaskSchedule) -> Result {
     let TaskSchedule { at: At { path, cluster }, name, .. } = args;
+    args.options.check(false)?;
     let schedule = schedule(args)?;
     let task = read(Some(&args.value), None, args.json)?;
     // The library logs when a tick waits for room in the queue.

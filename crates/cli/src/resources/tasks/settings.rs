@@ -35,7 +35,8 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
         // As in released versions, an unused queue passes on neither its attempts nor its patience.
         let attempts = given.attempts.or(Some(None));
         let patience = given.patience.or(Some(None));
-        match atomix.task_queue(path, changed(found, &TaskSettings { attempts, patience, ..*given })).await {
+        let wanted = changed(found, &TaskSettings { attempts, patience, ..*given });
+        match atomix.task_queue(path, wanted).await {
             Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => match pauses.next() {
                 Some(pause) => sleep(pause).await,
                 None => {
@@ -45,7 +46,11 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
             tasks => {
                 let tasks: AnyTasks = tasks?;
                 let kept = tasks.inspect().await?.settings;
-                if changed(kept, given) != kept {
+                if wanted == QueueSettings::default() && kept != wanted {
+                    note(&format!(
+                        "{path} keeps its settings: {kept}; change them with `atomix tasks configure`"
+                    ));
+                } else if changed(kept, given) != kept {
                     note(&format!("{path} keeps the settings that `configure` has set: {kept}"));
                 }
                 return Ok(tasks);
@@ -86,6 +91,9 @@ fn changed(found: QueueSettings, given: &TaskSettings) -> QueueSettings {
     if let Some(capacity) = given.capacity.unwrap_or(found.get_capacity()) {
         settings = settings.capacity(capacity);
     }
+    if let Some((tasks, period)) = given.rate_limit.unwrap_or(found.get_rate_limit()) {
+        settings = settings.rate_limit(tasks, period);
+    }
     settings
 }
 
@@ -98,6 +106,7 @@ pub(super) fn as_text(settings: &QueueSettings) -> String {
         ("time-limit", settings.get_time_limit().map(exact)),
         ("backoff", Some(format!("{}..{}", exact(first), exact(longest)))),
         ("capacity", settings.get_capacity().map(|capacity| capacity.to_string())),
+        ("rate-limit", settings.get_rate_limit().map(|(tasks, period)| format!("{tasks}/{}", exact(period)))),
     ];
     lines.map(|(name, value)| format!("{name:12}{}", value.as_deref().unwrap_or("none"))).join("\n")
 }
@@ -111,5 +120,6 @@ pub(super) fn as_json(settings: &QueueSettings) -> Value {
         "backoff_first_ms": milliseconds(first),
         "backoff_longest_ms": milliseconds(longest),
         "capacity": settings.get_capacity(),
+        "rate_limit": settings.get_rate_limit().map(|(tasks, period)| json!({ "tasks": tasks, "period_ms": milliseconds(period) })),
     })
 }

@@ -19,20 +19,37 @@ use crate::resources::holders::announced;
 const BATCH_BYTES: usize = COMMAND_BYTES / 8;
 /// Most bytes of a command beside its task and key.
 const COMMAND_OVERHEAD: usize = 64;
+/// Bytes that a header counts beside its name and its value.
+const HEADER_OVERHEAD: usize = 16;
 
 impl Submission {
     pub(super) fn for_task(&self) -> TaskOptions {
         let options =
             TaskOptions::new().delay(self.delay.unwrap_or_default()).priority(self.priority.unwrap_or(0));
-        match &self.key {
-            Some(key) => options.key(key),
-            None => options,
+        let options = self.key.iter().fold(options, TaskOptions::key);
+        let options = self.group.iter().fold(options, TaskOptions::group);
+        let options = self.header.iter().fold(options, |options, (name, value)| options.header(name, value));
+        if self.rerun { options.rerun() } else { options }
+    }
+
+    /// Fails if the flags contradict each other. `has_keys` tells that the tasks get their keys otherwise.
+    pub(super) fn check(&self, has_keys: bool) -> Result {
+        if self.rerun && self.key.is_none() && !has_keys {
+            bail!(Usage, "--rerun is about a task with the same key: add --key");
         }
+        Ok(())
+    }
+
+    /// Returns about the bytes that the group and the headers add to each task.
+    fn bytes(&self) -> usize {
+        let headers = self.header.iter().map(|(name, value)| name.len() + value.len() + HEADER_OVERHEAD);
+        headers.chain(self.group.as_ref().map(String::len)).sum()
     }
 }
 
 pub(super) async fn run(args: &Submit) -> Result {
     let ValueAt { at, value, json } = &args.value;
+    args.options.check(args.unique)?;
     if let Some(file) = &args.lines {
         return submit_lines(args, file).await;
     }
@@ -80,7 +97,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
         let mut existing = 0;
         while let Some(&(first, _)) = rest.first() {
             let is_first = rest.len() == lines.len();
-            let (batch, later) = rest.split_at(batch_length(rest));
+            let (batch, later) = rest.split_at(batch_length(rest, args.options.bytes()));
             let batch = batch.iter().map(|line| task(args, *line)).collect::<Result<Vec<_>>>()?;
             let submitted = match tasks.submit_all_with(batch).await {
                 Ok(submitted) => submitted,
@@ -118,9 +135,9 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));
     let value = typed(line, args.value.json).map_err(in_line)?;
     let key = if args.unique { line } else { args.options.key.as_deref().unwrap_or_default() };
-    if !encode_value(&value)
-        .is_ok_and(|encoded| encoded.len() + key.len() + COMMAND_OVERHEAD <= COMMAND_BYTES)
-    {
+    if !encode_value(&value).is_ok_and(|encoded| {
+        encoded.len() + key.len() + args.options.bytes() + COMMAND_OVERHEAD <= COMMAND_BYTES
+    }) {
         return Err(failure!("not done: line {number} is too long: a task may have 1 MiB"));
     }
     let options = args.options.for_task();
@@ -128,10 +145,10 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
 }
 
 /// Returns how many of the first lines are submitted together.
-fn batch_length(lines: &[(usize, &str)]) -> usize {
+fn batch_length(lines: &[(usize, &str)], extra_bytes: usize) -> usize {
     let mut bytes = 0;
     let fitting = lines.iter().take(BATCH_TASKS).take_while(|(_, line)| {
-        bytes += line.len();
+        bytes += line.len() + extra_bytes;
         bytes <= BATCH_BYTES
     });
     fitting.count().max(1)

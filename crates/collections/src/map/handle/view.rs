@@ -91,8 +91,28 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
     ///
     /// # Errors
     /// [`MapError::Unreadable`] names the first entry that does not decode; otherwise as [`MapView::get`].
+    /// [`MapView::iter`] goes on behind such an entry.
     pub fn entries(&self) -> Result<Vec<(K, V)>, MapError> {
-        self.readable()?.iter().map(|(key, entry)| read_pair(self.encoding, key, entry)).collect()
+        self.iter().collect()
+    }
+
+    /// Iterates over the entries as they are now, in the order of their keys. An entry that does not decode,
+    /// such as one of a later release, is a [`MapError::Unreadable`], and hides no others. After the
+    /// [end](MapView::end) of the view, the only item is the error of [`MapView::get`].
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+let view = map.view().await?;
+let readable: Vec<_> = view.iter().filter_map(Result::ok).collect();
+assert_eq!(readable, [("a".to_owned(), 1)]);
+"#)]
+    pub fn iter(&self) -> impl Iterator<Item = Result<(K, V), MapError>> + use<K, V> {
+        let encoding = self.encoding;
+        let (entries, end) = match self.readable() {
+            Ok(entries) => (entries, None),
+            Err(error) => (OrdMap::new(), Some(Err(error.into()))),
+        };
+        entries.into_iter().map(move |(key, entry)| read_pair(encoding, &key, &entry)).chain(end)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs on clients: the keys that the operations of a table read and write.
+//! The keys that the operations of a table read and write.
 
 use atomix_resource::fencing::Fenceable;
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};

@@ -41,7 +41,7 @@ operations! {
         /// last log entry.
         16: TimeLeft(key: Bytes) -> Ttl [for_readers],
         /// Asks for a turn to update a key.
-        17: TakeTurn(request: TurnRequest) -> Turn,
+        17: TakeTurn(request: TurnRequest) -> Turn [without_data],
         /// Ends a [`TakeTurn`] made by the same instance.
         18: EndTurn(turn: Sequence) -> () [frees],
     }

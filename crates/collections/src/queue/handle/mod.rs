@@ -26,12 +26,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::taken::{Lease, Taken};
-use self::tasks::survey;
+use self::tasks::status;
 use self::watch::QueueStream;
 use self::within::Completion;
 use super::error::QueueError;
 use super::op::{
-    Clear, Contains, Given, Inspect, Inspection, Item, Overview, Peek, Pop, Push, Remove, Returned, Take,
+    Clear, Contains, Given, Inspect, Inspection, Item, Peek, Pop, Push, QueueStatus, Remove, Returned, Take,
 };
 use super::settings::milliseconds;
 use super::state::Queue;
@@ -210,9 +210,10 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// # Errors
     /// *not done*.
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
-        let survey = survey(self.queue.handle());
+        let status = status(self.queue.handle());
         async move {
-            let Overview { settings, tasks: [ready, in_hand, dead], .. } = survey.await?;
+            let QueueStatus { overview, settings, .. } = status.await?;
+            let [ready, in_hand, dead] = overview.tasks;
             Ok(Inspection { settings: settings.into(), ready, in_hand, dead })
         }
     }

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::tasks::{DistributedTaskQueue, TaskOptions};
 use super::{DistributedQueue, encoded, read};
-use crate::queue::op::{Cancel, Done, Enqueue, Inspect, Peek, Pop, Selector, Submitted};
+use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
 use crate::queue::state::Queue;
 
 impl<T> DistributedQueue<T> {
@@ -99,13 +99,15 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         let task = encoded::<T, Q>(self.queue, value).and_then(|value| {
             options.for_value(value).map_err(|error| ResourceError::with_effect_of(&error))
         });
-        match task {
-            Ok(task) => self
-                .scope
-                .try_effect(method, &Enqueue { tasks: vec![task] }, |rejected| rejected.to_string())
-                .and_then(|mut all| all.pop().ok_or_else(|| EncodingError::new("it names no task"))),
+        let explain = |rejected: Rejected| rejected.to_string();
+        let all = match task {
+            Ok((task, extras)) if extras.is_empty() => {
+                self.scope.try_effect(method, &Enqueue { tasks: vec![task] }, explain)
+            }
+            Ok(task) => self.scope.try_effect(method, &Add { tasks: vec![task] }, explain),
             Err(error) => self.scope.fail_effect(method, error),
-        }
+        };
+        all.and_then(|mut all| all.pop().ok_or_else(|| EncodingError::new("it names no task")))
     }
 }
 
@@ -132,8 +134,8 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.enqueue("submit", task, TaskOptions::new())
     }
 
-    /// Adds a task with a delay, a priority or a key. If its key is taken, the transaction goes on without
-    /// it.
+    /// Adds a task with options. If its key is taken, the transaction goes on without it. A task that this
+    /// transaction [completes](TakenWithin::done) takes neither its key nor a place.
     pub fn submit_with<Q>(&self, task: &Q, options: TaskOptions) -> Deferred<Submitted>
     where
         T: Borrow<Q>,

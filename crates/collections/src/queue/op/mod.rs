@@ -1,6 +1,7 @@
 //! The operations and events of a queue. Wire format: a released operation never changes, and a new one gets
 //! the next number.
 
+mod extras;
 mod tasks;
 
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
@@ -9,9 +10,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use self::extras::*;
 pub use self::tasks::*;
-pub use super::settings::AllSettings;
 use super::settings::QueueSettings;
+pub use super::settings::{AllSettings, RatedSettings};
 
 operations! {
     /// The operations of a queue.
@@ -63,6 +65,25 @@ operations! {
         25: Tick(name: String, text: String, span: Span, task: Option<NewTask>) -> Result<ScheduleRecord, Rejected>,
         /// Removes the record of a schedule. Replies whether there was one.
         26: Unschedule(name: String) -> bool [frees],
+        /// As [`Declare`], with the rate limit. It also sets the settings of a queue that has the default ones.
+        32: Agree(settings: RatedSettings) -> RatedSettings [frees],
+        /// As [`Configure`], with the rate limit. It passes at the quota, because other settings may drain the
+        /// queue.
+        33: Reconfigure(settings: RatedSettings) -> () [without_data],
+        /// As [`Enqueue`], for tasks with extras.
+        34: Add(tasks: Vec<(NewTask, Extras)>) -> Result<Vec<Submitted>, Rejected> [in_transactions],
+        /// As [`Tick`], for a task with extras. `local` is the span in local time. A tick whose local time was
+        /// covered before adds nothing and covers nothing.
+        35: LocalTick(name: String, text: String, span: Span, local: Option<Span>, task: Option<(NewTask, Extras)>) -> Result<ScheduleRecord, Rejected>,
+        /// Stops handing out tasks, or goes on. Replies whether that is a change.
+        36: Pause(is_paused: bool) -> bool [frees],
+        /// Applies [`Revive`] to the next dead tasks.
+        37: ReviveAll(from: Option<Cursor>) -> BulkProgress [without_data],
+        /// Applies [`Discard`] to the next dead tasks.
+        38: DiscardAll(from: Option<Cursor>) -> BulkProgress [frees],
+        /// Reports that the caller's process has outlived the loss of these attempts, each with the id of its
+        /// task. So those tasks have not ended it.
+        39: Acquit(attempts: Vec<(Index, u32)>) -> () [frees],
     }
     queries {
         /// Returns the first item.
@@ -84,6 +105,12 @@ operations! {
         30: Find(task: Selector) -> Option<Summary>,
         /// Returns the schedule with this name, or all.
         31: Schedules(name: Option<String>) -> Vec<(String, ScheduleRecord)>,
+        /// As [`Survey`], with the rate limit and more.
+        40: Status() -> QueueStatus,
+        /// As [`List`], with extras.
+        41: ListExtras(state: TaskState, after: Index) -> Vec<(Summary, Extras)>,
+        /// As [`Find`], with extras.
+        42: FindExtras(task: Selector) -> Option<(Summary, Extras)>,
     }
     close { 17 }
 }

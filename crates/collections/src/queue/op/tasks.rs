@@ -5,11 +5,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{AllSettings, Item, Returned};
+use super::{AllSettings, HEADER_BYTES, Item, Returned};
 
 /// Most tasks that one command adds.
 pub const BATCH_TASKS: usize = 1_000;
-/// Most bytes of a task's key, and of the name or the text of a schedule.
+/// Most bytes of a task's key or group, and of the name or the text of a schedule.
 pub const NAME_BYTES: usize = 1_024;
 /// Most errors that a task keeps.
 pub const KEPT_ERRORS: usize = 5;
@@ -52,11 +52,16 @@ pub enum Rejected {
     #[error("not done: one command adds at most {BATCH_TASKS} tasks")]
     TooManyTasks,
     /// A text has more than [`NAME_BYTES`].
-    #[error("not done: a key, or the name or text of a schedule, has more than {NAME_BYTES} bytes")]
+    #[error("not done: a key, a group, or the name or text of a schedule, has more than {NAME_BYTES} bytes")]
     NameTooLong,
     /// The queue has [`SCHEDULES`] already.
     #[error("not done: the queue has {SCHEDULES} schedules; remove those that no program runs any more")]
     TooManySchedules,
+    /// The headers of a task exceed [`HEADER_BYTES`].
+    #[error(
+        "not done: the headers of a task have more than {HEADER_BYTES} bytes; put large data into the task"
+    )]
+    HeadersTooLarge,
 }
 
 impl HasEffect for Rejected {
@@ -153,7 +158,7 @@ pub struct Overview {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskCounts {
-    /// Tasks that a worker can get now.
+    /// Tasks that wait only for a worker, or for the earlier tasks of their group.
     pub due: u64,
     /// Tasks that wait for the end of their delay or backoff.
     pub delayed: u64,
@@ -210,6 +215,32 @@ pub struct Span {
     pub from: u64,
     /// The included end.
     pub to: u64,
+}
+
+impl Span {
+    /// Most spans of a schedule. Beyond that, the oldest gap counts as covered.
+    const MAX_KEPT: usize = 8;
+
+    pub(in crate::queue) fn any_covers(spans: &[Span], tick: u64) -> bool {
+        spans.iter().any(|span| span.from < tick && tick <= span.to)
+    }
+
+    /// Adds this span to ascending ones that have gaps between them.
+    pub(in crate::queue) fn add_to(self, spans: &mut Vec<Span>) {
+        spans.push(Span { from: self.from.min(self.to), to: self.to });
+        spans.sort_unstable();
+        spans.dedup_by(|later, earlier| {
+            let touches = later.from <= earlier.to;
+            if touches {
+                earlier.to = earlier.to.max(later.to);
+            }
+            touches
+        });
+        if spans.len() > Span::MAX_KEPT {
+            spans[1].from = spans[0].from;
+            spans.remove(0);
+        }
+    }
 }
 
 /// What a queue knows of a schedule.

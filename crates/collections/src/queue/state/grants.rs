@@ -77,10 +77,13 @@ impl Queue {
     ) -> Verdict<Given> {
         let taker = cx.caller();
         // While a task is due, others wait only if one entry could not serve them all, if their sessions are
-        // congested, or if they can't decode it.
+        // congested or keep failing, or if they can't decode it.
         let is_first = self.takers.first(cx).is_none()
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
+        let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
         if is_first
+            && (asks_once || !self.pacing.is_resting(taker.session, cx.time()))
+            && self.is_open(cx.time())
             && !cx.is_expelled(taker.session)
             && let Some(item) = self.hand_out(cx, taker, claim)
         {
@@ -103,7 +106,7 @@ impl Queue {
     }
 
     fn has_task(&self, cx: &Context<'_>) -> bool {
-        self.waiting.next(Reader::ANY, cx.time()).is_some()
+        self.is_open(cx.time()) && self.waiting.next(Reader::ANY, cx.time()).is_some()
     }
 
     /// Returns the first request that can get a task now. The others keep their places.
@@ -111,7 +114,9 @@ impl Queue {
         self.takers.first(cx)?;
         self.takers.commands().find(|taker| {
             let reader = self.extension.claims.get(taker).copied().unwrap_or(Reader::ANY);
-            is_reachable(cx, taker) && self.waiting.next(reader, cx.time()).is_some()
+            is_reachable(cx, taker)
+                && !self.pacing.is_resting(taker.session, cx.time())
+                && self.waiting.next(reader, cx.time()).is_some()
         })
     }
 
@@ -145,9 +150,12 @@ impl Queue {
         self.set_alarm(cx);
     }
 
-    /// Has a timer fire when the next task becomes due, if a request waits for one.
+    /// Has a timer fire when the next task becomes due or may be handed out, if a request waits for one.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
-        let due = if self.takers.is_empty() { None } else { self.waiting.next_due(cx.time()) };
+        let now = cx.time();
+        let opening = || self.waiting.next(Reader::ANY, now).and_then(|_| self.next_opening(now));
+        let is_awaited = !self.takers.is_empty() && !self.pacing.is_paused;
+        let due = is_awaited.then(|| self.waiting.next_due(now).into_iter().chain(opening()).min()).flatten();
         match due {
             Some(due) => self.extension.alarm.set(cx, (), due.since(cx.time())),
             None => self.extension.alarm.clear_all(cx),
@@ -161,6 +169,7 @@ impl Queue {
         let id = self.waiting.next(reader, now)?;
         let mut task = self.waiting.remove(id)?;
         self.revoke(cx, id);
+        self.note_attempt(taker.session, now);
         task.item.attempts = task.item.attempts.saturating_add(1);
         let limit = self.settings.get_time_limit().map(|limit| now.plus(limit));
         let lease = claim.map(|_| Lease { token: self.next_number(cx), since: now, limit });
@@ -172,7 +181,7 @@ impl Queue {
         let mut item = task.item.clone();
         if let Some(Lease { token, .. }) = lease {
             let is_last = self.has_no_attempt_left(&task);
-            let has_more = self.waiting.next(reader, now).is_some();
+            let has_more = self.is_open(now) && self.waiting.next(reader, now).is_some();
             let key = task.key().map(str::to_owned);
             let tick = task.tick();
             let ticket = Ticket {
@@ -185,7 +194,11 @@ impl Queue {
                 tick,
                 value: item.value,
             };
-            item.value = postcard::to_allocvec(&ticket).expect("a ticket can be encoded").into();
+            let encoded = match task.extras().filter(|extras| !extras.is_empty()) {
+                Some(extras) => postcard::to_allocvec(&(ticket, extras)),
+                None => postcard::to_allocvec(&ticket),
+            };
+            item.value = encoded.expect("a ticket can be encoded").into();
         }
         self.in_hand.insert(id, task);
         Some(item)
@@ -254,6 +267,7 @@ impl Queue {
             return;
         };
         if let Some(mut task) = self.in_hand.remove(&id) {
+            self.note_failure(cx, owner.session, &task);
             task.record(cx.time(), Returned::TooSlow, String::new());
             self.retry(cx, id, task, Retry::AfterBackoff);
         }

@@ -9,17 +9,19 @@ use atomix_resource::{Answer, Apply, Caller, CommandContext, Context, Index, Que
 use bytes::Bytes;
 use imbl::OrdMap;
 
+use super::groups::Groups;
+use super::keys::TaskKeys;
 use super::task::Task;
 use super::{BYTES_PER_ENTRY, Queue};
 use crate::queue::op::{
-    Clear, Contains, Dead, Discard, Done, Full, Given, Inspect, Inspection, Item, Leave, Outcome, Peek, Pop,
-    Push, Reader, Remove, Revive, Submit, Take, Unwatch, Watch,
+    Clear, Contains, Done, Full, Given, Inspect, Inspection, Leave, Outcome, Peek, Pop, Push, Reader, Remove,
+    Submit, Take, Unwatch, Watch,
 };
 
 impl Queue {
     /// Adds an item at the end, and returns its id.
     fn push(&mut self, cx: &mut Context<'_>, value: Bytes) -> Result<Index, Full> {
-        if !self.has_room_for(1) {
+        if !self.has_room() {
             return Err(Full);
         }
         let task = Task::plain(value, self.is_extended().then(|| cx.time()));
@@ -30,8 +32,9 @@ impl Queue {
     pub(super) fn remove_waiting(&mut self, cx: &mut Context<'_>, id: Index) -> Option<Bytes> {
         let task = self.waiting.remove(id)?;
         let value = task.item.value.clone();
+        let may_unblock = self.blocks_others(id, &task);
         self.remove(cx, id, task, Outcome::Removed);
-        self.set_alarm(cx);
+        self.serve_after(cx, may_unblock);
         Some(value)
     }
 
@@ -41,11 +44,18 @@ impl Queue {
         for (id, task) in referred.iter().filter_map(|id| removed.get_key_value(id)) {
             self.settle(cx, *id, task, Outcome::Removed);
         }
-        let in_hand = self.in_hand.iter().filter_map(|(id, task)| Some((task.key()?, *id)));
-        let kept = in_hand.filter(|(key, id)| self.keys.get(*key) == Some(id));
-        let kept = kept.map(|(key, id)| (key.to_owned(), id)).collect();
-        let keys = replace(&mut self.keys, kept);
-        cx.discard(keys.len() * size_of::<(String, Index)>(), keys);
+        let keys = replace(&mut self.keys, TaskKeys::of(self.in_hand.iter()));
+        let groups = replace(&mut self.groups, Groups::of(self.in_hand.iter()));
+        cx.discard(keys.bytes() + groups.bytes(), (keys, groups));
+    }
+
+    /// Follows the end of a task, which may have unblocked another one. Released servers only set the alarm.
+    fn serve_after(&mut self, cx: &mut Context<'_>, may_unblock: bool) {
+        if may_unblock { self.serve(cx) } else { self.set_alarm(cx) }
+    }
+
+    fn blocks_others(&self, id: Index, task: &Task) -> bool {
+        task.group().is_some() || self.keys.successor_of(id).is_some()
     }
 
     pub(super) fn lengths(&self) -> [u64; 3] {
@@ -88,8 +98,10 @@ impl Apply<Done> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Done { request }: Done) -> bool {
         let owner = Caller { sequence: request, ..cx.caller() };
         let Some((id, task)) = self.take_from(cx, owner) else { return false };
+        let ends_pause = self.pacing.note_success(owner.session, cx.time());
+        let may_unblock = ends_pause || self.blocks_others(id, &task);
         self.remove(cx, id, task, Outcome::Done);
-        self.set_alarm(cx);
+        self.serve_after(cx, may_unblock);
         true
     }
 }
@@ -127,36 +139,12 @@ impl Apply<Clear> for Queue {
             }
             self.remove(cx, *id, task.clone(), Outcome::Removed);
         }
+        // The copies in `removed` did not learn that they became current, so their places are left.
+        if self.groups.bytes() > 0 {
+            self.groups = Groups::of(self.in_hand.iter());
+        }
         cx.discard(removed.bytes(), removed);
         self.set_alarm(cx);
-    }
-}
-
-impl Apply<Revive> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Revive { item: id }: Revive) -> bool {
-        let key = self.dead.get(&id).and_then(Task::key);
-        let is_key_taken = key.is_some_and(|key| self.keys.contains_key(key));
-        if is_key_taken {
-            return false;
-        }
-        let Some(mut task) = self.dead.remove(&id) else { return false };
-        task.item.attempts = 0;
-        // A late worker may have buried the task during its backoff.
-        task.details.due = task.details.due.min(cx.time());
-        if let Some(key) = task.key() {
-            self.keys.insert(key.to_owned(), id);
-        }
-        self.waiting.insert(id, task);
-        self.serve(cx);
-        true
-    }
-}
-
-impl Apply<Discard> for Queue {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Discard { item: id }: Discard) -> bool {
-        let Some(task) = self.dead.remove(&id) else { return false };
-        self.remove(cx, id, task, Outcome::Removed);
-        true
     }
 }
 
@@ -189,12 +177,6 @@ impl Answer<Inspect> for Queue {
     fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
         let [ready, in_hand, dead] = self.lengths();
         Inspection { settings: self.settings, ready, in_hand, dead }
-    }
-}
-
-impl Answer<Dead> for Queue {
-    fn answer(&self, _: &QueryContext, Dead { after }: Dead) -> Vec<(Index, Item)> {
-        page(&self.dead, after).map(|(id, task)| (id, task.item.clone())).collect()
     }
 }
 

@@ -5,34 +5,40 @@
 //! can differ afterwards.
 
 mod calendar;
+mod dead;
 mod grants;
+mod groups;
+mod hooks;
 mod items;
+mod keys;
+mod pacing;
 mod participants;
 mod schedules;
+mod settings;
 mod snapshot;
 mod task;
 mod task_map;
 mod tasks;
 mod waiting;
 
-use atomix_resource::fencing::FenceRefusal;
-use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Bytes, Caller, Context, Deletion, Hooks, Index, InstanceId, Operation, Participants,
-    Resource, Sequence, SessionId, Slice, StateSize, TimerId,
+    BadConfiguration, Caller, Context, Deletion, Hooks, Index, InstanceId, Participants, Resource, Sequence,
+    SessionId, Slice, TimerId,
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use self::grants::Grant;
+use self::groups::Groups;
+use self::keys::TaskKeys;
+use self::pacing::Pacing;
 use self::task::Task;
 use self::task_map::TaskMap;
 use self::waiting::WaitingTasks;
 use super::op::{
-    self, BATCH_TASKS, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned, ScheduleRecord,
-    Unwatch, Watch,
+    BATCH_TASKS, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned, ScheduleRecord, Span,
 };
 use super::settings::QueueSettings;
 
@@ -55,8 +61,13 @@ pub struct Queue {
     owners: OrdMap<Index, Caller>,
     /// The valid fencing tokens. Invariant: derived from `grants`.
     tokens: OrdSet<Index>,
-    /// The task of each key. Invariant: derived from `waiting` and `in_hand`.
-    keys: OrdMap<String, Index>,
+    /// Invariant: derived from `waiting` and `in_hand`.
+    keys: TaskKeys,
+    /// Invariant: derived from `waiting` and `in_hand`.
+    groups: Groups,
+    pacing: Pacing,
+    /// The local times that each schedule has covered.
+    local_ticks: OrdMap<String, Vec<Span>>,
     /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is
     /// set.
     takers: WaitQueue<()>,
@@ -104,7 +115,9 @@ impl Resource for Queue {
         judge_token: Self::judge_token,
         opened_unused: Some(Self::opened_unused),
         session_closes: Some(Self::session_closes),
-        dead_tasks: Self::dead_tasks,
+        queue_gauges: Self::gauges,
+        size_change: Self::size_change,
+        completed_request: Self::completed_request,
         ..Hooks::NONE
     };
     type Operations = QueueOperations;
@@ -135,6 +148,7 @@ impl Resource for Queue {
         for claim in &claims {
             self.extension.claims.remove(claim);
         }
+        self.pacing.forget(session);
         let waits = self.takers.end_session(cx, session);
         let watches = self.watchers.end_session(session);
         self.serve(cx);
@@ -178,81 +192,12 @@ impl Resource for Queue {
 
     fn is_idle(&self) -> bool {
         let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
-        let keeps_settings = self.extension.is_configured || has_own_settings;
+        let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
         self.len() == 0 && self.takers.is_empty() && !keeps_settings && self.extension.schedules.is_empty()
     }
 
     fn participants(&self, list: &mut Participants) {
         self.list_in(list);
-    }
-}
-
-/// The hooks.
-impl Queue {
-    fn state_size(&self) -> StateSize {
-        let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
-        let requests =
-            self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
-        StateSize::new(self.len(), bytes).with_requests(requests)
-    }
-
-    fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
-        match query {
-            // A further item does not change the first one.
-            op::Peek::NUMBER => Some(KeysRead::presence(Keys::ONLY).with_reply(reply)),
-            op::Inspect::NUMBER => {
-                let inspection = reply.and_then(|reply| postcard::from_bytes::<op::Inspection>(reply).ok());
-                let is_present = inspection.map(|inspection| inspection.ready > 0);
-                Some(KeysRead { is_present, ..KeysRead::entries(Keys::ONLY) })
-            }
-            _ => None,
-        }
-    }
-
-    fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        let is_plain = |task: &op::NewTask| task.priority == 0 && task.delay_ms == 0 && task.key.is_none();
-        let appends =
-            || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
-        match command {
-            // The other commands of readers remove or return an item.
-            Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
-            op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
-            op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            op::Enqueue::NUMBER if appends() => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            _ => KeysWritten::Unknown,
-        }
-    }
-
-    fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
-        let greatest = self.extension.last_number?;
-        Some(if self.tokens.contains(&token) {
-            Ok(())
-        } else if token <= greatest {
-            Err(FenceRefusal::OutOfDate { token, greatest })
-        } else {
-            Err(FenceRefusal::NotAToken)
-        })
-    }
-
-    fn opened_unused(&mut self, settings: Option<QueueSettings>) {
-        if let Some(settings) = settings
-            && self.is_extended()
-            && self.len() == 0
-        {
-            self.settings.limits = settings.limits;
-            self.extension.is_timing_declared = false;
-            self.extension.is_configured = false;
-        }
-    }
-
-    fn session_closes(&mut self, session: SessionId) {
-        if self.is_extended() && !of_session(&self.grants, session).is_empty() {
-            self.extension.closed.insert(session, ());
-        }
-    }
-
-    fn dead_tasks(&self) -> u64 {
-        self.dead.len() as u64
     }
 }
 
@@ -290,19 +235,23 @@ impl Queue {
         self.waiting.len() + self.in_hand.len() + self.dead.len()
     }
 
-    fn has_room_for(&self, tasks: usize) -> bool {
-        self.settings.limits.capacity.is_none_or(|capacity| (self.len() + tasks) as u64 <= capacity)
+    fn has_room(&self) -> bool {
+        self.settings.limits.capacity.is_none_or(|capacity| (self.len() as u64) < capacity)
     }
 
     /// Adds a task, and returns its id. The caller has checked the capacity and the key.
     fn add(&mut self, cx: &mut Context<'_>, task: Task) -> Index {
         let id = self.next_number(cx);
         self.watchers.tell(cx, [()], &QueueEvent::Added(task.item.value.clone()));
-        if let Some(key) = task.key() {
-            self.keys.insert(key.to_owned(), id);
-        }
-        self.waiting.insert(id, task);
+        self.line_up(id, task);
         id
+    }
+
+    /// Lets a new or revived task wait.
+    fn line_up(&mut self, id: Index, mut task: Task) {
+        self.keys.insert(id, &task);
+        self.groups.join(id, &mut task);
+        self.waiting.insert(id, task);
     }
 
     /// Puts a task aside as dead.
@@ -317,12 +266,11 @@ impl Queue {
         self.watchers.tell(cx, [()], &QueueEvent::Removed(task.item.value));
     }
 
-    /// Ends what refers to a task that will not run again: its key, a late owner, and the wait for its
-    /// outcome.
+    /// Ends what refers to a task that will not run again: its key, its place in its group, a late owner, and
+    /// the wait for its outcome.
     fn settle(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
-        if let Some(key) = task.key().filter(|key| self.keys.get(*key) == Some(&id)) {
-            self.keys.remove(key);
-        }
+        self.free_key(id, task);
+        self.leave_group(cx, id, task);
         self.revoke(cx, id);
         if let Some(submitter) = self.submitters.remove(&id) {
             self.submitted.remove(&submitter);

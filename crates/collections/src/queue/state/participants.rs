@@ -1,6 +1,6 @@
 //! The workers that have tasks, and the clients that wait for tasks or for their outcomes.
 
-use atomix_resource::Participants;
+use atomix_resource::{FAILING, Participants};
 
 use super::Queue;
 
@@ -26,6 +26,13 @@ impl Queue {
                 // Until the queue is extended, the id of a task is the index of its entry.
                 None => waiter.since_entry(*id),
             };
+        }
+        for (worker, streak) in self.pacing.sick_workers() {
+            let detail = format!(
+                "{FAILING}it has failed {} tasks in a row while other workers have not, so it gets few tasks",
+                streak.failures
+            );
+            list.waiter(*worker).detail(detail).since_time(streak.since);
         }
         self.watchers.list_in(list);
     }

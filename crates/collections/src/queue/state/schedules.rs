@@ -2,43 +2,20 @@
 //!
 //! A schedule keeps spans of time, and not only its last tick. So a client whose clock is a year ahead can
 //! cover one tick in the future, and leave the ticks before it to the other clients.
+//!
+//! Hosts can have different data about a time zone, and so disagree about the instant of a local time. So a cron
+//! schedule also keeps spans of local time.
 
-use atomix_resource::{Answer, Apply, CommandContext, QueryContext};
+use atomix_resource::{Answer, Apply, CommandContext, Context, QueryContext};
 
 use super::Queue;
-use crate::queue::op::{NAME_BYTES, Rejected, SCHEDULES, ScheduleRecord, Schedules, Span, Tick, Unschedule};
+use crate::queue::op::{
+    Extras, LocalTick, NAME_BYTES, Rejected, SCHEDULES, ScheduleRecord, Schedules, Span, Tick, Unschedule,
+};
 
-/// Most spans of a schedule. Beyond that, the oldest gap counts as covered.
-const SPANS: usize = 8;
-
-impl ScheduleRecord {
-    fn covers(&self, tick: u64) -> bool {
-        self.covered.iter().any(|span| span.from < tick && tick <= span.to)
-    }
-
-    fn cover(&mut self, span: Span) {
-        self.covered.push(Span { from: span.from.min(span.to), to: span.to });
-        self.covered.sort_unstable();
-        self.covered.dedup_by(|later, earlier| {
-            let touches = later.from <= earlier.to;
-            if touches {
-                earlier.to = earlier.to.max(later.to);
-            }
-            touches
-        });
-        if self.covered.len() > SPANS {
-            self.covered[1].from = self.covered[0].from;
-            self.covered.remove(0);
-        }
-    }
-}
-
-impl Apply<Tick> for Queue {
-    fn apply(
-        &mut self,
-        cx: &mut CommandContext<'_>,
-        Tick { name, text, span, task }: Tick,
-    ) -> Result<ScheduleRecord, Rejected> {
+impl Queue {
+    fn tick(&mut self, cx: &mut Context<'_>, tick: LocalTick) -> Result<ScheduleRecord, Rejected> {
+        let LocalTick { name, text, span, local, task } = tick;
         self.extend();
         if name.len().max(text.len()) > NAME_BYTES {
             return Err(Rejected::NameTooLong);
@@ -48,25 +25,56 @@ impl Apply<Tick> for Queue {
             None if self.extension.schedules.len() >= SCHEDULES => return Err(Rejected::TooManySchedules),
             None => ScheduleRecord::default(),
         };
-        if task.is_none() || record.covered.is_empty() {
-            record.text = text;
+        if (task.is_none() || record.covered.is_empty()) && record.text != text {
+            record.text.clone_from(&text);
+            self.local_ticks.remove(&name);
         }
-        let is_new_tick = span.from < span.to && !record.covers(span.to);
+        // Local times of another schedule may be of another zone.
+        let local = local.filter(|_| record.text == text);
+        let is_new_tick = span.from < span.to && !Span::any_covers(&record.covered, span.to);
         if is_new_tick && let Some(task) = task {
+            let covered = self.local_ticks.get(&name).map_or(&[][..], Vec::as_slice);
+            if local.is_some_and(|local| Span::any_covers(covered, local.to)) {
+                // To cover the instant would also cover ticks of the other hosts that have no task yet.
+                return Ok(record);
+            }
             let submitted = self.enqueue(cx, vec![task], Some(span.to))?;
             if submitted.iter().any(|task| task.is_new) {
                 record.last_tick = Some(span.to);
             }
+            if let Some(local) = local {
+                local.add_to(self.local_ticks.entry(name.clone()).or_default());
+            }
         }
-        record.cover(span);
+        span.add_to(&mut record.covered);
         self.extension.schedules.insert(name, record.clone());
         Ok(record)
+    }
+}
+
+impl Apply<Tick> for Queue {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Tick { name, text, span, task }: Tick,
+    ) -> Result<ScheduleRecord, Rejected> {
+        self.tick(
+            cx,
+            LocalTick { name, text, span, local: None, task: task.map(|task| (task, Extras::default())) },
+        )
+    }
+}
+
+impl Apply<LocalTick> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, tick: LocalTick) -> Result<ScheduleRecord, Rejected> {
+        self.tick(cx, tick)
     }
 }
 
 impl Apply<Unschedule> for Queue {
     fn apply(&mut self, _: &mut CommandContext<'_>, Unschedule { name }: Unschedule) -> bool {
         self.extend();
+        self.local_ticks.remove(&name);
         self.extension.schedules.remove(&name).is_some()
     }
 }

@@ -1,5 +1,7 @@
 //! A queue in a snapshot: the fields that released servers write, and a last field that only an extended
-//! queue has.
+//! queue has. That field ends with another one, for what versions before 0.1.3 lack.
+
+use std::borrow::Cow;
 
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{Caller, Index, TimerId, ordered};
@@ -8,15 +10,18 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::grants::Grant;
-use super::task::{Details, Task};
+use super::groups::Groups;
+use super::keys::TaskKeys;
+use super::pacing::Pacing;
+use super::task::{Additions, Details, Task};
 use super::{Extension, Queue};
-use crate::queue::op::Item;
-use crate::queue::settings::{Limits, QueueSettings, Timing};
+use crate::queue::op::{Item, Span};
+use crate::queue::settings::{Limits, QueueSettings, Rate, Timing};
 
 /// The form of a queue. For writing, `M` and `D` borrow the tasks, so that a large queue is not copied.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Queue", bound(deserialize = "M: Deserialize<'de>, D: Deserialize<'de>"))]
-struct SnapshotForm<M, D> {
+struct SnapshotForm<'a, M, D> {
     settings: Limits,
     ready: M,
     #[serde(with = "ordered")]
@@ -31,17 +36,33 @@ struct SnapshotForm<M, D> {
     submitted: OrdMap<Caller, Index>,
     watchers: Watchers<()>,
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
-    extended: Option<ExtensionForm<D>>,
+    extended: Option<ExtensionForm<'a, D>>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct ExtensionForm<D> {
+struct ExtensionForm<'a, D> {
     timing: Timing,
     extension: Extension,
     #[serde(with = "ordered")]
     leases: OrdMap<Caller, Grant>,
     /// The details of the tasks that wait, are in hand, and are dead, each in the order of their ids.
     details: [D; 3],
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    additions: Option<AdditionsForm<'a>>,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct AdditionsForm<'a> {
+    rate: Option<Rate>,
+    pacing: Pacing,
+    #[serde(with = "ordered")]
+    local_ticks: OrdMap<String, Vec<Span>>,
+    /// The additions of the tasks that wait, are in hand, and are dead, each in the order of their ids.
+    tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
+}
+
+fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)> {
+    tasks.iter().filter_map(|(id, task)| Some((*id, Cow::Borrowed(task.additions()?)))).collect()
 }
 
 /// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a
@@ -80,6 +101,13 @@ impl Serialize for Queue {
             extension: self.extension.clone(),
             leases: leases.map(|(owner, grant)| (*owner, *grant)).collect(),
             details: [self.waiting.tasks(), &self.in_hand, &self.dead].map(DetailsOf),
+            additions: Some(AdditionsForm {
+                rate: self.settings.rate,
+                pacing: self.pacing.clone(),
+                local_ticks: self.local_ticks.clone(),
+                tasks: [self.waiting.tasks(), &self.in_hand, &self.dead].map(additions_of),
+            })
+            .filter(|additions| *additions != AdditionsForm::default()),
         });
         let written = SnapshotForm {
             settings: self.settings.limits,
@@ -100,18 +128,26 @@ impl Serialize for Queue {
 
 impl<'de> Deserialize<'de> for Queue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let written = SnapshotForm::<Items, Vec<Details>>::deserialize(deserializer)?;
-        let ExtensionForm { timing, extension, leases, details: [of_waiting, of_in_hand, of_dead] } =
-            written.extended.unwrap_or_else(|| ExtensionForm {
-                timing: Timing::default(),
-                extension: Extension::default(),
-                leases: OrdMap::new(),
-                details: Default::default(),
-            });
+        let written = SnapshotForm::<'_, Items, Vec<Details>>::deserialize(deserializer)?;
+        let ExtensionForm {
+            timing,
+            extension,
+            leases,
+            details: [of_waiting, of_in_hand, of_dead],
+            additions,
+        } = written.extended.unwrap_or_else(|| ExtensionForm {
+            timing: Timing::default(),
+            extension: Extension::default(),
+            leases: OrdMap::new(),
+            details: Default::default(),
+            additions: None,
+        });
+        let AdditionsForm { rate, pacing, local_ticks, tasks: [to_waiting, to_in_hand, to_dead] } =
+            additions.unwrap_or_default();
         let mut queue = Queue {
-            settings: QueueSettings { limits: written.settings, timing },
-            in_hand: tasks(written.in_hand.values().cloned().collect(), of_in_hand).collect(),
-            dead: tasks(written.dead.0, of_dead).collect(),
+            settings: QueueSettings { limits: written.settings, timing, rate },
+            in_hand: tasks(written.in_hand.values().cloned().collect(), of_in_hand, to_in_hand).collect(),
+            dead: tasks(written.dead.0, of_dead, to_dead).collect(),
             takers: written.takers,
             rest: written.rest,
             late: written.late,
@@ -119,9 +155,11 @@ impl<'de> Deserialize<'de> for Queue {
             submitted: written.submitted,
             watchers: written.watchers,
             extension,
+            pacing,
+            local_ticks,
             ..Queue::default()
         };
-        for (id, task) in tasks(written.ready.0, of_waiting) {
+        for (id, task) in tasks(written.ready.0, of_waiting, to_waiting) {
             queue.waiting.insert(id, task);
         }
         let takes = written
@@ -134,14 +172,26 @@ impl<'de> Deserialize<'de> for Queue {
         if queue.grants.len() != queue.owners.len() {
             return Err(D::Error::custom("a task has two owners"));
         }
-        let alive = queue.waiting.tasks().iter().chain(queue.in_hand.iter());
-        queue.keys = alive.filter_map(|(id, task)| Some((task.key()?.to_owned(), *id))).collect();
-        Ok(queue)
+        let alive = || queue.waiting.tasks().iter().chain(queue.in_hand.iter());
+        let keys = TaskKeys::of(alive());
+        let groups = Groups::of(alive());
+        Ok(Queue { keys, groups, ..queue })
     }
 }
 
-/// Joins items with their details. A queue that is not extended has none.
-fn tasks(items: OrdMap<Index, Item>, details: Vec<Details>) -> impl Iterator<Item = (Index, Task)> {
+/// Joins items with their details and additions. A queue that is not extended has none.
+fn tasks(
+    items: OrdMap<Index, Item>,
+    details: Vec<Details>,
+    additions: Vec<(Index, Cow<'_, Additions>)>,
+) -> impl Iterator<Item = (Index, Task)> {
     let mut details = details.into_iter();
-    items.into_iter().map(move |(id, item)| (id, Task { item, details: details.next().unwrap_or_default() }))
+    let mut additions = additions.into_iter().peekable();
+    items.into_iter().map(move |(id, item)| {
+        let mut task = Task { item, details: details.next().unwrap_or_default() };
+        if let Some((_, additions)) = additions.next_if(|(of, _)| *of == id) {
+            *task.additions_mut() = additions.into_owned();
+        }
+        (id, task)
+    })
 }

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use atomix_resource::ClusterTime;
+use atomix_resource::{ClusterTime, Index};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::queue::op::{AttemptEnd, ERROR_BYTES, Item, KEPT_ERRORS, NewTask, Reader, Returned};
+use crate::queue::op::{AttemptEnd, ERROR_BYTES, Extras, Item, KEPT_ERRORS, NewTask, Reader, Returned};
+
+/// About the bytes of a task in a snapshot, beside its value and its texts.
+pub(super) const TASK_BYTES: usize = 24;
 
 /// An item, and what an extended queue knows about it.
 #[derive(Clone, Debug)]
@@ -38,6 +41,23 @@ struct RareDetails {
     declines: u32,
     /// How often a worker was dropped or closed while it had the task.
     interruptions: u32,
+    /// A snapshot has these apart, because the released form has no room for them.
+    #[serde(skip)]
+    additions: Option<Box<Additions>>,
+}
+
+/// What versions before 0.1.3 don't know of a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Additions {
+    pub(super) extras: Extras,
+    /// Whether an earlier task of its group has not ended.
+    pub(super) is_behind: bool,
+    /// When its group got to it, with a number that orders the groups within a millisecond.
+    pub(super) turn: (ClusterTime, Index),
+    /// The task with the same key whose end it waits for.
+    pub(super) predecessor: Option<Index>,
+    /// The last attempt whose process is known to have outlived its session.
+    pub(super) survived: Option<u32>,
 }
 
 /// The readers that could not decode a task. Unused places hold [`Reader::ANY`].
@@ -70,14 +90,42 @@ impl Task {
         Task { item: Item { value, attempts: 0, returned: None }, details }
     }
 
-    pub(super) fn new(new: NewTask, tick: Option<u64>, now: ClusterTime) -> Self {
+    pub(super) fn new(new: NewTask, extras: Extras, tick: Option<u64>, now: ClusterTime) -> Self {
         let mut task = Task::plain(new.value, Some(now));
         task.details.due = now.plus(Duration::from_millis(new.delay_ms));
         task.details.priority = new.priority;
         if new.key.is_some() || tick.is_some() {
             *task.rare() = RareDetails { key: new.key, tick, ..RareDetails::default() };
         }
+        if extras.bytes() > 0 || extras.group.is_some() {
+            task.additions_mut().extras = Extras { is_rerun: false, ..extras };
+        }
         task
+    }
+
+    pub(super) fn additions(&self) -> Option<&Additions> {
+        self.details.rare.as_ref()?.additions.as_deref()
+    }
+
+    pub(super) fn additions_mut(&mut self) -> &mut Additions {
+        self.rare().additions.get_or_insert_default()
+    }
+
+    pub(super) fn extras(&self) -> Option<&Extras> {
+        self.additions().map(|additions| &additions.extras)
+    }
+
+    pub(super) fn group(&self) -> Option<&str> {
+        self.extras()?.group.as_deref()
+    }
+
+    pub(super) fn predecessor(&self) -> Option<Index> {
+        self.additions()?.predecessor
+    }
+
+    /// Returns whether the task waits for the end of another one.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.additions().is_some_and(|additions| additions.is_behind || additions.predecessor.is_some())
     }
 
     fn rare(&mut self) -> &mut RareDetails {
@@ -108,7 +156,11 @@ impl Task {
     /// Returns about how many bytes the task has in a snapshot.
     pub(super) fn stored_bytes(&self) -> usize {
         let errors: usize = self.errors().iter().map(|(_, error)| error.text.len() + 16).sum();
-        self.item.value.len() + self.key().map_or(0, str::len) + errors + 24
+        self.item.value.len()
+            + self.key().map_or(0, str::len)
+            + self.extras().map_or(0, Extras::bytes)
+            + errors
+            + TASK_BYTES
     }
 
     /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that
@@ -138,10 +190,13 @@ impl Task {
         rare.interruptions
     }
 
-    /// Returns whether the sessions of the last two attempts have expired.
+    /// Returns whether the sessions of the last two attempts have expired, and their processes may have crashed.
     pub(super) fn is_suspect(&self) -> bool {
         let last_two = self.errors().last_chunk::<2>();
-        last_two.is_some_and(|errors| errors.iter().all(|(_, error)| error.reason == Returned::SessionEnded))
+        let survived = self.additions().and_then(|additions| additions.survived);
+        let may_be_crash =
+            |error: &AttemptEnd| error.reason == Returned::SessionEnded && Some(error.attempt) != survived;
+        last_two.is_some_and(|errors| errors.iter().all(|(_, error)| may_be_crash(error)))
     }
 
     /// Notes that a reader could not decode the task. Returns how often that has happened in a row.

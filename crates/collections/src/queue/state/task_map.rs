@@ -25,6 +25,11 @@ impl TaskMap {
         self.tasks.remove(id).inspect(|task| self.bytes -= task.stored_bytes())
     }
 
+    /// Returns a task for a change that leaves its size as it is.
+    pub(super) fn get_mut(&mut self, id: &Index) -> Option<&mut Task> {
+        self.tasks.get_mut(id)
+    }
+
     /// Returns about the bytes that the tasks have in a snapshot.
     pub(super) fn bytes(&self) -> usize {
         self.bytes

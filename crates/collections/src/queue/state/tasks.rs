@@ -9,49 +9,68 @@ use imbl::OrdMap;
 
 use super::Queue;
 use super::items::page;
+use super::keys::Admission;
 use super::task::Task;
 use crate::queue::op::{
-    AllSettings, BATCH_TASKS, Cancel, Claim, Configure, Count, Declare, Enqueue, Extend, Fail, Find, Given,
-    List, NAME_BYTES, NewTask, Overview, Rejected, Retry, Returned, Selector, Submitted, Summary, Survey,
-    TaskCounts, TaskState,
+    Acquit, Add, BATCH_TASKS, Cancel, Claim, Count, Enqueue, Extend, Extras, Fail, Find, FindExtras, Given,
+    List, ListExtras, NewTask, Rejected, Retry, Returned, Selector, Submitted, Summary, TaskCounts,
+    TaskState,
 };
-use crate::queue::settings::QueueSettings;
 
 impl Queue {
-    /// Adds all tasks whose keys are free, or none.
+    /// Adds all tasks whose keys are free, or none. A task that the present transaction completes takes neither
+    /// its key nor a place.
     pub(super) fn enqueue(
         &mut self,
         cx: &mut Context<'_>,
-        tasks: Vec<NewTask>,
+        tasks: Vec<(NewTask, Extras)>,
         tick: Option<u64>,
     ) -> Result<Vec<Submitted>, Rejected> {
         if tasks.len() > BATCH_TASKS {
             return Err(Rejected::TooManyTasks);
         }
-        let keys = || tasks.iter().filter_map(|task| task.key.as_deref());
-        if keys().any(|key| key.len() > NAME_BYTES) {
-            return Err(Rejected::NameTooLong);
-        }
-        let new_keys: BTreeSet<&str> = keys().filter(|key| !self.keys.contains_key(*key)).collect();
-        let without_key = tasks.len() - keys().count();
-        let new = without_key + new_keys.len();
-        if new > 0 && !self.has_room_for(new) {
+        tasks.iter().try_for_each(|(task, extras)| extras.check(task))?;
+        let ending = self.ending(cx);
+        let mut new_keys = BTreeSet::new();
+        let is_new = |(task, extras): &'_ (NewTask, Extras)| {
+            task.key.as_deref().is_none_or(|key| {
+                !matches!(self.admission(key, extras.is_rerun, &ending), Admission::Taken(_))
+            })
+        };
+        let new = tasks.iter().filter(|task| is_new(task));
+        let new = new.filter(|(task, _)| task.key.as_deref().is_none_or(|key| new_keys.insert(key))).count();
+        let is_exceeded = |capacity| (self.len() + new).saturating_sub(ending.len()) as u64 > capacity;
+        if new > 0 && self.settings.limits.capacity.is_some_and(is_exceeded) {
             return Err(Rejected::Full);
         }
-        let add = |task: NewTask| match task.key.as_ref().and_then(|key| self.keys.get(key)) {
-            Some(id) => Submitted { id: *id, is_new: false },
-            None => Submitted { id: self.add(cx, Task::new(task, tick, cx.time())), is_new: true },
+        let add = |(task, extras): (NewTask, Extras)| {
+            let admission = task
+                .key
+                .as_ref()
+                .map_or(Admission::Free, |key| self.admission(key, extras.is_rerun, &ending));
+            let mut task = Task::new(task, extras, tick, cx.time());
+            match admission {
+                Admission::Taken(id) => return Submitted { id, is_new: false },
+                Admission::After(first) => task.additions_mut().predecessor = Some(first),
+                Admission::Free => {}
+            }
+            Submitted { id: self.add(cx, task), is_new: true }
         };
         let submitted = tasks.into_iter().map(add).collect();
         self.serve(cx);
         Ok(submitted)
     }
 
-    fn select(&self, task: &Selector) -> Option<Index> {
+    pub(super) fn select(&self, task: &Selector) -> Option<Index> {
         match task {
             Selector::Id(id) => Some(*id),
-            Selector::Key(key) => self.keys.get(key).copied(),
+            Selector::Key(key) => self.keys.get(key),
         }
+    }
+
+    fn with_extras(&self, summary: Summary) -> (Summary, Extras) {
+        let extras = self.tasks_in(summary.state).get(&summary.id).and_then(Task::extras);
+        (summary, extras.cloned().unwrap_or_default())
     }
 
     fn tasks_in(&self, state: TaskState) -> &OrdMap<Index, Task> {
@@ -82,29 +101,6 @@ impl Queue {
     }
 }
 
-impl Apply<Declare> for Queue {
-    fn apply(&mut self, _: &mut CommandContext<'_>, Declare { settings }: Declare) -> AllSettings {
-        self.extend();
-        if let Some(wanted) = settings.map(QueueSettings::from)
-            && wanted.limits == self.settings.limits
-            && !self.extension.is_timing_declared
-        {
-            self.settings = wanted;
-            self.extension.is_timing_declared = true;
-        }
-        self.settings.into()
-    }
-}
-
-impl Apply<Configure> for Queue {
-    fn apply(&mut self, _: &mut CommandContext<'_>, Configure { settings }: Configure) {
-        self.extend();
-        self.settings = settings.into();
-        self.extension.is_timing_declared = true;
-        self.extension.is_configured = true;
-    }
-}
-
 impl Apply<Enqueue> for Queue {
     fn apply(
         &mut self,
@@ -112,7 +108,27 @@ impl Apply<Enqueue> for Queue {
         Enqueue { tasks }: Enqueue,
     ) -> Result<Vec<Submitted>, Rejected> {
         self.extend();
+        self.enqueue(cx, tasks.into_iter().map(|task| (task, Extras::default())).collect(), None)
+    }
+}
+
+impl Apply<Add> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Add { tasks }: Add) -> Result<Vec<Submitted>, Rejected> {
+        self.extend();
         self.enqueue(cx, tasks, None)
+    }
+}
+
+impl Apply<Acquit> for Queue {
+    fn apply(&mut self, _: &mut CommandContext<'_>, Acquit { attempts }: Acquit) {
+        self.extend();
+        for (id, attempt) in attempts.into_iter().take(BATCH_TASKS) {
+            if let Some(task) = self.in_hand.get_mut(&id) {
+                task.additions_mut().survived = Some(attempt);
+            } else {
+                self.waiting.change(id, |additions| additions.survived = Some(attempt));
+            }
+        }
     }
 }
 
@@ -143,6 +159,9 @@ impl Apply<Fail> for Queue {
             Retry::Postponed(_) => Returned::GivenBack,
             Retry::Unreadable(_) => Returned::Unreadable,
         };
+        if matches!(retry, Retry::AfterBackoff | Retry::After(_)) {
+            self.note_failure(cx, owner.session, &task);
+        }
         task.record(cx.time(), reason, error);
         self.retry(cx, id, task, retry);
         self.serve(cx);
@@ -154,19 +173,8 @@ impl Apply<Cancel> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Cancel { task }: Cancel) -> bool {
         self.extend();
         let Some(id) = self.select(&task) else { return false };
-        self.remove_waiting(cx, id).is_some()
-    }
-}
-
-impl Answer<Survey> for Queue {
-    fn answer(&self, _: &QueryContext, _: Survey) -> Overview {
-        Overview {
-            settings: self.settings.into(),
-            is_extended: self.is_extended(),
-            is_timing_declared: self.extension.is_timing_declared,
-            is_configured: self.extension.is_configured,
-            tasks: self.lengths(),
-        }
+        let successor = self.keys.successor_of(id).filter(|_| matches!(task, Selector::Key(_)));
+        successor.into_iter().chain([id]).filter_map(|id| self.remove_waiting(cx, id)).count() > 0
     }
 }
 
@@ -192,5 +200,17 @@ impl Answer<Find> for Queue {
         [TaskState::Waiting, TaskState::InHand, TaskState::Dead]
             .into_iter()
             .find_map(|state| Some(self.summary(cx.time(), state, id, self.tasks_in(state).get(&id)?)))
+    }
+}
+
+impl Answer<ListExtras> for Queue {
+    fn answer(&self, cx: &QueryContext, ListExtras { state, after }: ListExtras) -> Vec<(Summary, Extras)> {
+        self.answer(cx, List { state, after }).into_iter().map(|summary| self.with_extras(summary)).collect()
+    }
+}
+
+impl Answer<FindExtras> for Queue {
+    fn answer(&self, cx: &QueryContext, FindExtras { task }: FindExtras) -> Option<(Summary, Extras)> {
+        self.answer(cx, Find { task }).map(|summary| self.with_extras(summary))
     }
 }

@@ -2,20 +2,24 @@
 //!
 //! Tasks with the same priority and the same decliners form a *lane*, which is ordered by the time at which
 //! they are due. So only the first task of each lane is a candidate, and a delay ends without any change of
-//! the state.
+//! the state. A task that waits for the end of another one is in no lane.
 
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hasher};
 use std::iter::successors;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
 
 use atomix_resource::{ClusterTime, Index};
 use imbl::{OrdMap, OrdSet};
 
 use super::calendar::Calendar;
-use super::task::{Decliners, Task};
+use super::task::{Additions, Decliners, Task};
 use super::task_map::TaskMap;
 use crate::queue::op::Reader;
+
+/// Most tasks that are looked at for the longest wait, beside the first of each lane and the first blocked one.
+const OLDEST_TASKS: usize = 32;
 
 /// The place of a task in the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,18 +27,27 @@ struct SortKey {
     priority: Reverse<i8>,
     decliners: Decliners,
     due: ClusterTime,
+    /// The id, or the number of the turn of its group.
+    number: Index,
     id: Index,
 }
 
 impl SortKey {
     fn of(id: Index, task: &Task) -> Self {
         let priority = Reverse(task.details.priority);
-        let due = task.details.due;
-        SortKey { priority, decliners: task.decliners(), due, id }
+        // When a group gets to its next task, that one lines up behind the other groups.
+        let (turn, number) = task.additions().map(|additions| additions.turn).unwrap_or_default();
+        SortKey {
+            priority,
+            decliners: task.decliners(),
+            due: task.details.due.max(turn),
+            number: number.max(id),
+            id,
+        }
     }
 
     fn end_of_lane(self) -> Self {
-        SortKey { due: ClusterTime(u64::MAX), id: Index(u64::MAX), ..self }
+        SortKey { due: ClusterTime(u64::MAX), number: Index(u64::MAX), id: Index(u64::MAX), ..self }
     }
 }
 
@@ -57,6 +70,8 @@ pub(super) struct WaitingTasks {
     tasks: TaskMap,
     /// Invariant: derived from `tasks`, as the following fields are.
     order: OrdSet<SortKey>,
+    /// The other tasks, which wait for the end of an earlier one, by the time at which they are due.
+    blocked: OrdSet<(ClusterTime, Index)>,
     /// The hash of each task's value, with its id.
     by_value: OrdSet<(u64, Index)>,
     delays: Calendar,
@@ -80,7 +95,11 @@ impl WaitingTasks {
     }
 
     pub(super) fn insert(&mut self, id: Index, task: Task) {
-        self.order.insert(SortKey::of(id, &task));
+        if task.is_blocked() {
+            self.blocked.insert((task.details.due, id));
+        } else {
+            self.order.insert(SortKey::of(id, &task));
+        }
         self.by_value.insert((hash(&task.item.value), id));
         if let Some(due) = delay_of(&task) {
             self.delays.insert(due);
@@ -91,13 +110,45 @@ impl WaitingTasks {
 
     pub(super) fn remove(&mut self, id: Index) -> Option<Task> {
         let task = self.tasks.remove(&id)?;
-        self.order.remove(&SortKey::of(id, &task));
+        if task.is_blocked() {
+            self.blocked.remove(&(task.details.due, id));
+        } else {
+            self.order.remove(&SortKey::of(id, &task));
+        }
         self.by_value.remove(&(hash(&task.item.value), id));
         if let Some(due) = delay_of(&task) {
             self.delays.remove(due);
         }
         self.unreadable -= usize::from(!task.decliners().is_empty());
         Some(task)
+    }
+
+    /// Changes the additions of a task, but not their size. Returns whether the task waits.
+    pub(super) fn change(&mut self, id: Index, change: impl FnOnce(&mut Additions)) -> bool {
+        let Some(task) = self.tasks.get_mut(&id) else { return false };
+        if task.is_blocked() {
+            self.blocked.remove(&(task.details.due, id));
+        } else {
+            self.order.remove(&SortKey::of(id, task));
+        }
+        change(task.additions_mut());
+        if task.is_blocked() {
+            self.blocked.insert((task.details.due, id));
+        } else {
+            self.order.insert(SortKey::of(id, task));
+        }
+        true
+    }
+
+    /// Returns how long the oldest task has been due. Of the tasks whose group has lined up again, it sees only those
+    /// with the lowest ids.
+    pub(super) fn longest_wait(&self, now: ClusterTime) -> Duration {
+        let firsts = self.heads().map(|head| head.id).chain(self.blocked.get_min().map(|(_, id)| *id));
+        let candidates =
+            firsts.filter_map(|id| self.tasks.get(&id)).chain(self.tasks.values().take(OLDEST_TASKS));
+        // A task from before the extension of its queue has no time.
+        let known = candidates.filter(|task| task.details.added.is_some());
+        known.map(|task| now.since(task.details.due)).max().unwrap_or_default()
     }
 
     /// Returns the oldest task with a value.
@@ -118,7 +169,7 @@ impl WaitingTasks {
     /// Returns the task that a reader gets next. [`Reader::ANY`] gets a task if any reader does.
     pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
         // A task that other readers can't decode goes first, because only this one may be able to.
-        let rank = |head: &SortKey| (!head.decliners.welcomes(reader), head.due, head.id);
+        let rank = |head: &SortKey| (!head.decliners.welcomes(reader), head.due, head.number);
         let mut best: Option<SortKey> = None;
         for head in self.heads() {
             if best.is_some_and(|best| best.priority != head.priority) {

@@ -1,6 +1,8 @@
 //! Queues against a naive model, single promises, and the bytes of the operations.
 
 mod expelled;
+mod extras;
+mod pacing;
 mod released;
 mod task_model;
 mod tasks;
@@ -415,7 +417,7 @@ fn large_items_wait_for_a_congested_client_and_hold_up_no_other() {
 fn another_configuration_is_named() {
     let session = loopback().session();
     let _tasks = ready(Numbers::open(&session, "/q", settings())).unwrap();
-    let error = ready(Numbers::open(&session, "/q", QueueSettings::default())).unwrap_err();
+    let error = ready(Numbers::open(&session, "/q", settings().attempts(9))).unwrap_err();
     assert!(matches!(error, ResourceError::OtherConfiguration { .. }));
     assert!(error.to_string().contains("3 attempts, 3s for each, 6 items"), "{error}");
 }

@@ -24,6 +24,8 @@ enum Step {
         delay: u32,
         priority: i8,
         key: Option<u8>,
+        is_rerun: bool,
+        group: Option<u8>,
     },
     Take,
     /// These name one of the attempts that the client has, lost or not.
@@ -41,10 +43,11 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let submit = (0u32..3, -1i8..2, proptest::option::of(0u8..3));
+    let submit =
+        (0u32..3, -1i8..2, proptest::option::of(0u8..3), any::<bool>(), proptest::option::of(0u8..2));
     let any = || 0usize..12;
     prop_oneof![
-        6 => submit.prop_map(|(delay, priority, key)| Step::Submit { delay, priority, key }),
+        6 => submit.prop_map(|(delay, priority, key, is_rerun, group)| Step::Submit { delay, priority, key, is_rerun, group }),
         8 => Just(Step::Take),
         2 => any().prop_map(Step::Done),
         3 => any().prop_map(Step::Fail),
@@ -66,6 +69,11 @@ struct Task {
     due: u64,
     priority: i8,
     key: Option<u8>,
+    group: Option<u8>,
+    /// When it became the current task of its group, and the number of that turn.
+    turn: Option<(u64, u64)>,
+    /// Its place among the tasks of one millisecond.
+    number: u64,
     attempts: u32,
     owner: Option<Owner>,
 }
@@ -94,6 +102,8 @@ struct World {
     now: u64,
     tasks: Vec<Task>,
     hand_outs: usize,
+    /// Number of submissions and turns so far.
+    numbers: u64,
     taken: Vec<(usize, TakenTask<u8>)>,
 }
 
@@ -105,22 +115,32 @@ impl World {
             .map(|task| task.id)
     }
 
-    fn submit(&mut self, delay: u32, priority: i8, key: Option<u8>) {
+    fn submit(&mut self, delay: u32, priority: i8, (key, is_rerun): (Option<u8>, bool), group: Option<u8>) {
         let options = TaskOptions::new().delay(delay * MS).priority(priority);
         let options = key.map_or(options.clone(), |key| options.key(key.to_string()));
+        let options = group.map_or(options.clone(), |group| options.group(group.to_string()));
+        let options = if is_rerun { options.rerun() } else { options };
+        let last =
+            self.tasks.iter().rfind(|task| key.is_some() && task.key == key && task.state != TaskState::Dead);
+        let taken = last.filter(|last| !is_rerun || last.owner.is_none()).map(|last| last.id);
         let submitted = ready(self.queue.submit_with(&0, options)).map(|task| (task.id, task.is_new));
-        match self.with_key(key) {
+        match taken {
             Some(id) => assert_eq!(submitted, Ok((id, false))),
             None if self.tasks.len() >= CAPACITY => assert_eq!(submitted, Err(QueueError::Full)),
             None => {
                 let Ok((id, true)) = submitted else { panic!("{submitted:?}") };
                 let due = self.now + u64::from(delay);
+                self.numbers += 1;
+                let turn = self.is_free(group).then_some((0, 0));
                 self.tasks.push(Task {
                     id,
                     state: TaskState::Waiting,
                     due,
                     priority,
                     key,
+                    group,
+                    turn,
+                    number: self.numbers,
                     attempts: 0,
                     owner: None,
                 });
@@ -128,10 +148,35 @@ impl World {
         }
     }
 
+    /// Returns whether a group has no current task.
+    fn is_free(&self, group: Option<u8>) -> bool {
+        let is_current =
+            |task: &Task| task.group == group && task.state != TaskState::Dead && task.turn.is_some();
+        group.is_none() || !self.tasks.iter().any(is_current)
+    }
+
+    /// Gives the oldest task of each group without a current one its turn.
+    fn pass_turns(&mut self) {
+        for at in 0..self.tasks.len() {
+            if self.tasks[at].turn.is_none() && self.is_free(self.tasks[at].group) {
+                self.numbers += 1;
+                self.tasks[at].turn = Some((self.now, self.numbers));
+            }
+        }
+    }
+
     fn take(&mut self) {
-        let due =
-            self.tasks.iter_mut().filter(|task| task.state == TaskState::Waiting && task.due <= self.now);
-        let next = due.min_by_key(|task| (-task.priority, task.due, task.id));
+        let may_run =
+            |task: &Task| task.turn.is_some() && self.with_key(task.key).is_none_or(|first| first == task.id);
+        let due = self
+            .tasks
+            .iter()
+            .filter(|task| task.state == TaskState::Waiting && task.due <= self.now && may_run(task));
+        let place = |task: &&Task| {
+            task.turn.map(|(time, number)| (-task.priority, task.due.max(time), task.number.max(number)))
+        };
+        let next = due.min_by_key(place).map(|task| task.id);
+        let next = self.tasks.iter_mut().find(|task| Some(task.id) == next);
         let taken = ready(self.queue.take_for(Duration::ZERO)).unwrap();
         let found = taken.as_ref().map(|taken| (taken.attempt().id(), taken.attempt().number()));
         assert_eq!(found, next.as_ref().map(|task| (task.id, task.attempts + 1)));
@@ -197,7 +242,14 @@ impl World {
         };
         assert_eq!(reply, Ok(applies));
         if applies && matches!(step, Step::Revive(_)) {
+            let group = self.tasks[at].group;
+            for later in self.tasks[at + 1..].iter_mut().filter(|task| group.is_some() && task.group == group)
+            {
+                later.turn.take_if(|_| later.state == TaskState::Waiting && later.attempts == 0);
+            }
+            let is_free = self.is_free(group);
             let task = &mut self.tasks[at];
+            task.turn.take_if(|_| !is_free);
             (task.state, task.attempts, task.due) = (TaskState::Waiting, 0, task.due.min(self.now));
         } else if applies {
             self.tasks.remove(at);
@@ -209,12 +261,17 @@ impl World {
         // Queries see the time of the last entry.
         assert_eq!(ready(self.queue.cancel(Index::ZERO)), Ok(false));
         self.now += 1;
-        for task in &mut self.tasks {
+        // Timers fire in the order of the hand-outs.
+        let mut order = Vec::from_iter(0..self.tasks.len());
+        order.sort_by_key(|at| self.tasks[*at].owner.map(|owner| owner.number));
+        for at in order {
+            let task = &mut self.tasks[at];
             let Some(owner) = task.owner else { continue };
             if task.state == TaskState::InHand && owner.patience_ends.min(owner.limit) <= self.now {
                 task.fail(self.now);
             }
             task.owner.take_if(|owner| owner.limit <= self.now);
+            self.pass_turns();
         }
     }
 
@@ -249,10 +306,10 @@ proptest! {
         let settings = settings.patience(PATIENCE as u32 * MS).time_limit(TIME_LIMIT as u32 * MS);
         let loopback = loopback();
         let queue = ready(Numbers::open(&loopback.session(), "/q", settings)).unwrap();
-        let mut world = World { loopback, queue, now: 0, tasks: Vec::new(), hand_outs: 0, taken: Vec::new() };
+        let mut world = World { loopback, queue, now: 0, tasks: Vec::new(), hand_outs: 0, numbers: 0, taken: Vec::new() };
         for step in steps {
             match step {
-                Step::Submit { delay, priority, key } => world.submit(delay, priority, key),
+                Step::Submit { delay, priority, key, is_rerun, group } => world.submit(delay, priority, (key, is_rerun), group),
                 Step::Take => world.take(),
                 Step::Pass => world.pass(),
                 Step::Cancel(which) | Step::Revive(which) | Step::Discard(which) if !world.tasks.is_empty() => world.manage(which, step),
@@ -261,6 +318,7 @@ proptest! {
                     if !world.taken.is_empty() => world.report(which, step),
                 _ => {}
             }
+            world.pass_turns();
             world.compare();
             world.loopback.snapshot_and_restore(register(Registry::new()));
         }

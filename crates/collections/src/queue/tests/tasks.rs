@@ -20,22 +20,22 @@ use crate::queue::op::*;
 use crate::queue::*;
 use crate::{DistributedMap, MapError, register};
 
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const MS: Duration = Duration::from_millis(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-fn defaults() -> QueueSettings {
+pub(super) fn defaults() -> QueueSettings {
     QueueSettings::default()
 }
 
-fn numbers(loopback: &Loopback, settings: QueueSettings) -> Numbers {
+pub(super) fn numbers(loopback: &Loopback, settings: QueueSettings) -> Numbers {
     ready(Numbers::open(&loopback.session(), "/q", settings)).unwrap()
 }
 
-fn take(tasks: &Numbers) -> Option<TakenTask<u8>> {
+pub(super) fn take(tasks: &Numbers) -> Option<TakenTask<u8>> {
     ready(tasks.take_for(Duration::ZERO)).unwrap()
 }
 
-fn only(tasks: &Numbers, state: TaskState) -> TaskInfo<u8> {
+pub(super) fn only(tasks: &Numbers, state: TaskState) -> TaskInfo<u8> {
     let mut found = ready(tasks.list(state, None)).unwrap();
     assert_eq!(found.len(), 1, "{found:?}");
     found.remove(0)
@@ -242,9 +242,30 @@ fn settings_outlast_an_empty_queue_until_an_opening_or_a_call_replaces_them() {
     assert!(ready(take(&numbers(&loopback, three)).unwrap().done()).unwrap());
     // A client of an earlier version only opens the queue.
     drop(ready(Handle::<Queue>::open(&session, "/q", &Some(defaults().attempts(9)), Sharing::Shared)));
-    assert_eq!(found().get_attempts(), Some(9));
-    drop(numbers(&loopback, defaults()));
+    assert_eq!(found(), three, "no opening replaces what a call has set");
+}
+
+#[test]
+fn without_the_feature_an_opening_replaces_configured_settings_as_released() {
+    let loopback = Loopback::new(register(Registry::new()).as_of("(0.1.3 task queues)", 0));
+    let session = loopback.session();
+    ready(numbers(&loopback, defaults()).configure(defaults().attempts(3))).unwrap();
+    drop(ready(Handle::<Queue>::open(&session, "/q", &Some(defaults()), Sharing::Shared)));
     assert_eq!(ready(exists(&session, "/q")), Ok(None));
+}
+
+#[test]
+fn a_producer_with_the_default_settings_neither_fails_nor_changes_any() {
+    let loopback = loopback();
+    let of_workers = defaults().attempts(3).rate_limit(5, SECOND);
+    // The producer comes first, then beside a worker, and then while the queue is empty and unused.
+    ready(numbers(&loopback, defaults()).submit(&1)).unwrap();
+    let worker = numbers(&loopback, of_workers);
+    assert_eq!(ready(numbers(&loopback, defaults()).inspect()).unwrap().settings, of_workers);
+    assert_eq!(ready(take(&worker).unwrap().done()), Ok(true));
+    drop(worker);
+    ready(numbers(&loopback, defaults()).submit(&2)).unwrap();
+    assert_eq!(ready(numbers(&loopback, of_workers).inspect()).unwrap().settings, of_workers);
 }
 
 #[test]
@@ -461,8 +482,8 @@ fn the_bytes_of_task_operations_never_change() {
         r"\x01\x01\x03\x00\x00\x01\x02\x01\x05\x01\x01v\x04\xff\x01\x01k\x00\t\x07\x08\x07\x01e\x02\x00\x01\x01\x02\x03\x02\x04\x03\x00\x05\x01\x01k\x01n\x01t\x01\x02\x00\x02\x05\x05\x06\x01\x00\x01\x01\x01k\x01\x02\x01v\x00\x01\x02\x03"
     );
 
-    // Replies and the snapshot of a queue that has something of everything.
-    let loopback = loopback();
+    // Replies and the snapshot of a queue that has something of everything, as in version 0.1.2.
+    let loopback = Loopback::new(register(Registry::new()).as_of("(0.1.3 task queues)", 0));
     let tasks = numbers(&loopback, settings.patience(MS));
     let submitted =
         ready(tasks.submit_all_with((0..3).map(|n| (n, TaskOptions::new().key(n.to_string()))))).unwrap();

@@ -15,8 +15,8 @@ use super::membership::Membership;
 use super::shard::Shard;
 use crate::shards::DATA_BYTES;
 use crate::shards::error::ShardsError;
-use crate::shards::layout::{ShardId, check_name};
-use crate::shards::op::{Departure, Join, ShardsRefusal};
+use crate::shards::layout::{ShardId, check_name, rank_of};
+use crate::shards::op::{Departure, Join, JoinWith, ShardsRefusal, Terms};
 use crate::shards::state::Shards;
 use crate::waiting::{first, unless};
 
@@ -38,6 +38,7 @@ pub struct ShardMember {
     grace: Duration,
     /// `None` if handlers are never dropped.
     stop_timeout: Option<Duration>,
+    release: Option<String>,
     location: &'static Location<'static>,
 }
 
@@ -58,6 +59,7 @@ impl ShardMember {
             data,
             grace: GRACE,
             stop_timeout: Some(STOP_TIMEOUT),
+            release: None,
             location,
         }
     }
@@ -72,6 +74,10 @@ impl ShardMember {
 
     /// Sets how long a handler may run on after [`Shard::stopping`]. Then it is dropped, and the shard moves.
     /// The default is 5 seconds.
+    ///
+    /// A handler that blocks its thread can't be dropped. If the shard has not come back 5 seconds later, the
+    /// cluster [revokes](atomix_resource::revocation) it and ends the session of this client. The shard then moves
+    /// after the session timeout.
     pub fn stop_timeout(self, limit: Duration) -> Self {
         ShardMember { stop_timeout: Some(limit), ..self }
     }
@@ -86,6 +92,20 @@ impl ShardMember {
         ShardMember { stop_timeout: None, ..self }
     }
 
+    /// Names the release of this program, such as its version or the tag of its image. Then a rolling deployment
+    /// moves each shard about once.
+    ///
+    /// While members differ in their releases, a new member takes no shards from others. Those of a member that
+    /// leaves go to the release that has joined last. The spread becomes even when one release is left, or two
+    /// minutes after the last member has come or gone.
+    pub fn release(self, release: impl Into<String>) -> Self {
+        ShardMember { release: Some(release.into()), ..self }
+    }
+
+    pub(super) fn drops_handlers(&self) -> bool {
+        self.stop_timeout.is_some()
+    }
+
     /// Joins, and runs a clone of `handler` for each shard that this member owns.
     ///
     /// | event | what happens |
@@ -93,11 +113,12 @@ impl ShardMember {
     /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
     /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
     /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
+    /// | Most handlers keep failing. | If another member is sound, this one is suspended: it has no shards for 30 s, which double up to 5 minutes. |
     /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
     /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
     ///
-    /// All handlers run in this future, so they can borrow, and must not block. To use more cores, a handler
-    /// spawns a task that does its work in [`Shard::run`].
+    /// All handlers run in this future, so they can borrow, and must not block. [`ShardMember::run_spawned`] runs each as a
+    /// task of its own.
     ///
     /// # Errors
     /// It ends only with an error: [`ShardsError::Refused`], [`ShardsError::Removed`],
@@ -143,30 +164,39 @@ impl ShardMember {
         }
     }
 
-    fn join_command(&self) -> Result<Join, ShardsError> {
-        check_name(&self.name)?;
+    fn join_command(&self) -> Result<JoinWith, ShardsError> {
+        [&self.name].into_iter().chain(&self.release).try_for_each(|name| check_name(name))?;
         let data = self.data.clone()?;
         if data.len() > DATA_BYTES {
             return Err(ShardsRefusal::DataTooLarge.into());
         }
-        let grace_ms = self.grace.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
-        Ok(Join { name: self.name.clone(), data, grace_ms })
+        let milliseconds =
+            |time: Duration| time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
+        let terms = Terms {
+            stop_timeout_ms: self.stop_timeout.map(milliseconds),
+            release: self.release.clone(),
+            rank: rank_of(self.handle.path(), &self.name),
+        };
+        Ok(JoinWith {
+            join: Join { name: self.name.clone(), data, grace_ms: milliseconds(self.grace) },
+            terms,
+        })
     }
 
     /// Joins in the present session, and works until `stop` or an error.
     async fn run_in_session<H>(
         &self,
-        join: &Join,
+        join: &JoinWith,
         mut stop: Pin<&mut impl Future<Output = Departure>>,
         handler: H,
     ) -> Result<(), ShardsError>
     where
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
     {
-        let (mut membership, reply) = Membership::join(self.handle.present(), join);
-        match first(async { Ok(reply.await) }, async { Err(stop.as_mut().await) }).await {
+        let mut membership = Membership::new(self.handle.present());
+        match first(async { Ok(membership.join(join).await) }, async { Err(stop.as_mut().await) }).await {
             Ok(reply) => {
-                if !reply?.1? {
+                if !reply? {
                     tracing::warn!(
                         path = self.handle.path(),
                         member = self.name,

@@ -7,25 +7,30 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use atomix_resource::grant::Requests;
-use atomix_resource::{Call, Handle, Index, ResourceError, Sequence, Subscription};
+use atomix_resource::{Consistency, Handle, Index, ResourceError, Sequence, Subscription};
 use tokio::sync::{mpsc, watch};
 
 use super::shard::Signals;
 use super::tenure::{ALL_GRANTS, Tenure};
 use crate::shards::error::ShardsError;
 use crate::shards::layout::ShardId;
-use crate::shards::op::{Departure, Join, Leave, ShardsEvent, ShardsRefusal};
+use crate::shards::op::{Departure, JoinWith, Leave, SetTerms, ShardsEvent, Suspensions};
 use crate::shards::state::Shards;
 use crate::waiting::unless;
 
-/// A process that has submitted its `Join`. Dropping it leaves for a restart.
+/// Pause between two looks whether the servers know terms by now.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(30);
+
+/// A process. Dropping it leaves for a restart.
 pub(super) struct Membership {
     requests: Arc<Requests<Shards>>,
-    /// The `Join`. `None` if the session has refused it.
+    /// The `Join`. `None` until the session has taken it.
     process: Option<Sequence>,
     /// It closes when the session has ended.
     events: mpsc::UnboundedReceiver<Result<ShardsEvent, ResourceError>>,
     _subscription: Subscription,
+    /// Sends the terms after an upgrade of the servers.
+    later_terms: Option<Subscription>,
     /// Offered shards that have no tenure yet.
     due: Vec<ShardId>,
     tenures: BTreeMap<ShardId, Running>,
@@ -40,8 +45,8 @@ struct Running {
 }
 
 impl Membership {
-    /// Immediately submits the `Join` in the session of `present`.
-    pub(super) fn join(present: Handle<Shards>, join: &Join) -> (Self, Call<Result<bool, ShardsRefusal>>) {
+    /// Prepares a process in the session of `present`.
+    pub(super) fn new(present: Handle<Shards>) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
         let subscription = present.events(move |_, event| {
             // Only watchers miss events.
@@ -49,18 +54,32 @@ impl Membership {
                 let _ = sender.send(event);
             }
         });
-        let mut process = None;
-        let reply = present.command_numbered(join, |number| process = Some(number));
-        let membership = Membership {
+        Membership {
             requests: Requests::new(present),
-            process,
+            process: None,
+            later_terms: None,
             events,
             _subscription: subscription,
             due: Vec::new(),
             tenures: BTreeMap::new(),
             backoffs: BTreeMap::new(),
-        };
-        (membership, reply)
+        }
+    }
+
+    /// Joins, with the command that the servers know. Returns whether the process is active, and no standby.
+    pub(super) async fn join(&mut self, join: &JoinWith) -> Result<bool, ShardsError> {
+        let handle = self.requests.handle().clone();
+        match handle.command_numbered(join, |number| self.process = Some(number)).await {
+            Err(ResourceError::NotUnderstood { .. }) => {}
+            joined => return Ok(joined?.1?),
+        }
+        let is_active = handle.command_numbered(&join.join, |number| self.process = Some(number)).await?.1?;
+        if let Some(process) = self.process {
+            let command = SetTerms { process, terms: join.terms.clone() };
+            self.later_terms =
+                Some(handle.session().spawn(Box::pin(set_terms_later(handle.clone(), command))));
+        }
+        Ok(is_active)
     }
 
     /// Handles the next event. Returns an error if the process must stop.
@@ -142,6 +161,18 @@ impl Membership {
             }
         };
         unless(lapsed, left).await;
+    }
+}
+
+async fn set_terms_later(handle: Handle<Shards>, command: SetTerms) {
+    let session = handle.session();
+    while !session.state().is_final() {
+        session.sleep_until(session.now() + UPGRADE_PAUSE).await;
+        // A query comes first, because a command that the servers lack would still enter their log.
+        let is_known = handle.query(&Suspensions {}, Consistency::Linearizable).await.is_ok();
+        if is_known && handle.command(&command).await.is_ok() {
+            return;
+        }
     }
 }
 

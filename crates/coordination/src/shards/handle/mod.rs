@@ -5,9 +5,11 @@ pub(super) mod member;
 mod membership;
 pub(super) mod owner;
 pub(super) mod shard;
+mod spawned;
 pub(super) mod table;
 mod tenure;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ use self::owner::ShardOwner;
 use self::table::ShardTable;
 use super::error::ShardsError;
 use super::layout::{Layout, ShardId};
-use super::op::{GetLayout, Inspect, Inspection, OwnerOfKey, OwnerOfShard, Remove, SetLayout};
+use super::op::{GetLayout, Inspect, Inspection, OwnerOfKey, OwnerOfShard, Remove, SetLayout, Suspensions};
 use super::state::Shards;
 
 /// Shards of work, whose members have data of the type `M`, such as an address.
@@ -118,7 +120,19 @@ assert!(shards.owner(3).await?.is_none());
     /// # Errors
     /// As [`DistributedShards::owner_of`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, ShardsError>> + Send + use<M> {
-        self.handle.query(&Inspect {}, Consistency::Linearizable).reply()
+        let inspection = self.handle.query(&Inspect {}, Consistency::Linearizable);
+        let suspensions = self.handle.query(&Suspensions {}, Consistency::Linearizable);
+        async move {
+            let (_, mut inspection) = inspection.await?;
+            let mut suspensions = match suspensions.await {
+                Err(ResourceError::NotUnderstood { .. }) => BTreeMap::new(),
+                suspensions => BTreeMap::from_iter(suspensions?.1),
+            };
+            for member in &mut inspection.members {
+                member.suspension = suspensions.remove(&member.name);
+            }
+            Ok(inspection)
+        }
     }
 
     /// Returns the layout. Linearizable.
@@ -152,7 +166,7 @@ assert_eq!(shards.layout().await?, 32.into());
     }
 
     /// Removes a member, and returns whether there was one. The shards of an absent member move at once. A
-    /// member that runs hands them over, and ends with [`ShardsError::Removed`].
+    /// member that runs hands them over, and ends with [`ShardsError::Removed`]. A suspension of the name ends.
     ///
     /// # Errors
     /// [`ResourceError::Deleted`]; *not done* or *unknown*.

@@ -133,10 +133,13 @@ impl Shard {
     /// [`Lost`], also if the guard has ended during the future's last poll, or before the call. Then the
     /// future is not polled.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        let _run = self.0.runs.subscribe();
-        // The future of the member may be dropped while another thread is still in `work`.
-        let _hold = self.0.hold.upgrade();
+        let _kept = self.keep();
         run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await
+    }
+
+    /// Delays the release of the shard. The future of the member may be dropped while another thread still works.
+    pub(super) fn keep(&self) -> (Option<Arc<Hold>>, watch::Receiver<()>) {
+        (self.0.hold.upgrade(), self.0.runs.subscribe())
     }
 
     async fn signalled(&self, condition: impl FnMut(&Signals) -> bool) {

@@ -9,14 +9,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Hold, Requests};
-use atomix_resource::{Backoff, Index, ResourceError, Sequence};
+use atomix_resource::{Backoff, Index, ResourceError, Sequence, is_shortage};
 use tokio::sync::watch;
 
 use super::member::HandlerResult;
 use super::shard::{Shard, Signals};
 use crate::shards::layout::ShardId;
-use crate::shards::op::Claim;
-use crate::shards::state::Shards;
+use crate::shards::op::{Claim, Fail};
+use crate::shards::state::{ERROR_BYTES, Shards};
 use crate::waiting::unless;
 
 /// The value of [`Signals::recalled`] that ends a tenure at any stage.
@@ -121,12 +121,22 @@ impl Tenure {
         };
         match (result, guard.loss()) {
             (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "the shard is lost"),
-            (Some(Err(error)), _) => tracing::warn!(path, %shard, %error, ?backoff, "the handler has failed"),
+            (Some(Err(error)), _) => {
+                tracing::warn!(path, %shard, %error, ?backoff, "the handler has failed");
+                // Another member would find no room either.
+                if !is_shortage(&*error) {
+                    let mut error = error.to_string();
+                    error.truncate(error.floor_char_boundary(ERROR_BYTES));
+                    self.requests.handle().command_detached(&Fail { claim: held.hold.request(), error });
+                }
+            }
             (Some(Ok(())), _) => tracing::debug!(path, %shard, ?backoff, "the handler has returned"),
             (None, _) => tracing::info!(path, %shard, "the handler did not stop in time, and was dropped"),
         }
         held.end_guards();
-        guard.runs_ended().await;
+        // A task that blocks its thread must not keep the member from joining in its next session.
+        let mut states = session.states();
+        unless(async { states.wait_for(|state| state.is_final()).await.is_ok() }, guard.runs_ended()).await;
         backoff
     }
 

@@ -1,38 +1,62 @@
 //! Assigns the shards to the members: evenly, and with the fewest moves (L21).
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use atomix_resource::{Context, Index};
 
-use super::{MemberId, Shards, Slot};
+use super::quotas::{Load, quotas};
+use super::{Member, MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
-/// How many shards are assigned to a member.
-#[derive(Clone, Copy, Debug)]
-struct Load {
-    member: MemberId,
-    shards: usize,
-    is_absent: bool,
-}
+/// Time after a change of the members for which several releases count as a deployment that is under way.
+const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
 
 impl Shards {
-    /// Assigns all shards, and begins the handovers that follow from that. A second call moves nothing.
-    pub(super) fn rebalance(&mut self, cx: &mut Context<'_>) {
+    /// Returns the release of a member's active process.
+    fn release_of(&self, member: &Member) -> Option<Option<&str>> {
+        Some(self.terms_of(member.process?).and_then(|terms| terms.release.as_deref()))
+    }
+
+    /// Returns the release of the youngest process, if another one has a different release.
+    fn newest_of_several_releases(&self) -> Option<Option<&str>> {
+        let joined = |member: &&Member| Some(self.processes.get(&member.process?)?.joined);
+        let newest = self.release_of(self.members.values().max_by_key(joined)?)?;
+        let mut releases = self.members.values().filter_map(|member| self.release_of(member));
+        releases.any(|release| release != newest).then_some(newest)
+    }
+
+    /// Begins or prolongs a deployment, after a member has come or gone.
+    pub(super) fn follow_deployment(&mut self, cx: &mut Context<'_>) {
+        if self.newest_of_several_releases().is_some() {
+            self.supervision.deployment.set(cx, (), DEPLOYMENT_PAUSE);
+        } else {
+            self.supervision.deployment.clear_all(cx);
+        }
+    }
+
+    /// Assigns all shards, and begins the handovers that follow from that. A second call moves nothing. `joiner`
+    /// is a member that has just come.
+    pub(super) fn rebalance(&mut self, cx: &mut Context<'_>, joiner: Option<MemberId>) {
         let mut assigned: BTreeMap<_, _> = self.members.keys().map(|member| (*member, Vec::new())).collect();
         let mut loose = Vec::new();
         for (shard, slot) in &self.slots {
             let list = slot.member.and_then(|member| assigned.get_mut(&member));
             list.unwrap_or(&mut loose).push(shard.clone());
         }
+        let deployed = self.newest_of_several_releases().filter(|_| !self.supervision.deployment.is_empty());
         let loads = self.members.iter().zip(assigned.values()).map(|((id, member), shards)| Load {
             member: *id,
             shards: shards.len(),
             is_absent: member.process.is_none(),
+            is_new: joiner == Some(*id),
+            rank: member.process.and_then(|process| self.terms_of(process)).map(|terms| terms.rank),
+            limit: self.supervision.health.limit_of(&member.name),
+            is_deployed: deployed.is_some() && self.release_of(member) == deployed,
         });
 
         let mut room = BTreeMap::new();
-        for (member, quota) in quotas(self.slots.len(), loads.collect()) {
+        for (member, quota) in quotas(self.slots.len(), loads.collect(), deployed.is_some()) {
             let mut shards = assigned.remove(&member).unwrap_or_default();
             if shards.len() > quota {
                 // A shard on which the member does not work yet moves for free.
@@ -67,27 +91,4 @@ impl Shards {
             self.slots.insert(shard, Slot { member: places.next(), since });
         }
     }
-}
-
-/// Returns how many shards each member should have.
-///
-/// The members that have most get the larger shares, which takes the fewest moves. An absent member keeps its
-/// share, but gains nothing, because no process would work on it.
-fn quotas(shards: usize, mut loads: Vec<Load>) -> Vec<(MemberId, usize)> {
-    if loads.iter().all(|load| load.is_absent) {
-        return loads.iter().map(|load| (load.member, load.shards)).collect();
-    }
-    loads.sort_by_key(|load| (Reverse(load.shards), load.is_absent, load.member));
-    let absent = shares(shards, &loads).filter(|(load, _)| load.is_absent);
-    let mut quotas = Vec::from_iter(absent.map(|(load, share)| (load.member, share.min(load.shards))));
-    let kept: usize = quotas.iter().map(|(_, quota)| quota).sum();
-    loads.retain(|load| !load.is_absent);
-    quotas.extend(shares(shards - kept, &loads).map(|(load, share)| (load.member, share)));
-    quotas
-}
-
-/// Divides shards among members. The first members get the remainder.
-fn shares(shards: usize, loads: &[Load]) -> impl Iterator<Item = (&Load, usize)> {
-    let share = move |rank| shards / loads.len() + usize::from(rank < shards % loads.len());
-    loads.iter().enumerate().map(move |(rank, load)| (load, share(rank)))
 }

@@ -1,14 +1,18 @@
 //! Moves a shard in two steps (L20). Its holder is asked to release it. Only a free shard is offered, and
-//! granted.
+//! granted. A holder that misses its deadline loses its session, and only then the shard (L29).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
-use atomix_resource::{Apply, Caller, CommandContext, Context, Index};
+use atomix_resource::{Apply, Caller, CommandContext, Context, Index, SessionId};
 
-use super::{Grant, MemberId, Shards};
+use super::{Grant, MemberId, Shards, of_session};
 use crate::shards::layout::ShardId;
 use crate::shards::op::{Claim, Key, Release, Row, ShardsEvent};
+
+/// Time for a hand-over beyond the stop timeout of the holder. It covers the recall and the release on their way.
+const HAND_OVER_MARGIN: Duration = Duration::from_secs(5);
 
 impl Grant {
     pub(super) fn row(&self) -> Row {
@@ -38,9 +42,49 @@ impl Shards {
             }
         }
         for (process, grants) in recalls {
+            self.set_deadlines(cx, process);
             cx.publish([process], &ShardsEvent::Recalled { process: process.sequence, grants });
         }
         self.offer(cx, self.slots.keys().filter(|shard| !self.grants.contains_key(*shard)));
+    }
+
+    /// Sets the deadlines that the recalled grants of a process lack, if it has promised to stop in time.
+    pub(super) fn set_deadlines(&mut self, cx: &mut Context<'_>, process: Caller) {
+        let Some(timeout) = self.terms_of(process).and_then(|terms| terms.stop_timeout_ms) else { return };
+        let time = Duration::from_millis(timeout).saturating_add(HAND_OVER_MARGIN);
+        for (claim, shard) in of_session(&self.claims, process.session) {
+            let is_due =
+                self.grants.get(shard).is_some_and(|grant| grant.process == process && grant.is_recalled);
+            if is_due && self.supervision.hand_overs.remaining(claim, cx.time()).is_none() {
+                self.supervision.hand_overs.set(cx, *claim, time);
+            }
+        }
+    }
+
+    /// Revokes a grant whose deadline has passed, with the earlier ones of its session.
+    pub(super) fn enforce_hand_over(&mut self, cx: &mut Context<'_>, claim: Caller) {
+        let grant = self.claims.get(&claim).and_then(|shard| self.grants.get(shard));
+        if grant.is_none_or(|grant| grant.is_revoked) {
+            return;
+        }
+        // One revocation serves all grants that have missed their deadlines together.
+        let claims = Vec::from_iter(of_session(&self.claims, claim.session).map(|(claim, _)| *claim));
+        let is_overdue = |own: &&Caller| {
+            **own == claim || self.supervision.hand_overs.remaining(own, cx.time()) == Some(Duration::ZERO)
+        };
+        let tokens = claims
+            .iter()
+            .filter(is_overdue)
+            .filter_map(|own| Some(self.grants.get(self.claims.get(own)?)?.token));
+        let through = tokens.max().unwrap_or_default();
+        self.revoke(cx, &claims, through);
+        cx.enforce_revocation(claim.session, through);
+    }
+
+    /// Returns whether a session still has a recalled grant that was revoked.
+    pub(super) fn has_missed_deadline(&self, session: SessionId) -> bool {
+        let mut grants = of_session(&self.claims, session).filter_map(|(_, shard)| self.grants.get(shard));
+        grants.any(|grant| grant.is_recalled && grant.is_revoked && self.terms_of(grant.process).is_some())
     }
 
     /// Offers free shards, with one event for each process.
@@ -72,6 +116,7 @@ impl Shards {
         let shard = self.claims.remove(&claim)?;
         let grant = self.grants.remove(&shard)?;
         self.tokens.remove(&grant.token);
+        self.supervision.hand_overs.clear(cx, &claim);
         if let Some(slot) = self.slots.get_mut(&shard) {
             slot.since = cx.index();
         }

@@ -6,7 +6,9 @@ use atomix_resource::{Apply, Caller, CommandContext, Context};
 
 use super::{Member, MemberId, Process, Shards};
 use crate::shards::layout::check_name;
-use crate::shards::op::{Departure, Join, Key, Leave, Remove, Row, ShardsEvent, ShardsRefusal};
+use crate::shards::op::{
+    Departure, Join, JoinWith, Key, Leave, Remove, Row, SetTerms, ShardsEvent, ShardsRefusal, Terms,
+};
 use crate::shards::{DATA_BYTES, MOST_MEMBERS};
 
 /// Most processes. Each member can have a standby, or a successor that waits for the end of its session.
@@ -33,17 +35,22 @@ impl Shards {
     pub(super) fn depart(&mut self, cx: &mut Context<'_>, processes: &[Caller], departure: Departure) {
         let mut has_changed = false;
         for process in processes {
+            let terms = self.supervision.terms.get(process).cloned();
             let Some(left) = self.mark_left(cx, *process) else { continue };
             if let Some((member, active)) = self.member_named(&left.name)
                 && active == Some(*process)
             {
                 let grace_ms = if departure == Departure::Restart { left.grace_ms } else { 0 };
+                if let Some((terms, since)) = terms.filter(|_| departure == Departure::Restart) {
+                    let life = cx.time().since(since);
+                    self.note_restart(cx, &left.name, life, terms.release);
+                }
                 self.vacate(cx, member, left.name, Duration::from_millis(grace_ms));
                 has_changed = true;
             }
         }
         if has_changed {
-            self.rebalance(cx);
+            self.rebalance(cx, None);
         }
     }
 
@@ -62,10 +69,14 @@ impl Shards {
         let process = standbys.min_by_key(|(_, process)| process.joined).map(|(caller, _)| *caller);
         if process.is_none() && grace.is_zero() {
             self.members.remove(&member);
-            return;
+            return self.follow_deployment(cx);
         }
-        if process.is_none() {
-            self.absences.set(cx, member, grace);
+        if let Some((_, since)) = process.and_then(|process| self.supervision.terms.get_mut(&process)) {
+            *since = cx.time();
+        }
+        match process {
+            Some(process) => self.note_return(cx, &name, process),
+            None => self.absences.set(cx, member, grace),
         }
         self.members.insert(member, Member { name, process });
     }
@@ -76,20 +87,21 @@ impl Shards {
         let Some(process) = self.processes.get(&caller).filter(is_gone) else { return };
         self.process_bytes = self.process_bytes.saturating_sub(process.bytes());
         self.processes.remove(&caller);
+        self.supervision.terms.remove(&caller);
         self.tell(cx, Key::Process(caller), None);
     }
-}
 
-impl Apply<Join> for Shards {
-    fn apply(
+    fn join(
         &mut self,
         cx: &mut CommandContext<'_>,
         Join { name, data, grace_ms }: Join,
+        terms: Option<Terms>,
     ) -> Result<bool, ShardsRefusal> {
         if self.is_deleting {
             return Err(ShardsRefusal::Deleted);
         }
         check_name(&name)?;
+        terms.iter().flat_map(|terms| &terms.release).try_for_each(|release| check_name(release))?;
         if data.len() > DATA_BYTES {
             return Err(ShardsRefusal::DataTooLarge);
         }
@@ -104,15 +116,49 @@ impl Apply<Join> for Shards {
         self.process_bytes = self.process_bytes.saturating_add(process.bytes());
         self.tell(cx, Key::Process(caller), Some(process.row()));
         self.processes.insert(caller, process);
+        self.supervision.terms.extend(terms.map(|terms| (caller, (terms, cx.time()))));
 
         let (member, active) = known.unwrap_or((joined, None));
         if active.is_some() {
             return Ok(false);
         }
         self.absences.clear(cx, &member);
-        self.members.insert(member, Member { name, process: Some(caller) });
-        self.rebalance(cx);
+        self.note_return(cx, &name, caller);
+        self.members.insert(member, Member { name: name.clone(), process: Some(caller) });
+        if known.is_none() {
+            self.note_newcomer(cx, &name, caller);
+            self.follow_deployment(cx);
+        }
+        self.rebalance(cx, known.is_none().then_some(member));
         Ok(true)
+    }
+}
+
+impl Apply<Join> for Shards {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, join: Join) -> Result<bool, ShardsRefusal> {
+        self.join(cx, join, None)
+    }
+}
+
+impl Apply<JoinWith> for Shards {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        JoinWith { join, terms }: JoinWith,
+    ) -> Result<bool, ShardsRefusal> {
+        self.join(cx, join, Some(terms))
+    }
+}
+
+impl Apply<SetTerms> for Shards {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, SetTerms { process, terms }: SetTerms) {
+        let process = Caller { sequence: process, ..cx.caller() };
+        if self.processes.contains_key(&process)
+            && terms.release.iter().all(|release| check_name(release).is_ok())
+        {
+            self.supervision.terms.insert(process, (terms, cx.time()));
+            self.set_deadlines(cx, process);
+        }
     }
 }
 
@@ -125,6 +171,7 @@ impl Apply<Leave> for Shards {
 
 impl Apply<Remove> for Shards {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { name }: Remove) -> bool {
+        self.supervision.health.forgive(cx, &name);
         let Some((member, _)) = self.member_named(&name) else { return false };
         let named = self.processes.iter().filter(|(_, process)| process.name == name);
         for process in Vec::from_iter(named.map(|(caller, _)| *caller)) {
@@ -134,7 +181,8 @@ impl Apply<Remove> for Shards {
         }
         self.absences.clear(cx, &member);
         self.members.remove(&member);
-        self.rebalance(cx);
+        self.follow_deployment(cx);
+        self.rebalance(cx, None);
         true
     }
 }

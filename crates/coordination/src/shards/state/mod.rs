@@ -3,8 +3,9 @@
 //! | file | job |
 //! |---|---|
 //! | `members` | processes join and leave, and members outlast them for a grace period |
-//! | `balance` | assigns each shard to a member |
+//! | `quotas`, `balance` | decide how many shards each member gets, and which ones |
 //! | `grants` | moves a shard to that member in two steps |
+//! | `health` | suspends a member that keeps failing or restarting |
 //! | `reports` | queries, and the table that watchers copy |
 //!
 //! A claim or a release costs the logarithm of the number of shards. Only a change of the members or of the
@@ -14,21 +15,25 @@
 
 mod balance;
 mod grants;
+mod health;
 mod members;
+mod quotas;
 mod reports;
 
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
-    Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Index, InstanceId,
-    Participants, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId,
+    Apply, BadConfiguration, Bytes, Caller, ClusterTime, CommandContext, Context, Deletion, Hooks, Index,
+    InstanceId, Participants, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId,
 };
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
+pub(super) use self::health::ERROR_BYTES;
+use self::health::Health;
 use super::layout::{Layout, ShardId};
 use super::op::{
-    Departure, Key, Row, SetLayout, ShardsEvent, ShardsOperations, ShardsRefusal, Unwatch, Watch,
+    Departure, Key, Row, SetLayout, ShardsEvent, ShardsOperations, ShardsRefusal, Terms, Unwatch, Watch,
 };
 
 /// Most grants of an ended session that one log entry takes back. Each is an event for every watcher.
@@ -75,6 +80,38 @@ pub struct Shards {
     name_bytes: u32,
     /// Bytes of the names and data of the processes.
     process_bytes: u32,
+    /// Empty until a process has terms. So long the snapshot has the released form.
+    #[serde(
+        default,
+        skip_serializing_if = "Supervision::is_empty",
+        deserialize_with = "Supervision::read_last"
+    )]
+    supervision: Supervision,
+}
+
+/// What follows from the terms of processes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Supervision {
+    /// The terms of the processes that have any, each with the time at which the process became active.
+    #[serde(with = "atomix_resource::ordered")]
+    terms: OrdMap<Caller, (Terms, ClusterTime)>,
+    /// Deadlines of the recalled grants, by their `Claim`.
+    hand_overs: Deadlines<Caller>,
+    /// The end of the time for which a deployment holds the balance back.
+    deployment: Deadlines<()>,
+    health: Health,
+}
+
+impl Supervision {
+    fn is_empty(&self) -> bool {
+        *self == Supervision::default()
+    }
+
+    /// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a
+    /// restored state must give the same bytes again.
+    fn read_last<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self::deserialize(deserializer).unwrap_or_default())
+    }
 }
 
 /// The assignment of one shard.
@@ -125,6 +162,10 @@ impl Shards {
         self.slots = shards.into_iter().map(|shard| (shard.clone(), slot(&shard))).collect();
     }
 
+    fn terms_of(&self, process: Caller) -> Option<&Terms> {
+        self.supervision.terms.get(&process).map(|(terms, _)| terms)
+    }
+
     fn is_resizing(&self) -> bool {
         self.count != self.granted_count
     }
@@ -163,7 +204,10 @@ impl Resource for Shards {
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let watches = self.watchers.end_session(session);
         let processes = Vec::from_iter(of_session(&self.processes, session).map(|(process, _)| *process));
-        self.depart(cx, &processes, Departure::Restart);
+        // A process that hangs would not return within its grace period.
+        let departure =
+            if self.has_missed_deadline(session) { Departure::HandOver } else { Departure::Restart };
+        self.depart(cx, &processes, departure);
         let claims = of_session(&self.claims, session).map(|(claim, _)| *claim);
         let claims = Vec::from_iter(claims.take(GRANTS_PER_SLICE));
         self.release(cx, &claims);
@@ -173,8 +217,19 @@ impl Resource for Shards {
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(member) = self.absences.next_due(cx, timer) {
             self.members.remove(&member);
+            self.follow_deployment(cx);
         }
-        self.rebalance(cx);
+        let mut is_of_hand_over = false;
+        while let Some(claim) = self.supervision.hand_overs.next_due(cx, timer) {
+            self.enforce_hand_over(cx, claim);
+            is_of_hand_over = true;
+        }
+        // The end of a deployment only needs the balance.
+        while self.supervision.deployment.next_due(cx, timer).is_some() {}
+        self.review_health(cx, timer);
+        if !is_of_hand_over {
+            self.rebalance(cx, None);
+        }
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
@@ -214,7 +269,11 @@ impl Resource for Shards {
 impl Shards {
     fn state_size(&self) -> StateSize {
         let bytes = self.slots.len() * SLOT_BYTES + self.name_bytes as usize + self.process_bytes as usize;
-        let requests = self.members.len() + self.processes.len() + self.grants.len() + self.watchers.len();
+        let requests = self.members.len()
+            + self.processes.len()
+            + self.grants.len()
+            + self.watchers.len()
+            + self.supervision.health.len();
         StateSize::new(self.slots.len(), bytes).with_requests(requests)
     }
 
@@ -239,7 +298,7 @@ impl Apply<SetLayout> for Shards {
         layout.check()?;
         self.is_layout_set = true;
         self.lay_out(layout, cx.index());
-        self.rebalance(cx);
+        self.rebalance(cx, None);
         Ok(())
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use atomix_resource::{Answer, Content, Fact, Participants, QueryContext};
+use atomix_resource::{Answer, Content, FAILING, Fact, Participants, QueryContext};
 
 use super::Shards;
 use crate::shards::layout::{Layout, ShardId, locate};
 use crate::shards::op::{
     GetLayout, Inspect, Inspection, Key, MemberStatus, OwnerOfKey, OwnerOfShard, Ownership, Page, Presence,
-    Row, ShardsEvent, Unwatch, Watch,
+    Row, ShardsEvent, Suspensions, Unwatch, Watch,
 };
 
 /// Most rows of a page. With the largest data they have 1.2 MiB.
@@ -49,6 +49,14 @@ impl Shards {
                 list.waiter(caller.session).detail(detail).since_entry(process.joined);
             }
         }
+        for member in self.members.values() {
+            if let Some((process, (reason, since))) =
+                member.process.zip(self.supervision.health.suspension_of(&member.name))
+            {
+                let detail = format!("{FAILING}the member {} is suspended, because {reason}", member.name);
+                list.waiter(process.session).detail(detail).since_time(since);
+            }
+        }
         self.watchers.list_in(list);
     }
 
@@ -61,6 +69,7 @@ impl Shards {
             assigned: 0,
             owned: 0,
             stopping: 0,
+            suspension: None,
         };
         let mut statuses = BTreeMap::new();
         for (id, member) in &self.members {
@@ -119,6 +128,14 @@ impl Answer<Inspect> for Shards {
             members,
             unowned: named.collect(),
         }
+    }
+}
+
+impl Answer<Suspensions> for Shards {
+    fn answer(&self, _: &QueryContext, _: Suspensions) -> Vec<(String, String)> {
+        let suspension =
+            |name: &String| Some((name.clone(), self.supervision.health.suspension_of(name)?.0.into()));
+        self.members.values().filter_map(|member| suspension(&member.name)).collect()
     }
 }
 

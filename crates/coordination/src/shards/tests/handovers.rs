@@ -13,11 +13,13 @@ const MOMENT: Duration = Duration::from_millis(100);
 #[test]
 fn l21_a_join_moves_only_the_share_of_the_newcomer() {
     let mut team = Team::new(256);
+    let mut taken = 0;
     for members in 1..=41 {
         let newcomer = team.start(&format!("member {members}"));
-        assert_eq!(team.starts(newcomer), 256 / members);
+        assert!((256 / members..=256usize.div_ceil(members)).contains(&team.starts(newcomer)));
+        taken += team.starts(newcomer);
         let starts: usize = (0..members).map(|process| team.starts(process)).sum();
-        assert_eq!(starts, (1..=members).map(|members| 256 / members).sum(), "no other shard has moved");
+        assert_eq!(starts, taken, "no other shard has moved");
     }
     assert!(team.counts().iter().all(|count| (6..=7).contains(count)), "{:?}", team.counts());
 }
@@ -111,7 +113,8 @@ fn a_member_that_recovers_joins_again_and_does_not_displace_its_successor() {
 #[test]
 fn l20_the_shards_of_a_frozen_member_move_only_with_the_end_of_its_session() {
     let mut team = Team::new(4);
-    let frozen = team.start("a");
+    // Other members have a deadline (L29).
+    let frozen = team.start_with("a", ShardMember::never_drop_handlers, obedient);
     team.freeze(frozen, true);
     team.start("b");
     team.advance(10 * GRACE);

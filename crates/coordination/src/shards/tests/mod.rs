@@ -5,11 +5,13 @@
 //! | `model` | the state against a naive model, with processes that obey late or never |
 //! | `team` | members with real handles, which a test polls |
 //! | `handovers` | joins, departures, restarts and changes of the layout |
+//! | `supervision` | sick members, deadlines, ranks and releases |
 //! | `handlers` | handlers that fail or are slow, operators, and limits |
 
 mod handlers;
 mod handovers;
 mod model;
+mod supervision;
 mod team;
 
 use std::time::Duration;
@@ -48,6 +50,7 @@ fn released_operations_never_change() {
     let presences = [Presence::Active(session), Presence::Absent(Duration::from_secs(2)), Presence::Leaving];
     assert_eq!(bytes(&presences), b"\0\x09\x01\x02\0\x02");
     let member = MemberStatus {
+        suspension: None,
         name: "m".into(),
         presence: Presence::Leaving,
         data: None,
@@ -98,7 +101,7 @@ fn golden_bytes_of_a_state() {
     let start = snapshot.windows(kind.len()).rposition(|window| window == kind).unwrap() + kind.len();
     let expected: &[u8] = &[
         1, 2, 1, 2, 0, 2, 0, 0, 1, 5, 5, 0, 1, 1, 10, 13, 2, 5, 1, 97, 1, 3, 4, 2, 10, 1, 98, 0, 1, 10, 144,
-        78, 1, 0, 144, 78, 0, 1, 3, 4, 2, 1, 97, 10, 169, 112, 114, 111, 99, 101, 115, 115, 32, 48, 144, 78,
+        78, 1, 2, 144, 78, 0, 1, 3, 4, 2, 1, 97, 10, 169, 112, 114, 111, 99, 101, 115, 115, 32, 48, 144, 78,
         5, 0, 1, 1, 0, 0, 3, 4, 2, 5, 6, 0, 0, 1, 3, 4, 3, 0, 0, 1, 6, 12, 0, 0, 0, 11,
     ];
     assert_eq!(snapshot[start..][..expected.len()], *expected);

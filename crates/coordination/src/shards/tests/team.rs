@@ -61,7 +61,10 @@ pub(super) async fn deaf(_: Shard) -> HandlerResult {
 
 impl Team {
     pub(super) fn new(layout: impl Into<Layout>) -> Self {
-        let loopback = loopback();
+        Team::at(loopback(), layout)
+    }
+
+    pub(super) fn at(loopback: Loopback, layout: impl Into<Layout>) -> Self {
         let operator = loopback.session();
         let shards = ready(DistributedShards::open(&operator, PATH, layout)).unwrap();
         Team {

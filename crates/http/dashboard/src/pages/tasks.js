@@ -83,7 +83,7 @@ function queue(path, chosen) {
   /** @type {Poll<TaskCounts>} */
   const poll = useRoute(at("tasks/counts", path), 1000);
   const opened = useState(`state of ${path}`, { state: /** @type {string | undefined} */ (undefined) });
-  const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead }) => {
+  const body = loaded(poll, ({ due, delayed, unreadable, in_hand, dead, paused }) => {
     opened.state ??= dead > 0 ? "dead" : "waiting";
     const present = chosen ?? opened.state;
     /** @type {(state: string, label: string, number: number) => View} */
@@ -99,7 +99,12 @@ function queue(path, chosen) {
       tab("in-hand", "In hand", in_hand),
       tab("dead", "Dead", dead),
     ];
-    return [h("nav.tabs", { "aria-label": "States" }, tabs), taskList(path, present)];
+    return [
+      paused && h("p.muted", {}, "The queue is paused: workers get no task."),
+      h("nav.tabs", { "aria-label": "States" }, tabs),
+      present === "dead" && dead > 1 && h("p", {}, button("Revive all", () => askToReviveAll(path, dead))),
+      taskList(path, present),
+    ];
   });
   return card(paragraph(visible(path), "mono"), null, body);
 }
@@ -186,6 +191,23 @@ function askToRevive(path, { id, data, errors }) {
     run: async () => {
       await call(at("tasks/revive", path), { method: "POST", query: { id } });
       return `Task ${id} waits again.`;
+    },
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {number} dead
+ */
+function askToReviveAll(path, dead) {
+  confirm({
+    title: `Revive ${counted(dead, "dead task")}?`,
+    subject: [["Queue", paragraph(visible(path), "mono")]],
+    consequence: "Each task returns to its place with all its attempts, unless another task has its key.",
+    verb: "Revive all",
+    run: async () => {
+      await call(at("tasks/revive", path), { method: "POST", query: { all: "true" } });
+      return "The tasks wait again.";
     },
   });
 }

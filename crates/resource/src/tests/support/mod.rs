@@ -298,6 +298,7 @@ impl Registry {
             receipts: _,
             totals: _,
             releases: _,
+            completions: _,
             journals: _,
             garbage: _,
             last_call: _,

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::future::pending;
+use std::sync::Arc;
 
 use atomix::coordination::election;
 use atomix::shards::{self, Departure, DistributedShards, Presence, Shard, ShardMember};
@@ -33,6 +34,8 @@ pub(super) fn shards() -> Table {
         }
         ShardMember {
             waits run: member(shards, x).run(async |_| pending().await).await?;
+            waits run_spawned: member(shards, x).run_spawned(async |_| pending().await).await?;
+            calls run_spawned_until: stop_a_spawned_handler(member(shards, x).stop_timeout(x.time())).await?;
             calls run_until: stop_a_handler(member(shards, x).stop_timeout(x.time())).await?;
         }
         Shard {
@@ -84,6 +87,21 @@ async fn stop_a_handler(member: ShardMember) -> Step {
         Ok(())
     };
     Ok(member.run_until(stop, handler).await?)
+}
+
+async fn stop_a_spawned_handler(member: ShardMember) -> Step {
+    let has_begun = Arc::new(Notify::new());
+    let begins = has_begun.clone();
+    let stop = async {
+        has_begun.notified().await;
+        Departure::HandOver
+    };
+    let handler = async move |shard: Shard| {
+        begins.notify_one();
+        shard.stopping().await;
+        Ok(())
+    };
+    Ok(member.run_spawned_until(stop, handler).await?)
 }
 
 pub(super) fn election_with_data() -> Table {

@@ -1,5 +1,6 @@
 //! Workers, options and schedules of the task queue.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::queue::{Failure, Schedule, TakenTask, TaskOptions, TaskState};
@@ -20,6 +21,7 @@ pub(super) fn tasks() -> Table {
             tasks.configure(QueueSettings::default().attempts(1_000)).await?;
             x.atomix.queue::<Item>(&x.path).await?.clear().await?;
             tasks.forget_schedule("hourly").await?;
+            tasks.resume().await?;
             Ok(tasks.submit_with(&x.old(), TaskOptions::new().key(KEY)).await?)
         })
         .contents(async |tasks, _| {
@@ -38,6 +40,12 @@ pub(super) fn tasks() -> Table {
             calls get_by_key: tasks.get_by_key(KEY).await?;
             calls list: tasks.list(TaskState::Waiting, None).await?;
             calls counts: tasks.counts().await?;
+            calls pause: tasks.pause().await?;
+            calls resume: tasks.resume().await?;
+            calls is_paused: tasks.is_paused().await?;
+            calls longest_wait: tasks.longest_wait().await?;
+            calls revive_all: tasks.revive_all().await?;
+            calls discard_all: tasks.discard_all().await?;
             calls schedules: tasks.schedules().await?;
             calls forget_schedule: tasks.forget_schedule("hourly").await?;
             waits schedule: tasks.schedule("hourly", Schedule::every(x.time()).tolerance(x.time()), &x.value()).await?;
@@ -57,6 +65,8 @@ pub(super) fn tasks() -> Table {
         }
         Worker {
             waits run: tasks.worker().concurrency(2).run(async |_, _| { user_code("a handler"); Ok(()) }).await?;
+            waits run_spawned: tasks.worker().run_spawned(async |_, _| { user_code("a handler"); Ok(()) }).await?;
+            calls run_spawned_until: stop_during_a_spawned_task(tasks, x.time()).await?;
             calls run_until: stop_during_a_task(tasks, x.time()).await?;
         }
     })
@@ -87,4 +97,16 @@ async fn stop_during_a_task(tasks: &Tasks, grace: Duration) -> Step {
         Ok(())
     };
     Ok(tasks.worker().grace(grace).run_until(has_begun.notified(), handler).await?)
+}
+
+async fn stop_during_a_spawned_task(tasks: &Tasks, grace: Duration) -> Step {
+    tasks.submit(&Item::default()).await?;
+    let has_begun = Arc::new(Notify::new());
+    let begins = has_begun.clone();
+    let handler = async move |_, attempt: atomix::queue::Attempt| {
+        begins.notify_one();
+        attempt.stopping().await;
+        Ok(())
+    };
+    Ok(tasks.worker().grace(grace).run_spawned_until(has_begun.notified(), handler).await?)
 }

@@ -139,8 +139,8 @@ async fn reads_one_by_one_end_beside_a_writer_that_never_rests() -> Result {
         Ok(())
     });
     rival.beside(run, async || other.put("0", &1).await).await?;
-    // Each attempt begins with the replies of the last one, and so gets one key further.
-    assert_eq!(attempts.get(), 20);
+    // The third attempt reads from a snapshot.
+    assert_eq!(attempts.get(), 3);
     Ok(())
 }
 

@@ -2,9 +2,11 @@
 
 mod builders;
 mod closures;
+mod contention;
 mod limits;
 mod model;
 mod own_writes;
+mod quota;
 mod rival;
 mod tasks;
 

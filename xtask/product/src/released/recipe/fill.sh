@@ -72,6 +72,11 @@ tasks() {
     atomix tasks submit $at/mails cancelled@example.org --key cancelled; atomix tasks cancel $at/mails --key cancelled
     atomix tasks submit $at/mails ordinary@example.org; atomix tasks submit $at/mails urgent@example.org --priority 5
 
+    atomix tasks configure $at/ordered --rate-limit 100/h --backoff 7d
+    for task in first second; do atomix tasks submit $at/ordered $task --group ada --header trace=$task; done
+    atomix tasks run $at/ordered -- false 2>/dev/null || [ $? = 1 ]
+    atomix tasks pause $at/ordered
+
     has_task() { atomix tasks show $at/jobs --key $1; }
     command atomix tasks schedule $at/jobs often digest --every 1s --key often >/dev/null 2>&1 & local often=$!
     command atomix tasks schedule $at/jobs cron report --cron '* * * * * *' --time-zone Europe/Berlin --key cron >/dev/null 2>&1 &

@@ -7,7 +7,7 @@ is_unlisted() { local listed; listed=$(atomix list "${1%/*}") && ! grep -q "^$1\
 
 # Hides what depends on the moment of reading. Marks each object as one to which a later version may add fields.
 stable() {
-    sed -E 's/"(age_ms|due_in_ms|grace_left_ms)":[0-9]+/"\1":"some"/g; s/"(next_tick|TTL)":"[0-9][^"]*"/"\1":"some"/g
+    sed -E 's/"(age_ms|due_in_ms|longest_wait_ms|grace_left_ms)":[0-9]+/"\1":"some"/g; s/"(next_tick|TTL)":"[0-9][^"]*"/"\1":"some"/g
         s/"duration_(ms|is_lower_bound)":[a-z0-9]+,//g; s/^\{/at least: {/'
 }
 
@@ -44,7 +44,7 @@ coordination() {
 }
 
 queues() {
-    for queue in mails jobs to-ship tasks; do
+    for queue in mails ordered jobs to-ship tasks; do
         show tasks status $at/$queue --json | stable
         show tasks list $at/$queue --json | stable
     done

@@ -80,7 +80,7 @@ impl<'a> Attempts<'a> {
         let id = task.attempt().id();
         let lost = |when: &str| End::Lost(failure!(LockLost, "task {id} of {path} was lost {when}"));
         let text = shown(&task, false);
-        if let Some(misfit) = misfit(&text, task.attempt().key()) {
+        if let Some(misfit) = misfit(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}"))).await;
             let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix tasks cancel`";
             return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
@@ -239,16 +239,15 @@ impl<'a> Attempts<'a> {
 }
 
 /// Returns why no command can get a task.
-pub(super) fn misfit(text: &str, key: Option<&str>) -> Option<String> {
+pub(super) fn misfit(text: &str, attempt: Option<&Attempt>) -> Option<String> {
     if text.len() > TASK_BYTES || text.contains('\0') {
         return Some(format!(
             "does not fit into ATOMIX_TASK: it has more than {TASK_BYTES} bytes, or a zero byte"
         ));
     }
-    if key.is_some_and(|key| key.contains('\0')) {
-        return Some("has a zero byte in its key".into());
-    }
-    None
+    let names = [("key", attempt?.key()), ("group", attempt?.group())];
+    let (unfit, _) = names.into_iter().find(|(_, name)| name.is_some_and(|name| name.contains('\0')))?;
+    Some(format!("has a zero byte in its {unfit}"))
 }
 
 /// Returns the variables of a command. Those without a value are removed, since this process may be the
@@ -265,9 +264,16 @@ pub(super) fn variables(
         ("ATOMIX_TASK_ID", attempt.map(|attempt| attempt.id().to_string())),
         ("ATOMIX_TASK_TOKEN", attempt.map(|attempt| attempt.fencing_token().token.to_string())),
         ("ATOMIX_TASK_KEY", attempt.and_then(Attempt::key).map(str::to_owned)),
+        ("ATOMIX_TASK_GROUP", attempt.and_then(Attempt::group).map(str::to_owned)),
+        ("ATOMIX_TASK_HEADERS", attempt.and_then(headers)),
         ("ATOMIX_TASK_TICK", attempt.and_then(Attempt::tick).map(utc)),
         ("ATOMIX_TASK_PROGRESS", progress.map(|progress| progress.file.display().to_string())),
     ]
+}
+
+/// Returns the headers of a task as a JSON object, if it has any.
+fn headers(attempt: &Attempt) -> Option<String> {
+    attempt.headers().next().map(|_| serde_json::Value::from_iter(attempt.headers()).to_string())
 }
 
 /// Returns the signal that an exit code stands for in shells.

@@ -5,12 +5,13 @@ mod feedback;
 mod legacy;
 mod shutdown;
 
+use std::cell::RefCell;
 use std::pin::pin;
 use std::time::Duration;
 
 use atomix::collections::queue::TakenTask;
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, QueueError, ResourceError, SessionEnd};
+use atomix::{Atomix, Index, QueueError, ResourceError, SessionEnd};
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustix::process::Signal;
@@ -84,7 +85,7 @@ pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: 
     // These signals are for the commands. They must not end an idle worker.
     let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
     let shutdown = Shutdown::of_work(Signals::to_pass_on(at.cluster.exit_with_stdin)?, handler.stop_timeout);
-    let mut worker = Worker { attempts, concurrency, shutdown, given: Some(given) };
+    let mut worker = Worker { attempts, concurrency, shutdown, given: Some(given), lost: RefCell::default() };
     loop {
         let connect = session::connect(&at.cluster, handler.job.session_timeout, false);
         let (result, has_lost_session) = match worker.shutdown.unless_begun(connect).await {
@@ -117,6 +118,8 @@ struct Worker<'a> {
     /// The settings, until the queue was opened with them. Later sessions accept what an operator has
     /// configured meanwhile.
     given: Option<&'a TaskSettings>,
+    /// The attempts that this process has lost and outlived, each with the id of its task.
+    lost: RefCell<Vec<(Index, u32)>>,
 }
 
 impl Worker<'_> {
@@ -132,6 +135,7 @@ impl Worker<'_> {
         };
         let Some(tasks) = self.shutdown.unless_begun(open).await.transpose()? else { return Ok(()) };
         self.given = None;
+        tasks.note_outlived(self.lost.take());
         stderr::tell(format_args!("working on {path}, {} at a time", self.concurrency));
         let mut running = FuturesUnordered::new();
         let mut result = self.take_all(atomix, &tasks, &mut running, |task| self.attempt(task)).await;
@@ -193,7 +197,16 @@ impl Worker<'_> {
             End::Exited { error: Some(error), .. } => error,
             End::GivenBack(_) => "given back".into(),
             End::NotStarted(_) => bail!(Usage, "the command can't be started; task {id} was given back"),
-            End::Unfit(failure) | End::Lost(failure) => failure.message,
+            End::Unfit(failure) => failure.message,
+            End::Lost(failure) => {
+                let mut lost = self.lost.borrow_mut();
+                // Only the last ones can have been lost with the session.
+                if lost.len() >= self.concurrency {
+                    lost.remove(0);
+                }
+                lost.push((id, number));
+                failure.message
+            }
         };
         stderr::tell(format_args!("task {id}, attempt {number}: {end}"));
         Ok(())

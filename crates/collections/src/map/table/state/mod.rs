@@ -16,13 +16,14 @@ use atomix_resource::parts::Deadlines;
 use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
-    Participants, QueryContext, Resource, SessionId, Slice, StateSize, TimerId, Ttl, decode_as,
+    Answer, Apply, BadConfiguration, Caller, ClusterTime, CommandContext, Content, Context, Deletion, Fact,
+    Hooks, Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl,
+    decode_as,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::entries::Entries;
+use self::entries::{ENTRY_BYTES, Entries};
 use self::page::page;
 use self::publishing::Watches;
 use super::footprint;
@@ -88,6 +89,7 @@ impl<K: TableKind> Resource for Table<K> {
     const HOOKS: Hooks<Self> = Hooks {
         state_size: Some(Self::state_size),
         is_removal: Self::is_removal,
+        size_change: Self::size_change,
         keys_read: footprint::keys_read,
         keys_written: footprint::keys_written,
         reply_for_receipt: Self::reply_for_receipt,
@@ -138,6 +140,31 @@ impl<K: TableKind> Table<K> {
     fn is_removal(command: u16, body: &Bytes) -> bool {
         decode_as::<Write>(command, body).is_some_and(|write| write.value.is_none())
             || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
+    }
+
+    fn size_change(&self, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+        if decode_as::<Clear>(command, body).is_some() {
+            return Some(SizeChange {
+                before: self.entries.stored_bytes(self.expiry.len()),
+                ..SizeChange::default()
+            });
+        }
+        let keeping = decode_as::<WriteKeeping>(command, body);
+        let keeps_deadline = keeping.is_some();
+        let keeping =
+            keeping.map(|WriteKeeping { key, value, when, keep_ms }| Write { key, value, when, keep_ms });
+        let Write { key, value, when, keep_ms } = keeping.or_else(|| decode_as(command, body))?;
+        let held = self.entries.get(&key);
+        let had_deadline = self.expiry.remaining(&key, ClusterTime::ZERO).is_some();
+        let has_deadline = if keeps_deadline && held.is_some() { had_deadline } else { keep_ms.is_some() };
+        // A deadline repeats its key.
+        let bytes =
+            |value: &Bytes, expires| value.len() + (key.len() + ENTRY_BYTES) * (1 + usize::from(expires));
+        let after = value.map_or(0, |value| bytes(&value, has_deadline));
+        let before = held.as_ref().map_or(0, |held| bytes(&held.value, had_deadline));
+        // A write whose condition fails frees nothing.
+        let before = if when.holds(held.as_ref()) { before } else { before.min(after) };
+        Some(SizeChange { key, before, after })
     }
 
     fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {

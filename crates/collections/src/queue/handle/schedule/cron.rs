@@ -4,8 +4,12 @@ use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect};
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use thiserror::Error;
+
+use crate::queue::op::Span;
+
+const HOUR_MS: i64 = 3_600_000;
 
 /// Why a text is no schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -39,6 +43,8 @@ impl HasEffect for ScheduleError {
 pub(super) struct Cron {
     pattern: croner::Cron,
     zone: TimeZone,
+    /// Whether it ticks in all hours alike.
+    is_hourly: bool,
     /// The expression and the zone, in one spelling.
     pub(super) text: String,
 }
@@ -56,14 +62,33 @@ impl Cron {
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true);
         let parser = parser.dom_and_dow(needs_both).build();
         let pattern = parser.parse(&expression).map_err(|error| invalid(error.to_string()))?;
-        let found = TimeZone::get(zone.trim()).ok().filter(|zone| !zone.is_unknown());
+        let found = TimeZone::get(zone.trim()).or_else(|_| TimeZoneDatabase::bundled().get(zone.trim()));
+        let found = found.ok().filter(|zone| !zone.is_unknown());
         let found = found.ok_or_else(|| ScheduleError::TimeZone(zone.into()))?;
         let text = format!("{expression} in {}", found.iana_name().unwrap_or(zone));
-        let cron = Cron { pattern, zone: found, text };
+        let is_hourly =
+            fields.get(day - 1).map_or(expression.eq_ignore_ascii_case("@hourly"), |hour| *hour == "*");
+        let cron = Cron { pattern, zone: found, is_hourly, text };
         match cron.next_after(0) {
             Some(_) => Ok(cron),
             None => Err(invalid("no day matches it".into())),
         }
+    }
+
+    /// Returns the span of a tick in local time, as milliseconds since 1970 on the zone's clocks. `None` if the
+    /// clocks have shown the time of the tick before.
+    pub(super) fn local(&self, span: Span) -> Option<Span> {
+        let instant = |time: u64| Timestamp::from_millisecond(i64::try_from(time).ok()?).ok();
+        let offset = |time| Some(i64::from(self.zone.to_offset(instant(time)?).seconds()) * 1_000);
+        // Hosts that differ by whole hours have the same ticks then, and none should be left out.
+        let shift = |time| {
+            offset(time).map(|offset| if self.is_hourly { offset.rem_euclid(HOUR_MS) } else { offset })
+        };
+        let local = |time: u64| time.checked_add_signed(shift(time)?);
+        let tick = instant(span.to)?;
+        let first_shown = self.zone.to_ambiguous_timestamp(self.zone.to_datetime(tick)).earlier().ok()?;
+        let to = local(span.to).filter(|_| first_shown == tick)?;
+        Some(Span { from: local(span.from)?.min(to.saturating_sub(1)), to })
     }
 
     pub(super) fn next_after(&self, time: u64) -> Option<u64> {
@@ -110,6 +135,23 @@ mod tests {
         assert_eq!(hourly, ["25. 01:30+02:00", "25. 02:30+02:00", "25. 02:30+01:00", "25. 03:30+01:00"]);
         let half_an_hour = ticks("45 1 * * *", "Australia/Lord_Howe", "2026-04-04T12:00:00Z", 2);
         assert_eq!(half_an_hour, ["05. 01:45+11:00", "06. 01:45+10:30"]);
+    }
+
+    #[test]
+    fn hosts_with_different_offsets_agree_on_the_local_time_of_a_tick() {
+        let local = |expression, zone, after: &str| {
+            let cron = Cron::parse(expression, zone).unwrap();
+            let from = after.parse::<Timestamp>().unwrap().as_millisecond() as u64;
+            cron.local(Span { from, to: cron.next_after(from).unwrap() }).map(|span| span.to)
+        };
+        let in_both = |expression| {
+            ["Europe/Berlin", "Europe/London"]
+                .map(|zone| local(expression, zone, "2026-06-01T12:00:00Z").unwrap())
+        };
+        for [first, second] in ["30 2 * * *", "30 * * * *"].map(in_both) {
+            assert_eq!(first, second);
+        }
+        assert_eq!(local("30 * * * *", "Europe/Berlin", "2026-10-25T01:10:00Z"), None);
     }
 
     #[test]

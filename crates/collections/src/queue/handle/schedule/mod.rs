@@ -11,7 +11,7 @@ use std::fmt;
 use std::time::Duration;
 
 use atomix_resource::grant::Requests;
-use atomix_resource::{Backoff, Consistency, Session};
+use atomix_resource::{Backoff, Consistency, Handle, ResourceError, Session};
 use futures_util::future::select;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,9 +20,9 @@ use serde::de::DeserializeOwned;
 pub use self::cron::ScheduleError;
 use self::plan::Step;
 use self::wall_clock::{END_OF_TIME, WallTime, from_millis, to_millis};
-use super::tasks::{DistributedTaskQueue, TaskOptions};
+use super::tasks::{DistributedTaskQueue, FullTask, TaskOptions};
 use crate::queue::error::QueueError;
-use crate::queue::op::{NewTask, Rejected, ScheduleRecord, Schedules, Tick, Unschedule};
+use crate::queue::op::{LocalTick, Rejected, ScheduleRecord, Schedules, Span, Tick, Unschedule};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
@@ -103,6 +103,9 @@ impl Schedule {
     /// first occurrence. An expression with `*` or a step in its time follows the clock: it has no tick in
     /// the gap, and ticks in both repeated hours.
     ///
+    /// The host's database of time zones comes first, and then the one in the program. If hosts disagree about a
+    /// zone, a tick still gets one task, from the host that reaches its local time first.
+    ///
     /// ```
     /// let nightly = atomix_collections::queue::Schedule::cron("30 2 * * *", "Europe/Berlin")?;
     /// assert_eq!(nightly.to_string(), "30 2 * * * in Europe/Berlin");
@@ -129,7 +132,7 @@ impl Schedule {
     }
 
     /// Sets the options of the tasks. With a [key](TaskOptions::key), a tick adds no task while the last one
-    /// waits or is in hand.
+    /// waits or is in hand. With a [group](TaskOptions::group), its task waits for the last one.
     pub fn options(self, options: TaskOptions) -> Self {
         Schedule { options, ..self }
     }
@@ -138,6 +141,16 @@ impl Schedule {
     #[must_use]
     pub fn next_after(&self, time: WallTime) -> Option<WallTime> {
         self.tick_after(to_millis(time)).map(from_millis)
+    }
+
+    /// Returns the span of a tick in local time, if the schedule has a time zone.
+    #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]
+    fn local(&self, span: Span) -> Option<Span> {
+        match &self.times {
+            Times::Every(_) => None,
+            #[cfg(feature = "cron")]
+            Times::Cron(cron) => cron.local(span),
+        }
     }
 
     fn tick_after(&self, time: u64) -> Option<u64> {
@@ -168,7 +181,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// Run it in every instance of a service, with the same `name`. Each tick gets exactly one task, from the
     /// first client whose wall clock reaches it. The queue remembers the ticks while no client runs the
-    /// schedule: see [`Missed`]. A full queue delays a tick. The future goes on through the recoveries of its
+    /// schedule: see [`Missed`]. A full queue, quota or disk delays a tick. The future goes on through the recoveries of its
     /// client.
     ///
     /// ```
@@ -232,13 +245,18 @@ async fn run(
     queue: &Requests<Queue>,
     name: &str,
     schedule: &Schedule,
-    task: &NewTask,
+    task: &FullTask,
 ) -> Result<Infallible, QueueError> {
     let handle = queue.handle();
     let mut record = read(queue, name).await?.unwrap_or_default();
     let mut change = schedule.change(&record, wall_clock::now());
     let mut backoff = Backoff::default();
+    // The last span whose tick had its task from a host with other data about the time zone.
+    let mut repeated = None::<Span>;
     loop {
+        if let Some(span) = repeated {
+            span.add_to(&mut record.covered);
+        }
         let (span, task) = match change.unwrap_or_else(|| schedule.plan(&record, wall_clock::now())) {
             Step::Tick(span) => (span, Some(task.clone())),
             Step::Pass(span) => (span, None),
@@ -256,14 +274,19 @@ async fn run(
                 continue;
             }
         };
-        match handle
-            .command(&Tick { name: name.into(), text: schedule.to_string(), span, task })
-            .reply::<atomix_resource::ResourceError>()
+        let local = task.as_ref().and_then(|_| schedule.local(span));
+        match send(handle, LocalTick { name: name.into(), text: schedule.to_string(), span, local, task })
             .await
         {
             Ok(Ok(present)) => {
+                if local.is_some() && !Span::any_covers(&present.covered, span.to) {
+                    let earlier = repeated.filter(|earlier| earlier.to >= span.from);
+                    repeated =
+                        Some(Span { from: earlier.map_or(span.from, |it| it.from.min(span.from)), ..span });
+                }
                 record = present;
                 change = None;
+                backoff = Backoff::default();
                 continue;
             }
             Ok(Err(Rejected::Full)) => {
@@ -276,11 +299,29 @@ async fn run(
             }
             Ok(Err(rejected)) => return Err(rejected.into()),
             // A second command for a tick adds nothing, so an unknown outcome does no harm.
-            Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
+            Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {
+                tracing::warn!(queue = handle.path(), schedule = name, %error, "a tick waits");
+            }
             Err(error) => return Err(error.into()),
         }
         record = read(queue, name).await?.unwrap_or(record);
     }
+}
+
+/// Sends a tick. It uses the command of earlier servers if that suffices, or if they lack the other one.
+async fn send(
+    handle: &Handle<Queue>,
+    tick: LocalTick,
+) -> Result<Result<ScheduleRecord, Rejected>, ResourceError> {
+    let has_extras = tick.task.as_ref().is_some_and(|(_, extras)| !extras.is_empty());
+    if has_extras || tick.local.is_some() {
+        match handle.command(&tick).reply().await {
+            Err(ResourceError::NotUnderstood { .. }) if !has_extras => {}
+            reply => return reply,
+        }
+    }
+    let LocalTick { name, text, span, task, .. } = tick;
+    handle.command(&Tick { name, text, span, task: task.map(|(task, _)| task) }).reply().await
 }
 
 async fn read(queue: &Requests<Queue>, name: &str) -> Result<Option<ScheduleRecord>, QueueError> {

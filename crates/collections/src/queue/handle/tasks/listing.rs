@@ -1,9 +1,10 @@
 //! Looking at the tasks of a queue.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::{Consistency, Index};
+use atomix_resource::{Consistency, Index, ResourceError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -11,7 +12,10 @@ use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::read;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
-use crate::queue::op::{AttemptEnd, Count, Find, List, Returned, Selector, Summary, TaskCounts, TaskState};
+use crate::queue::op::{
+    AttemptEnd, Count, Extras, Find, FindExtras, List, ListExtras, Returned, Selector, Summary, TaskCounts,
+    TaskState,
+};
 
 /// A task, and what has happened to it.
 #[derive(Debug)]
@@ -43,6 +47,10 @@ pub struct TaskInfo<T> {
     pub key: Option<String>,
     /// The tick of the schedule that has made it.
     pub tick: Option<WallTime>,
+    /// Its group.
+    pub group: Option<String>,
+    /// Its headers.
+    pub headers: BTreeMap<String, String>,
 }
 
 /// Why an attempt has not done its task. It displays as its text.
@@ -55,7 +63,7 @@ pub struct AttemptError {
     pub age: Duration,
     /// The kind of the end.
     pub reason: Returned,
-    /// The first 1,024 bytes of the handler's error, or a description of the reason.
+    /// The handler's error, or a description of the reason. Above 1,024 bytes, its middle is left out.
     pub text: String,
 }
 
@@ -82,7 +90,7 @@ impl AttemptError {
 }
 
 impl<T: DeserializeOwned> TaskInfo<T> {
-    fn new(summary: Summary) -> Self {
+    fn new((summary, extras): (Summary, Extras)) -> Self {
         TaskInfo {
             id: summary.id,
             state: summary.state,
@@ -97,6 +105,8 @@ impl<T: DeserializeOwned> TaskInfo<T> {
             priority: summary.priority,
             key: summary.key,
             tick: summary.tick.map(from_millis),
+            group: extras.group,
+            headers: extras.headers.into_iter().collect(),
         }
     }
 }
@@ -128,10 +138,19 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         state: TaskState,
         after: Option<Index>,
     ) -> impl Future<Output = Result<Vec<TaskInfo<T>>, QueueError>> + Send + use<T> {
-        let list = self
-            .handle()
-            .query(&List { state, after: after.unwrap_or(Index::ZERO) }, Consistency::Linearizable);
-        async move { Ok(list.await?.1.into_iter().map(TaskInfo::new).collect()) }
+        let after = after.unwrap_or(Index::ZERO);
+        let list = self.handle().query(&ListExtras { state, after }, Consistency::Linearizable);
+        let handle = self.handle().clone();
+        async move {
+            let tasks = match list.await {
+                Err(ResourceError::NotUnderstood { .. }) => {
+                    let (_, tasks) = handle.query(&List { state, after }, Consistency::Linearizable).await?;
+                    tasks.into_iter().map(|task| (task, Extras::default())).collect()
+                }
+                listed => listed?.1,
+            };
+            Ok(tasks.into_iter().map(TaskInfo::new).collect())
+        }
     }
 
     /// Returns the task with an id. `None` after it was done or removed.
@@ -169,7 +188,17 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         task: Selector,
     ) -> impl Future<Output = Result<Option<TaskInfo<T>>, QueueError>> + Send + use<T> {
-        let find = self.handle().query(&Find { task }, Consistency::Linearizable);
-        async move { Ok(find.await?.1.map(TaskInfo::new)) }
+        let find = self.handle().query(&FindExtras { task: task.clone() }, Consistency::Linearizable);
+        let handle = self.handle().clone();
+        async move {
+            let found = match find.await {
+                Err(ResourceError::NotUnderstood { .. }) => {
+                    let (_, found) = handle.query(&Find { task }, Consistency::Linearizable).await?;
+                    found.map(|task| (task, Extras::default()))
+                }
+                found => found?.1,
+            };
+            Ok(found.map(TaskInfo::new))
+        }
     }
 }

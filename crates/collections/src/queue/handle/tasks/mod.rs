@@ -1,5 +1,6 @@
 //! The handle of a task queue.
 
+mod dead;
 mod listing;
 mod opening;
 mod submitting;
@@ -9,22 +10,23 @@ use std::convert::Infallible;
 use std::fmt;
 use std::panic::Location;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Refusal, Requests};
-use atomix_resource::{Consistency, Handle, Index, ResourceError, ResourceHandle, Session, Sharing, open};
+use atomix_resource::{Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::dead::DeadTask;
 pub use self::listing::{AttemptError, TaskInfo};
-pub(super) use self::opening::survey;
+pub(super) use self::opening::status;
+pub(super) use self::submitting::FullTask;
 pub use self::submitting::TaskOptions;
 use super::worker;
-use super::worker::Worker;
-use super::{DistributedQueue, encoded, read};
+use super::worker::{LostAttempts, Shortage, Worker};
+use super::{DistributedQueue, encoded};
 use crate::queue::error::QueueError;
-use crate::queue::op::{
-    Configure, Dead, Discard, Given, Inspection, Outcome, Reader, Returned, Revive, Submit,
-};
+use crate::queue::op::{Configure, Given, Inspection, Outcome, Pause, Reader, Reconfigure, Submit};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
@@ -37,24 +39,15 @@ pub struct DistributedTaskQueue<T> {
     pub(super) queue: DistributedQueue<T>,
     /// Set once this handle could not decode a task.
     pub(super) reader: Arc<OnceLock<Reader>>,
-}
-
-/// A task that was handed out as often as the queue allows, and never done. [`TaskInfo`] also has its errors.
-#[derive(Debug)]
-pub struct DeadTask<T> {
-    /// Names the task.
-    pub id: Index,
-    /// The task, unless it does not decode.
-    pub task: Result<T, QueueError>,
-    /// How often it was handed out.
-    pub attempts: u32,
-    /// Why it returned the last time.
-    pub returned: Option<Returned>,
+    pub(super) lost: LostAttempts,
+    pub(super) shortage: Shortage,
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace
-    /// those of a queue that is empty, and that no client has open.
+    /// the default settings, and those of a queue that is empty, unused, and was never configured.
+    ///
+    /// The default settings accept any that the queue has, and change none. So a producer need not know them.
     ///
     /// # Errors
     /// [`ResourceError::OtherConfiguration`] if it has other settings (see
@@ -145,20 +138,18 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
-    /// and later openings with other settings succeed with a warning in the log. They still replace the
-    /// settings of a queue that is empty and unused. An attempt that is under way keeps its patience and its
-    /// time limit, and a task that waits keeps its time.
+    /// and later openings with other settings succeed with a warning in the log. An attempt that is under way
+    /// keeps its patience and its time limit, and a task that waits keeps its time.
     ///
-    /// A new release with other settings opens the queue without any, and then calls this:
+    /// A new release with other settings opens the queue with the default ones, and then calls this:
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
     /// # use atomix_collections::queue::QueueSettings;
-    /// # use atomix_resource::{Sharing, open};
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let mails: DistributedTaskQueue<String> = open(&session, "/mails", &None, Sharing::Shared).await?; // or `atomix.get("/mails")`
+    /// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
     /// mails.configure(QueueSettings::default().attempts(5)).await?;
     /// # assert_eq!(mails.inspect().await?.settings.get_attempts(), Some(5));
     /// # Ok(())
@@ -171,44 +162,68 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         settings: QueueSettings,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        self.handle().command(&Configure { settings: settings.into() }).reply()
-    }
-
-    /// Returns all dead tasks.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub async fn dead(&self) -> Result<Vec<DeadTask<T>>, QueueError> {
-        let mut dead = Vec::new();
-        let mut after = Index::ZERO;
-        loop {
-            let page = self.handle().query(&Dead { after }, Consistency::Linearizable).await?.1;
-            let Some((last, _)) = page.last() else { return Ok(dead) };
-            after = *last;
-            dead.extend(page.into_iter().map(|(id, item)| DeadTask {
-                id,
-                task: read(&item.value),
-                attempts: item.attempts,
-                returned: item.returned,
-            }));
+        let configuring = self.handle().command(&Reconfigure { settings: settings.into() });
+        let handle = self.handle().clone();
+        async move {
+            match configuring.await {
+                Err(ResourceError::NotUnderstood { .. }) if settings.rate.is_none() => {
+                    handle.command(&Configure { settings: settings.into() }).reply().await
+                }
+                configured => Ok(configured.map(drop)?),
+            }
         }
     }
 
-    /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this
-    /// id, or if another task with its key waits or is in hand.
+    /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are under way go on, and
+    /// clients can still submit. Returns `false` if the queue was paused already.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedTaskQueue, register};
+    /// # use atomix_collections::queue::QueueSettings;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+    /// mails.pause().await?;
+    /// mails.submit("ada@example.org").await?;
+    /// assert!(mails.is_paused().await? && mails.take_for(std::time::Duration::ZERO).await?.is_none());
+    /// println!("the oldest mail has waited for {:?}", mails.longest_wait().await?);
+    /// assert!(mails.resume().await?);
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// *not done*; *unknown*.
-    pub fn revive(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Revive { item: id }).reply()
+    pub fn pause(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Pause { is_paused: true }).reply()
     }
 
-    /// Removes a dead task. Returns whether there was one with this id.
+    /// Ends a [pause](DistributedTaskQueue::pause). Returns whether there was one.
     ///
     /// # Errors
     /// *not done*; *unknown*.
-    pub fn discard(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Discard { item: id }).reply()
+    pub fn resume(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Pause { is_paused: false }).reply()
+    }
+
+    /// Returns whether the queue is [paused](DistributedTaskQueue::pause).
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn is_paused(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        let status = status(self.handle());
+        async move { Ok(status.await?.is_paused) }
+    }
+
+    /// Returns how long the oldest waiting task has been due. Zero if none is due, or while a server has an earlier
+    /// version.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn longest_wait(&self) -> impl Future<Output = Result<Duration, QueueError>> + Send + use<T> {
+        let status = status(self.handle());
+        async move { Ok(Duration::from_millis(status.await?.longest_wait_ms)) }
     }
 
     /// Returns the settings, and how many tasks there are.
@@ -234,7 +249,12 @@ impl<T> ResourceHandle for DistributedTaskQueue<T> {
     type State = Queue;
 
     fn from_handle(handle: Handle<Queue>) -> Self {
-        DistributedTaskQueue { queue: DistributedQueue::from_handle(handle), reader: Arc::default() }
+        DistributedTaskQueue {
+            queue: DistributedQueue::from_handle(handle),
+            reader: Arc::default(),
+            lost: LostAttempts::default(),
+            shortage: Shortage::default(),
+        }
     }
 
     fn open_at(
@@ -250,7 +270,12 @@ impl<T> ResourceHandle for DistributedTaskQueue<T> {
 
 impl<T> Clone for DistributedTaskQueue<T> {
     fn clone(&self) -> Self {
-        DistributedTaskQueue { queue: self.queue.clone(), reader: self.reader.clone() }
+        DistributedTaskQueue {
+            queue: self.queue.clone(),
+            reader: self.reader.clone(),
+            lost: self.lost.clone(),
+            shortage: self.shortage.clone(),
+        }
     }
 }
 

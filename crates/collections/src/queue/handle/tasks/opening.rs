@@ -5,17 +5,18 @@ use std::sync::Arc;
 use atomix_resource::text::brief;
 use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing, open_checked};
 
-use crate::queue::op::{Declare, Inspect, Overview, Survey};
+use crate::queue::op::{Agree, Declare, Inspect, Overview, QueueStatus, Status, Survey};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
-/// Opens a task queue. With `None`, it accepts the settings that the queue has.
+/// Opens a task queue. With `None` or the default settings, it accepts the settings that the queue has.
 pub(super) fn open(
     session: &Arc<dyn Session>,
     path: &str,
     wanted: Option<QueueSettings>,
     sharing: Sharing,
 ) -> impl Future<Output = Result<Handle<Queue>, ResourceError>> + Send + use<> {
+    let wanted = wanted.filter(|wanted| *wanted != QueueSettings::default());
     open_checked(session, path, &wanted, sharing, move |handle| async move { agree(&handle, wanted).await })
 }
 
@@ -26,7 +27,7 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     let path = handle.path().to_owned();
     let wanted = brief(wanted);
     let found = brief(found);
-    if !survey(handle).await?.is_configured {
+    if !status(handle).await?.overview.is_configured {
         return Err(ResourceError::OtherConfiguration { path, wanted, found });
     }
     // An instance of the former release must be able to restart in the middle of a deployment.
@@ -40,13 +41,15 @@ async fn declare(
     handle: &Handle<Queue>,
     wanted: Option<QueueSettings>,
 ) -> Result<QueueSettings, ResourceError> {
-    let overview = survey(handle).await?;
-    let found = QueueSettings::from(overview.settings);
-    if overview.is_extended && (overview.is_timing_declared || wanted.is_none()) {
+    let QueueStatus { overview, settings, .. } = status(handle).await?;
+    let found = QueueSettings::from(settings);
+    let is_settled =
+        overview.is_timing_declared && (overview.is_configured || found != QueueSettings::default());
+    if overview.is_extended && (is_settled || wanted.is_none()) {
         return Ok(found);
     }
-    match handle.command(&Declare { settings: wanted.map(Into::into) }).await {
-        Ok((_, settings)) => Ok(settings.into()),
+    match send(handle, wanted).await {
+        Ok(settings) => Ok(settings),
         // Earlier servers, a client that may only read, and a full disk: all can open a queue that has the
         // wanted settings.
         Err(
@@ -60,26 +63,47 @@ async fn declare(
     }
 }
 
+/// Sends the wanted settings, with the command that the servers know.
+async fn send(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<QueueSettings, ResourceError> {
+    if let Some(wanted) = wanted {
+        match handle.command(&Agree { settings: wanted.into() }).await {
+            Err(ResourceError::NotUnderstood { .. }) if wanted.rate.is_none() => {}
+            agreed => return Ok(agreed?.1.into()),
+        }
+    }
+    Ok(handle.command(&Declare { settings: wanted.map(Into::into) }).await?.1.into())
+}
+
 /// Immediately asks for the settings and the numbers of tasks, with the query that the servers know.
-pub(in crate::queue::handle) fn survey(
+pub(in crate::queue::handle) fn status(
     handle: &Handle<Queue>,
-) -> impl Future<Output = Result<Overview, ResourceError>> + Send + use<> {
-    let survey = handle.query(&Survey {}, Consistency::Linearizable);
+) -> impl Future<Output = Result<QueueStatus, ResourceError>> + Send + use<> {
+    let status = handle.query(&Status {}, Consistency::Linearizable);
     let handle = handle.clone();
     async move {
-        match survey.reply().await {
+        match status.reply().await {
             Err(ResourceError::NotUnderstood { .. }) => {
-                let found = handle.query(&Inspect {}, Consistency::Linearizable).await?.1;
-                let tasks = [found.ready, found.in_hand, found.dead];
-                Ok(Overview {
-                    settings: found.settings.into(),
-                    is_extended: false,
-                    is_timing_declared: false,
-                    is_configured: false,
-                    tasks,
-                })
+                let overview = survey(&handle).await?;
+                let settings = QueueSettings::from(overview.settings).into();
+                Ok(QueueStatus { overview, settings, is_paused: false, longest_wait_ms: 0 })
             }
-            overview => overview,
+            status => status,
         }
+    }
+}
+
+async fn survey(handle: &Handle<Queue>) -> Result<Overview, ResourceError> {
+    match handle.query(&Survey {}, Consistency::Linearizable).reply().await {
+        Err(ResourceError::NotUnderstood { .. }) => {
+            let found = handle.query(&Inspect {}, Consistency::Linearizable).await?.1;
+            Ok(Overview {
+                settings: found.settings.into(),
+                is_extended: false,
+                is_timing_declared: false,
+                is_configured: false,
+                tasks: [found.ready, found.in_hand, found.dead],
+            })
+        }
+        overview => overview,
     }
 }

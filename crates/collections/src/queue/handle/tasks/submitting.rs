@@ -1,9 +1,10 @@
 //! Submitting tasks with options, and cancelling them.
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::{Call, Index, ResourceError, limits};
+use atomix_resource::{Call, Handle, Index, ResourceError, limits};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,16 +12,19 @@ use serde::de::DeserializeOwned;
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::encoded;
-use crate::queue::op::{BATCH_TASKS, Cancel, Enqueue, NAME_BYTES, NewTask, Rejected, Selector, Submitted};
+use crate::queue::op::{Add, BATCH_TASKS, Cancel, Enqueue, Extras, NewTask, Rejected, Selector, Submitted};
 use crate::queue::settings::milliseconds;
+use crate::queue::state::Queue;
 
-/// How a task is submitted. By default it is due at once, has the priority 0, and has no key.
+/// How a task is submitted. By default it is due at once, has the priority 0, and has no key and no group.
 ///
 /// ```
 /// use std::time::Duration;
 /// use atomix_collections::queue::TaskOptions;
 ///
 /// let reminder = TaskOptions::new().delay(Duration::from_secs(3_600)).key("reminder/ada");
+/// let update = TaskOptions::new().group("customer/7").header("traceparent", "00-4bf92f-00f067-01");
+/// let indexing = TaskOptions::new().key("document/7").rerun();
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
@@ -28,7 +32,13 @@ pub struct TaskOptions {
     delay: Duration,
     priority: i8,
     key: Option<String>,
+    is_rerun: bool,
+    group: Option<String>,
+    headers: BTreeMap<String, String>,
 }
+
+/// A task as the commands have it.
+pub(in crate::queue::handle) type FullTask = (NewTask, Extras);
 
 impl TaskOptions {
     /// Returns the default options.
@@ -54,18 +64,47 @@ impl TaskOptions {
         TaskOptions { key: Some(key.into()), ..self }
     }
 
-    pub(in crate::queue::handle) fn for_value(self, value: Bytes) -> Result<NewTask, QueueError> {
-        if self.key.as_ref().is_some_and(|key| key.len() > NAME_BYTES) {
-            return Err(Rejected::NameTooLong.into());
-        }
-        Ok(NewTask { value, delay_ms: milliseconds(self.delay), priority: self.priority, key: self.key })
+    /// If a worker has the task with this [key](TaskOptions::key), this task is added all the same, and runs after
+    /// that one has ended. Use it if a task reads data that has just changed: the run under way may have missed
+    /// the change.
+    ///
+    /// While a task with the key waits, further ones are still not added.
+    pub fn rerun(self) -> Self {
+        TaskOptions { is_rerun: true, ..self }
+    }
+
+    /// The tasks of a group run one at a time, in the order of their submission. Groups take turns, so a large
+    /// one does not starve the others. A name has at most 1,024 bytes.
+    ///
+    /// A task holds up its group until it is done, dead or cancelled, also during its delay and its backoff. A
+    /// priority only orders it among other groups. A revived task runs before the later ones that have not had
+    /// their turn.
+    #[doc(alias = "fifo", alias = "partition")]
+    pub fn group(self, group: impl Into<String>) -> Self {
+        TaskOptions { group: Some(group.into()), ..self }
+    }
+
+    /// Sets a header, such as a trace context. The handler finds it in its
+    /// [attempt](crate::queue::Attempt::header). The headers of a task have at most 16 KiB.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), value.into());
+        self
+    }
+
+    pub(in crate::queue::handle) fn for_value(self, value: Bytes) -> Result<FullTask, QueueError> {
+        let TaskOptions { delay, priority, key, is_rerun, group, headers } = self;
+        let extras =
+            Extras { group, headers: headers.into_iter().collect(), is_rerun: is_rerun && key.is_some() };
+        let task = NewTask { value, delay_ms: milliseconds(delay), priority, key };
+        extras.check(&task)?;
+        Ok((task, extras))
     }
 }
 
 type EnqueueCall = Call<Result<Vec<Submitted>, Rejected>>;
 
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Adds a task with a delay, a priority or a key. Returns its id.
+    /// Adds a task with options, such as a delay, a key or a group. Returns its id.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -94,7 +133,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         Q: Serialize + ?Sized,
     {
         let task = self.new_task(task, options);
-        let enqueuing = task.map(|task| self.handle().command(&Enqueue { tasks: vec![task] }));
+        let enqueuing = task.map(|task| add(self.handle(), vec![task]));
         async move { Ok(enqueuing?.await?.1?.pop().ok_or(ResourceError::Undecodable)?) }
     }
 
@@ -143,7 +182,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
     }
 
-    /// As [`DistributedTaskQueue::cancel`], for the task with a key.
+    /// As [`DistributedTaskQueue::cancel`], for the tasks with a key.
     ///
     /// # Errors
     /// *not done*; *unknown*.
@@ -155,7 +194,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         task: &Q,
         options: TaskOptions,
-    ) -> Result<NewTask, QueueError>
+    ) -> Result<FullTask, QueueError>
     where
         Q: Serialize + ?Sized,
     {
@@ -165,21 +204,31 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Immediately submits all commands that the tasks need.
     fn enqueue(
         &self,
-        tasks: Result<Vec<NewTask>, QueueError>,
+        tasks: Result<Vec<FullTask>, QueueError>,
     ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
         let most_bytes = self.handle().session().command_bytes().min(limits::COMMAND_BYTES) / 2;
-        let submit = |tasks: Vec<NewTask>| (tasks.len(), self.handle().command(&Enqueue { tasks }));
+        let submit = |tasks: Vec<FullTask>| (tasks.len(), add(self.handle(), tasks));
         let commands = tasks.map(|tasks| batches(tasks, most_bytes).into_iter().map(submit).collect());
         async move { results(commands?).await }
     }
 }
 
+/// Immediately submits one command. Without extras, it is one that earlier servers know.
+fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
+    if tasks.iter().all(|(_, extras)| extras.is_empty()) {
+        queue.command(&Enqueue { tasks: tasks.into_iter().map(|(task, _)| task).collect() })
+    } else {
+        queue.command(&Add { tasks })
+    }
+}
+
 /// Divides tasks among commands.
-fn batches(tasks: Vec<NewTask>, most_bytes: usize) -> Vec<Vec<NewTask>> {
-    let mut batches = Vec::<Vec<NewTask>>::new();
+fn batches(tasks: Vec<FullTask>, most_bytes: usize) -> Vec<Vec<FullTask>> {
+    let mut batches = Vec::<Vec<FullTask>>::new();
     let mut bytes = 0;
     for task in tasks {
-        let size = task.value.len() + task.key.as_ref().map_or(0, String::len);
+        let (NewTask { value, key, .. }, extras) = &task;
+        let size = value.len() + key.as_ref().map_or(0, String::len) + extras.bytes();
         match batches.last_mut().filter(|last| last.len() < BATCH_TASKS && bytes + size <= most_bytes) {
             Some(last) => {
                 last.push(task);

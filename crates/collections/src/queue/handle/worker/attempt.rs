@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::queue::error::QueueError;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::handle::within::{Completion, TakenWithin};
-use crate::queue::op::{Extend, Ticket};
+use crate::queue::op::{Extend, Extras, Ticket};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
@@ -43,6 +43,7 @@ pub(super) struct Inner {
     pub(super) request: Sequence,
     pub(super) number: u32,
     pub(super) ticket: Ticket,
+    pub(super) extras: Extras,
     /// `None` if no [`Worker`](super::Worker) runs the attempt.
     pub(super) phase: Option<watch::Receiver<Phase>>,
     pub(super) completion: Completion,
@@ -78,8 +79,8 @@ impl Attempt {
         self.0.ticket.is_last
     }
 
-    /// Returns whether the sessions of the last two attempts have expired, so that the task may have ended
-    /// their processes. A program with a loop of its own should begin no other task for a while, as a
+    /// Returns whether the sessions of the last two attempts have expired, and their processes have not come
+    /// back, so that the task may have ended them. A program with a loop of its own should begin no other task for a while, as a
     /// [`Worker`](super::Worker) does.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
@@ -90,6 +91,23 @@ impl Attempt {
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         self.0.ticket.key.as_deref()
+    }
+
+    /// Returns the [group](crate::queue::TaskOptions::group) of the task.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        self.0.extras.group.as_deref()
+    }
+
+    /// Returns the value of a [header](crate::queue::TaskOptions::header) of the task.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers().find(|(own, _)| *own == name).map(|(_, value)| value)
+    }
+
+    /// Returns the names and values of all headers.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.extras.headers.iter().map(|(name, value)| (&name[..], &value[..]))
     }
 
     /// Returns the time of the tick, if a [schedule](crate::queue::Schedule) has made the task.

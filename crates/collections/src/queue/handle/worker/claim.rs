@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
-use atomix_resource::grant::{Denied, Hold, Requests, Wait};
+use atomix_resource::grant::{Denied, Hold, Loss, Requests, Wait};
 use atomix_resource::{Backoff, Call, LocalTime, ResourceError};
 use futures_util::future::{BoxFuture, Either, select};
 use serde::de::DeserializeOwned;
@@ -17,16 +17,21 @@ use tokio::sync::watch;
 use super::attempt::{Attempt, Inner, Phase};
 use super::calling::unless_panic;
 use super::failure::Failure;
+use super::lost::LostAttempts;
+use super::shortage::Shortage;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::Completion;
 use crate::queue::op::{Claim, Done, Fail, Given, Leave, Reader, Retry, Returned};
+use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
 /// A task that the queue has handed to this client. Dropping it returns the task, as an interruption.
 pub(super) struct TaskClaim {
     pub(super) hold: Hold,
     pub(super) attempt: Attempt,
+    lost: LostAttempts,
+    shortage: Shortage,
 }
 
 /// The report of a result, which is on its way. It resolves to whether this client still owned the task.
@@ -51,12 +56,20 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let queue = self.requests().clone();
         let phase = claimant.phase.clone();
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
+        let (lost, shortage) = (self.lost.clone(), self.shortage.clone());
+        let acquittal = lost.report(queue.handle());
         let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
         async move {
-            let (hold, Given::Item(item)) = request.await? else {
+            // Only the request has a time limit.
+            let answer = match select(pin!(acquittal), pin!(request)).await {
+                Either::Left(((), request)) => request.await,
+                Either::Right((answer, _)) => answer,
+            };
+            let (hold, Given::Item(item)) = answer? else {
                 return Err(ResourceError::Undecodable.into());
             };
-            let ticket = postcard::from_bytes(&item.value).map_err(|_| ResourceError::Undecodable)?;
+            let (ticket, tail) =
+                postcard::take_from_bytes(&item.value).map_err(|_| ResourceError::Undecodable)?;
             let present = queue.handle().pinned();
             if !Arc::ptr_eq(present.session(), hold.session()) {
                 return Err(queue.handle().session_ended().into());
@@ -66,15 +79,19 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 request: hold.request(),
                 number: item.attempts,
                 ticket,
+                extras: postcard::from_bytes(tail).unwrap_or_default(),
                 phase,
                 completion: Completion::default(),
             };
-            Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)) })
+            Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)), lost, shortage })
         }
     }
 
     /// Requests a task until there is one, or until no request can succeed any more.
     pub(super) async fn next_claim(&self, claimant: &Claimant) -> Result<TaskClaim, QueueError> {
+        if let Some(end) = self.shortage.pause_end() {
+            self.handle().session().sleep_until(end).await;
+        }
         persist(self.requests(), || self.claim(claimant, Wait::Forever, None)).await
     }
 
@@ -138,6 +155,7 @@ impl TaskClaim {
             }
         };
         let Some(result) = run_handler(&self.hold, handling).await else {
+            self.note_if_lost();
             let queue = self.attempt.0.queue.path();
             let task = self.attempt.id().0;
             tracing::warn!(
@@ -154,9 +172,19 @@ impl TaskClaim {
         })
     }
 
+    /// Remembers an attempt whose session has ended or may have, while this process goes on.
+    pub(super) fn note_if_lost(&self) {
+        if matches!(self.hold.loss(), Some(Loss::Lapsed | Loss::SessionEnded(_))) {
+            self.lost.add([(self.attempt.id(), self.attempt.number())]);
+        }
+    }
+
     /// Immediately reports a result.
     pub(super) fn report(self, result: Result<(), Failure>) -> Report {
         let Inner { queue, request, completion, .. } = &*self.attempt.0;
+        if result.is_ok() {
+            self.shortage.end();
+        }
         if completion.is_done() {
             self.hold.ended();
             return Box::pin(ready(Ok(true)));
@@ -176,17 +204,21 @@ impl TaskClaim {
     }
 
     /// Logs a failure, and returns the command that reports it.
-    pub(super) fn failing(&self, Failure { text, retry }: Failure) -> Fail {
+    pub(super) fn failing(&self, Failure { text, mut retry, is_shortage }: Failure) -> Fail {
         let queue = self.attempt.0.queue.path();
         let task = self.attempt.id().0;
         let attempt = self.attempt.number();
         if !matches!(retry, Retry::Postponed(_)) {
             tracing::warn!(queue, task, attempt, error = text, "a worker has not done its task");
         }
+        if is_shortage {
+            retry = Retry::Postponed(milliseconds(self.shortage.note(self.hold.session().now())));
+        }
         Fail { request: self.attempt.0.request, error: text, retry }
     }
 
     fn end_with(self, call: Call<bool>) -> Report {
+        self.note_if_lost();
         Box::pin(async move {
             // After an error, dropping the hold gives the task back, unless the command has taken effect.
             let (_, has_counted) = call.await?;

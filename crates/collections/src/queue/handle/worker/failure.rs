@@ -7,17 +7,23 @@ use std::iter::successors;
 use std::time::Duration;
 use std::{io, ptr};
 
-use atomix_resource::ResourceError;
+use atomix_resource::{ResourceError, TransactionError, is_shortage};
 
 use crate::map::MapError;
 use crate::queue::error::QueueError;
 use crate::queue::op::{ERROR_BYTES, Retry};
 use crate::queue::settings::milliseconds;
 
+/// Stands for the middle of a long error.
+const GAP: &str = "\n[...]\n";
+
 /// Why a handler has not done its task, and when the task should run again.
 ///
 /// `?` converts errors and texts to a `Failure`, with the texts of their sources. The task then runs again
 /// after the [backoff](crate::queue::QueueSettings::backoff) of its queue, if it has attempts left.
+///
+/// A full quota, disk or queue of Atomix is no fault of the task. `?` [postpones](Failure::postpone) the task for
+/// such an error. While the shortage lasts, that delay grows from 1 s to 30 s, and the worker slows down.
 ///
 /// ```
 /// use std::time::Duration;
@@ -37,37 +43,50 @@ use crate::queue::settings::milliseconds;
 pub struct Failure {
     pub(super) text: String,
     pub(super) retry: Retry,
+    /// Whether the worker chooses the retry, because Atomix had no room for a write.
+    pub(super) is_shortage: bool,
 }
 
 impl Failure {
-    /// Creates a failure from anything that has a text. The queue keeps the first 1,024 bytes.
+    /// Creates a failure from anything that has a text. Above 1,024 bytes, the queue keeps its beginning and
+    /// its end, because a traceback has its cause in the last line.
     #[must_use]
     pub fn new(error: impl Display) -> Self {
         let mut text = error.to_string();
-        text.truncate(text.floor_char_boundary(ERROR_BYTES));
-        Failure { text, retry: Retry::AfterBackoff }
+        if text.len() > ERROR_BYTES {
+            let kept = (ERROR_BYTES - GAP.len()) / 2;
+            text.replace_range(
+                text.floor_char_boundary(kept)..text.ceil_char_boundary(text.len() - kept),
+                GAP,
+            );
+        }
+        Failure { text, retry: Retry::AfterBackoff, is_shortage: false }
+    }
+
+    fn with_retry(self, retry: Retry) -> Self {
+        Failure { retry, is_shortage: false, ..self }
     }
 
     /// The task never runs again: it is dead at once.
     #[must_use]
     pub fn permanent(error: impl Into<Failure>) -> Self {
-        Failure { retry: Retry::Never, ..error.into() }
+        error.into().with_retry(Retry::Never)
     }
 
     /// The task runs again after this time, in place of the backoff. The attempt counts.
     #[must_use]
     pub fn retry_after(delay: Duration, error: impl Into<Failure>) -> Self {
-        Failure { retry: Retry::After(milliseconds(delay)), ..error.into() }
+        error.into().with_retry(Retry::After(milliseconds(delay)))
     }
 
     /// The task runs again after this time, and the attempt does not count. Use it if the task is fine, but
     /// has come too early.
     #[must_use]
     pub fn postpone(delay: Duration, reason: impl Into<Failure>) -> Self {
-        Failure { retry: Retry::Postponed(milliseconds(delay)), ..reason.into() }
+        reason.into().with_retry(Retry::Postponed(milliseconds(delay)))
     }
 
-    fn with_sources(error: &dyn Error) -> Self {
+    fn with_sources(error: &(dyn Error + 'static)) -> Self {
         let mut text = error.to_string();
         // A faulty error could be its own source.
         for source in successors(error.source(), |error| (*error).source()).take(16) {
@@ -76,7 +95,7 @@ impl Failure {
                 let _ = write!(text, ": {source}");
             }
         }
-        Failure::new(text)
+        Failure { is_shortage: is_shortage(error), ..Failure::new(text) }
     }
 
     /// Converts the error of [`work`](crate::DistributedTaskQueue::work). That method was released without a
@@ -103,6 +122,7 @@ impl Failure {
                 .or_else(|| if_is(error, |error: &MapError| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &QueueError| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &ResourceError| Failure::with_sources(error)))
+                .or_else(|| if_is(error, |error: &TransactionError| Failure::with_sources(error)))
                 .or_else(|| if_is::<E, Box<dyn Error>>(error, |error| Failure::with_sources(&**error)))
                 .or_else(|| {
                     if_is::<E, Box<dyn Error + Send + Sync>>(error, |error| Failure::with_sources(&**error))
@@ -131,6 +151,8 @@ impl Display for Failure {
 
 #[cfg(test)]
 mod tests {
+    use atomix_resource::{CallError, NotDone};
+
     use super::*;
 
     #[derive(Debug, thiserror::Error)]
@@ -152,6 +174,28 @@ mod tests {
         assert_eq!(Failure::of_any(&Failure::permanent("no")), Failure::permanent("no"));
         assert!(Failure::of_any(&not_sent()).text.contains("NotSent`; return a `Failure`"));
         assert_eq!(Failure::from(not_sent()).text, "the mail was not sent: refused");
-        assert_eq!(Failure::new("€".repeat(1_000)).text, "€".repeat(341));
+    }
+
+    #[test]
+    fn a_long_error_keeps_its_beginning_and_its_end() {
+        let text = Failure::new(format_args!("Traceback {} KeyError", "€".repeat(1_000))).text;
+        assert_eq!(text, format!("Traceback {0}{GAP}{0} KeyError", "€".repeat(166)));
+        assert_eq!(Failure::new("x".repeat(ERROR_BYTES)).text.len(), ERROR_BYTES);
+    }
+
+    #[test]
+    fn only_a_lack_of_room_uses_no_attempt() {
+        let over_quota = || ResourceError::NotDone(NotDone::OverQuota);
+        let shortages = [
+            Failure::from(over_quota()),
+            Failure::from(QueueError::Full),
+            Failure::from(MapError::from(ResourceError::NotDone(NotDone::Full))),
+            Failure::of_any(&TransactionError::from(over_quota())),
+            Failure::from(CallError::<String>::Resource(over_quota())),
+        ];
+        assert!(shortages.iter().all(|failure| failure.is_shortage));
+        assert!(!Failure::from(ResourceError::NotDone(NotDone::TooLarge)).is_shortage);
+        assert!(!Failure::from("the printer says: the queue is full").is_shortage);
+        assert!(!Failure::permanent(over_quota()).is_shortage);
     }
 }

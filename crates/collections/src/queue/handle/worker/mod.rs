@@ -5,6 +5,9 @@ mod calling;
 mod claim;
 mod failure;
 mod legacy;
+mod lost;
+mod shortage;
+mod spawned;
 mod taken;
 
 use std::convert::Infallible;
@@ -27,6 +30,8 @@ use self::attempt::Phase;
 use self::calling::{call_mut, call_shared};
 use self::claim::{Claimant, Report, TaskClaim};
 pub use self::failure::Failure;
+pub(super) use self::lost::LostAttempts;
+pub(super) use self::shortage::Shortage;
 pub use self::taken::TakenTask;
 use super::tasks::DistributedTaskQueue;
 use crate::queue::error::QueueError;
@@ -72,9 +77,12 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// drops a handler as soon as it has lost the task: see [the module](crate::queue). It goes on through the
 /// recoveries of its client.
 ///
-/// All handlers run within the worker's future, as with `join!`. So they may borrow, and the future can be
-/// spawned if they are `Send`. A handler that computes for long passes that work to `spawn_blocking`, because
-/// it would hold up the others, and the tasks that the worker has requested.
+/// With [`Worker::run_spawned_until`], each handler is a task of the runtime, so a busy one delays no other. With
+/// [`Worker::run_until`], all handlers run within the worker's future, as with `join!`. So they may borrow, but
+/// use one core together.
+///
+/// A worker that fails five tasks in a row slows down until it succeeds. Its pauses grow from 100 ms to 30 s, as
+/// long as other workers don't fail. So one broken instance does not use up the attempts of a backlog.
 ///
 /// If a task was in hand at two crashes in a row, it may have caused them. Its worker then begins no other
 /// task until this one has ended, for 30 s at most. So a task that ends its process does not use up all

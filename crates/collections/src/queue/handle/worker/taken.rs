@@ -47,6 +47,7 @@ impl Drop for ClaimGuard {
         if claimed.attempt.0.completion.is_done() {
             claimed.hold.ended();
         } else {
+            claimed.note_if_lost();
             let fail = claimed.failing(Failure::new("the program has dropped the task without a result"));
             claimed.attempt.0.queue.command_detached(&fail);
         }

@@ -4,7 +4,10 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use atomix_coordination::shards::{Departure, DistributedShards, Shard};
+use atomix_coordination::shards::op::{Join, Leave, SetTerms, Terms};
+use atomix_coordination::shards::{Departure, DistributedShards, Shard, Shards};
+use atomix_resource::encoding::encode_value;
+use atomix_resource::{Handle, Sequence, Sharing};
 
 use super::{Board, Pass, SHARDS, Share, User, before};
 use crate::sim::checks::Invariant;
@@ -34,6 +37,8 @@ impl User {
         let grace = Duration::from_micros(self.random.below(2 * hold));
         let member = shards.member(name, &name.to_owned()).grace(grace);
         let member = member.stop_timeout(Duration::from_micros(hold));
+        let member = if self.random.chance(0.1) { member.release("next") } else { member };
+        let fails = self.random.chance(0.1);
         let time_to_stop = self.random.below(2 * hold);
         let stay = self.random.exponential(4 * hold);
         let departure = if self.random.chance(0.5) { Departure::HandOver } else { Departure::Restart };
@@ -45,6 +50,9 @@ impl User {
             departure
         };
         let handler = async |shard: Shard| {
+            if fails {
+                return Err("a sick member".into());
+            }
             let path = SHARES[shard.id().number().unwrap_or_default() as usize];
             user.board.borrow_mut().shares.push(Share { path, part: 1, whole: 1 });
             let _reliance = Reliance(&user.board, path);
@@ -54,6 +62,19 @@ impl User {
         };
         before(member.run_until(stop, handler), user.sleep(patience)).await.transpose()?;
         Ok(())
+    }
+
+    /// Joins without terms, sends them later, and leaves.
+    async fn join_as_before_an_upgrade(&mut self) -> Pass {
+        let shards =
+            Handle::<Shards>::open(&self.session, SHARDS, &Some(INITIAL.into()), Sharing::Shared).await?;
+        let mut process = Sequence::ZERO;
+        let join = Join { name: "earlier".into(), data: encode_value("earlier")?, grace_ms: 0 };
+        drop(shards.command_numbered(&join, |number| process = number));
+        let terms = shards
+            .command(&SetTerms { process, terms: Terms { stop_timeout_ms: None, release: None, rank: 0 } });
+        shards.command_detached(&Leave { process, departure: Departure::HandOver });
+        Ok(terms.await.map(drop)?)
     }
 
     /// Looks up an owner in three ways, and sometimes acts as an operator.
@@ -76,6 +97,7 @@ impl User {
             1 => _ = shards.remove(self.random.pick(&NAMES).unwrap_or("a")).await?,
             2 => self.delete(SHARDS).await?,
             3 => drop(shards.inspect().await?),
+            4 => self.join_as_before_an_upgrade().await?,
             _ => {}
         }
         Ok(())

@@ -6,12 +6,14 @@
 
 use std::time::Duration;
 
-use atomix_collections::queue::op::{NewTask, Span, Tick};
+use atomix_collections::queue::op::{
+    Acquit, Extras, Find, List, LocalTick, NewTask, Selector, Span, Survey, Tick,
+};
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_resource::encoding::encode_value;
 use atomix_resource::fencing::Fencing;
-use atomix_resource::{Handle, Sharing};
+use atomix_resource::{Consistency, Handle, Index, Sharing};
 
 use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
 use super::{Pass, QUEUE, Stop, User, before};
@@ -46,11 +48,12 @@ impl User {
         if self.random.chance(0.1) {
             return self.work_briefly(tasks).await;
         }
-        match self.random.below(7) {
+        match self.random.below(8) {
             0 | 1 => self.submit_batch(tasks).await?,
             2 => self.submit_twice(tasks, restores).await?,
             3 => self.survey(tasks).await?,
             4 => self.configure(tasks).await?,
+            5 => self.operate(tasks).await?,
             _ => self.tick(tasks).await?,
         }
         self.claim(tasks, restores).await
@@ -72,6 +75,8 @@ impl User {
         for _ in 0..=self.random.below(3) {
             let options = TaskOptions::new().priority(self.random.below(3) as i8);
             let options = if self.random.chance(0.3) { options.delay(self.task_time()) } else { options };
+            let group = self.random.below(8);
+            let options = if group < 2 { options.group(group.to_string()).header("h", "v") } else { options };
             batch.push((self.random.next(), options));
         }
         let submitted = tasks.submit_all_with(batch.clone()).await?;
@@ -126,13 +131,40 @@ impl User {
         Ok(())
     }
 
-    /// Changes the backoff and the time limit. The other settings stay.
+    /// Pauses the queue for a moment, handles dead tasks in bulk, or asks as a client of version 0.1.2 does.
+    async fn operate(&mut self, tasks: &Tasks) -> Pass {
+        let queue = Handle::<Queue>::open(&self.session, QUEUE, &None, Sharing::Shared).await?;
+        match self.random.below(4) {
+            0 => {
+                // Both are under way at once, so that a crash of this client seldom leaves the queue paused.
+                let (paused, resumed) = (tasks.pause(), tasks.resume());
+                paused.await?;
+                resumed.await?;
+            }
+            1 => _ = tasks.revive_all().await?,
+            2 => _ = tasks.discard_all().await?,
+            _ => {
+                let settings = queue.query(&Survey {}, Consistency::Linearizable).await?.1.settings;
+                queue.command(&atomix_collections::queue::op::Configure { settings }).await?;
+                let list = List { state: TaskState::Waiting, after: Index::ZERO };
+                let Some(task) = queue.query(&list, Consistency::Linearizable).await?.1.pop() else {
+                    return Ok(());
+                };
+                queue.query(&Find { task: Selector::Id(task.id) }, Consistency::Linearizable).await?;
+                queue.command(&Acquit { attempts: vec![(task.id, task.item.attempts)] }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the backoff, the time limit and the rate limit. The other settings stay.
     async fn configure(&mut self, tasks: &Tasks) -> Pass {
         let limits = self.queue_settings();
         let wait = self.task_time();
         let settings = limits.backoff(wait, 2 * wait);
         let settings =
             if self.random.chance(0.5) { settings.time_limit(8 * self.task_time()) } else { settings };
+        let settings = if self.random.chance(0.2) { settings.rate_limit(4, wait) } else { settings };
         tasks.configure(settings).await?;
         let found = tasks.inspect().await?.settings;
         let is_right =
@@ -157,7 +189,13 @@ impl User {
         let task = NewTask { value: encode_value(&number)?, delay_ms: 0, priority: 0, key: None };
         let span = Span { from, to: from + 1 };
         let tick = Tick { name: name.clone(), text: "made up".into(), span, task: (!is_own).then_some(task) };
-        let record = queue.command(&tick).await?.1?;
+        let record = if self.random.chance(0.5) {
+            queue.command(&tick).await?.1?
+        } else {
+            let Tick { name, text, span, task } = tick;
+            let task = task.map(|task| (task, Extras::default()));
+            queue.command(&LocalTick { name, text, span, local: Some(span), task }).await?.1?
+        };
         let is_covered =
             record.covered.iter().any(|covered| covered.from <= span.from && span.to <= covered.to);
         check!(Invariant::ResourceGuarantees, is_covered, "{span:?} has left {record:?}")?;

@@ -20,7 +20,7 @@ use crate::map::table::span::Span;
 /// Longest value in the tree. A write copies the values of its neighbours there, and a read copies its own.
 const PACKED_BYTES: usize = 1 << 10;
 /// Bytes of an entry in a snapshot beside its key and its value: two lengths and the version.
-const ENTRY_BYTES: usize = 7;
+pub(super) const ENTRY_BYTES: usize = 7;
 
 /// Entries by key. A clone is cheap.
 ///

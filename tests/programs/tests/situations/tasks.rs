@@ -1,63 +1,20 @@
 //! Task queues in the situations for which job queues are known to fail.
 
-mod mailer;
-
 use std::cell::{Cell, RefCell};
 use std::future::pending;
-use std::io;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use atomix::QueueSettings;
 use atomix::collections::queue::Outcome;
 use atomix::queue::{Missed, Schedule, TaskOptions, TaskState};
-use atomix::{DistributedTaskQueue, QueueSettings};
 use atomix_sim::{Fault, Result, Simulation};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::mailer::Job;
-
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
-
-#[test]
-fn the_mail_sender_of_the_guide_retries_and_sends_one_digest_each_night() {
-    assert!(include_str!("../../../../../docs/guide/task-queues.md").contains(include_str!("mailer.rs")));
-    Simulation::seeds(0..1).check(|world| {
-        world.cluster(1);
-        let sent = Rc::new(RefCell::new(Vec::new()));
-        let refusals = Rc::new(Cell::new(0));
-        let outbox = sent.clone();
-        world.processes(["one", "two"], async move |process| {
-            let send = async |to: &str| {
-                if refusals.replace(refusals.get() + 1) < 2 {
-                    return Err(io::ErrorKind::ConnectionRefused.into());
-                }
-                outbox.borrow_mut().push(to.to_owned());
-                Ok(())
-            };
-            let atomix = process.client().recover().connect(process.servers()).await?;
-            Ok(mailer::serve(&atomix, send, pending::<()>()).await?)
-        });
-        world.run_for(3 * SECOND);
-        world.complete("shop", 60 * SECOND, async |process| {
-            let jobs: DistributedTaskQueue<Job> = process.atomix().await?.get("/mails").await?;
-            assert_eq!(
-                jobs.submit_and_wait(&Job::Mail { to: "ada@example.org".into() }).await?,
-                Outcome::Done
-            );
-            assert_eq!(jobs.submit_and_wait(&Job::Mail { to: "ada".into() }).await?, Outcome::Dead);
-            Ok(())
-        });
-        // The simulation begins at 9:00 in Berlin.
-        for (hours, digests) in [(17, 0), (18, 1), (41, 1), (42, 2)] {
-            ["one", "two"].into_iter().for_each(|name| world.set_wall_clock_ahead(name, hours * HOUR));
-            world.run_for(10 * SECOND);
-            assert_eq!(sent.borrow()[1..], vec!["team@example.org"; digests], "after {hours} hours");
-        }
-    });
-}
 
 #[tokio::test]
 async fn a_task_that_is_slower_than_the_patience_gets_done_beside_idle_workers() -> Result {
@@ -225,5 +182,28 @@ async fn a_worker_stops_within_its_grace_period_while_the_cluster_is_away() -> R
     sleep(500 * MS).await;
     cluster.kill(0).await?;
     assert!(worker.await??.is_err_and(|error| error.is_unknown()));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_spawned_handler_fails_by_a_panic_and_ends_with_its_time_limit() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    let tasks =
+        atomix.task_queue::<bool>("/tasks", QueueSettings::default().attempts(1).time_limit(SECOND)).await?;
+    tasks.submit_all([true, false]).await?;
+    let alive = std::sync::Arc::new(());
+    let watched = std::sync::Arc::downgrade(&alive);
+    let handler = async move |panics: bool, _| {
+        let _alive = watched.upgrade();
+        assert!(!panics, "on purpose");
+        pending().await
+    };
+    let stop = async {
+        sleep(2 * SECOND).await;
+        assert_eq!(std::sync::Arc::strong_count(&alive), 1, "the task of the handler goes on");
+    };
+    tasks.worker().concurrency(2).run_spawned_until(stop, handler).await?;
+    let dead = tasks.list(TaskState::Dead, None).await?;
+    assert_eq!((dead.len(), &dead[0].errors[0].text[..]), (2, "the handler has panicked: on purpose"));
     Ok(())
 }

@@ -1,0 +1,83 @@
+//! Workers whose handlers are tasks of the runtime.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use super::{Attempt, Failure, Worker};
+use crate::queue::error::QueueError;
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
+    /// As [`Worker::run`], with handlers as in [`Worker::run_spawned_until`].
+    ///
+    /// # Errors
+    /// As [`Worker::run_until`].
+    pub async fn run_spawned<H, F>(self, handler: H) -> Result<Infallible, QueueError>
+    where
+        H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        self.run_spawned_until(pending::<Infallible>(), handler).await?;
+        unreachable!("only an error ends a worker that is never stopped")
+    }
+
+    /// As [`Worker::run_until`], but each attempt runs a clone of `handler` as a task of tokio's runtime. So
+    /// handlers use all its threads, and one that computes or blocks delays no other while a thread is free.
+    ///
+    /// The worker aborts such a task where it would drop a handler. A task ends only at an await point. Until then
+    /// it counts for the concurrency, but a worker that stops does not wait for it beyond the grace period.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedTaskQueue, register};
+    /// # use atomix_collections::queue::QueueSettings;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+    /// let sender = std::sync::Arc::new("noreply@example.org");
+    /// let stop = mails.submit_and_wait("ada@example.org"); // in a service: `tokio::signal::ctrl_c()`
+    /// mails.worker().concurrency(16).run_spawned_until(stop, async move |address, _attempt| {
+    ///     println!("a mail from {sender} to {address}");
+    ///     Ok(())
+    /// }).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Worker::run_until`].
+    pub async fn run_spawned_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), QueueError>
+    where
+        H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let places = Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)));
+        let spawning = move |task, attempt| {
+            let (handler, places) = (handler.clone(), places.clone());
+            spawned(async move {
+                let _place = places.acquire().await;
+                handler(task, attempt).await
+            })
+        };
+        self.run_until(stop, spawning).await
+    }
+}
+
+/// Runs a handler as a task, which is aborted when this future is dropped.
+async fn spawned(handler: impl Future<Output = Result<(), Failure>> + Send + 'static) -> Result<(), Failure> {
+    let mut task = JoinSet::new();
+    task.spawn(handler.in_current_span());
+    match task.join_next().await {
+        Some(Ok(result)) => result,
+        Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
+        // The runtime shuts down, and drops the worker too.
+        Some(Err(_)) | None => pending().await,
+    }
+}

@@ -1,0 +1,152 @@
+//! The pause, the rate limit, and workers that keep failing.
+
+use std::cell::{Cell, RefCell};
+use std::future::pending;
+use std::pin::pin;
+use std::time::Duration;
+
+use atomix_resource::Registry;
+use atomix_testkit::loopback::{Loopback, ready};
+
+use super::tasks::{MS, SECOND, defaults, numbers, take};
+use super::{Numbers, loopback, poll};
+use crate::queue::{QueueError, TaskCounts, TaskOptions};
+use crate::register;
+
+#[test]
+fn a_paused_queue_takes_tasks_and_hands_them_out_after_its_pause() {
+    let loopback = loopback();
+    assert_eq!(ready(numbers(&loopback, defaults()).pause()), Ok(true));
+    loopback.snapshot_and_restore(register(Registry::new()));
+    let tasks = numbers(&loopback, defaults());
+    let mut waiting = pin!(tasks.take());
+    ready(tasks.submit(&1)).unwrap();
+    loopback.advance(3 * SECOND);
+    assert_eq!((ready(tasks.pause()), ready(tasks.longest_wait())), (Ok(false), Ok(3 * SECOND)));
+    assert!(poll(&mut waiting).is_pending() && take(&tasks).is_none());
+    assert_eq!(ready(tasks.resume()), Ok(true));
+    assert_eq!(*ready(waiting).unwrap(), 1);
+}
+
+#[test]
+fn l27_no_period_has_more_attempts_than_the_rate_limit() {
+    for (limit, period) in [(1, 7), (3, 50), (100, 640)] {
+        let loopback = loopback();
+        let settings = defaults().rate_limit(limit, period * MS);
+        let workers = [(); 2].map(|()| numbers(&loopback, settings));
+        let now = Cell::new(0);
+        let begun = RefCell::new(Vec::new());
+        let handler = async |_| {
+            begun.borrow_mut().push(now.get());
+            Ok::<(), ()>(())
+        };
+        let mut running = workers.each_ref().map(|worker| Box::pin(worker.work(&handler)));
+        for time in 0..5 * period {
+            now.set(time);
+            // Tasks arrive at twice the rate.
+            let arrivals = 2 * limit * (time + 1) / period - 2 * limit * time / period;
+            ready(workers[0].submit_all(vec![0; arrivals as usize])).unwrap();
+            running.iter_mut().for_each(|worker| assert!(poll(&mut worker.as_mut()).is_pending()));
+            loopback.advance(MS);
+        }
+        let begun = begun.borrow();
+        let limit = limit as usize;
+        assert!(begun.windows(limit + 1).all(|times| times[limit] - times[0] >= period), "{begun:?}");
+        assert!(begun.len() >= 4 * limit, "the limit is not used: {begun:?}");
+    }
+}
+
+/// Runs a worker that fails at once for 20 s, beside one that needs 100 ms. Returns how often the first has failed.
+fn failures_beside(loopback: &Loopback, is_other_sound: bool) -> u32 {
+    let settings = defaults().attempts(1);
+    let [sick, other] = [(); 2].map(|()| numbers(loopback, settings));
+    ready(sick.submit_all(vec![0; 900])).unwrap();
+    let failures = Cell::new(0);
+    let mut worker = pin!(sick.work(async |_| Err(failures.replace(failures.get() + 1))));
+    for _ in 0..200 {
+        let Some(task) = take(&other) else { break };
+        assert!(poll(&mut worker).is_pending());
+        loopback.advance(100 * MS);
+        if is_other_sound { ready(task.done()) } else { ready(task.fail("no")) }.unwrap();
+    }
+    failures.get()
+}
+
+#[test]
+fn l28_a_worker_that_fails_everything_slows_down_as_long_as_another_is_sound() {
+    assert!((5..=15).contains(&failures_beside(&loopback(), true)));
+    assert!((150..=210).contains(&failures_beside(&loopback(), false)), "all fail, so the pause stays short");
+    let released = Loopback::new(register(Registry::new()).as_of("(0.1.3 task queues)", 0));
+    assert_eq!(failures_beside(&released, true), 899);
+}
+
+#[test]
+fn a_worker_whose_handler_finds_no_room_slows_down_and_uses_no_attempt() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults().attempts(1));
+    ready(tasks.submit_all(0..100)).unwrap();
+    let (runs, is_full) = (Cell::new(0), Cell::new(true));
+    let mut worker = pin!(tasks.work(async |_| {
+        runs.set(runs.get() + 1);
+        if is_full.get() { Err(QueueError::Full) } else { Ok(()) }
+    }));
+    let mut run = |seconds| {
+        for _ in 0..10 * seconds {
+            assert!(poll(&mut worker).is_pending());
+            loopback.advance(100 * MS);
+        }
+    };
+    run(60);
+    assert!((30..70).contains(&runs.get()), "{runs:?}");
+    is_full.set(false);
+    run(35);
+    assert_eq!(ready(tasks.counts()), Ok(TaskCounts::default()));
+}
+
+#[test]
+fn the_longest_wait_includes_tasks_behind_a_delayed_one_of_their_group() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults());
+    let in_group = || TaskOptions::new().group("g");
+    ready(tasks.submit_all_with((0..40).map(|task| (task, in_group().delay(100 * SECOND))))).unwrap();
+    ready(tasks.submit_with(&40, in_group())).unwrap();
+    loopback.advance(3 * SECOND);
+    assert_eq!(ready(tasks.longest_wait()), Ok(3 * SECOND));
+}
+
+#[test]
+fn one_success_ends_the_pauses_of_a_worker() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults().attempts(1));
+    ready(tasks.submit_all(0..10)).unwrap();
+    let slow = take(&tasks).unwrap();
+    (0..5).for_each(|_| drop(take(&tasks)));
+    let mut next = pin!(tasks.take());
+    assert!(poll(&mut next).is_pending());
+    loopback.snapshot_and_restore(register(Registry::new()));
+    ready(slow.done()).unwrap();
+    assert!(poll(&mut next).is_ready());
+}
+
+#[test]
+fn a_worker_that_outlives_two_outages_makes_no_task_suspect() {
+    let loopback = loopback();
+    let client = loopback.recovering();
+    let settings = defaults().backoff(Duration::ZERO, Duration::ZERO);
+    let tasks = ready(Numbers::open(&(client.clone() as _), "/q", settings)).unwrap();
+    ready(tasks.submit_all(0..4)).unwrap();
+    let begun = RefCell::new(Vec::new());
+    let mut worker = pin!(tasks.worker().concurrency(4).run(async |_, attempt| {
+        begun.borrow_mut().push((attempt.number(), attempt.is_suspect()));
+        pending().await
+    }));
+    let mut run = || (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+    for attempt in 1..=3 {
+        run();
+        assert_eq!(begun.take(), [(attempt, false); 4]);
+        loopback.expire(client.current().id());
+        loopback.settle();
+        run();
+        loopback.recover(&client);
+    }
+}

@@ -1,0 +1,76 @@
+//! Members whose handlers are tasks of the runtime.
+
+use std::future::pending;
+use std::panic::resume_unwind;
+
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use super::member::{HandlerResult, ShardMember};
+use super::shard::Shard;
+use crate::shards::error::ShardsError;
+use crate::shards::op::Departure;
+
+impl ShardMember {
+    /// As [`ShardMember::run`], but each handler is a task of tokio's runtime. So handlers use all its threads,
+    /// and one that computes or blocks delays no other while a thread is free.
+    ///
+    /// The member ends such a task where it would drop a handler. It releases the shard only after that end.
+    ///
+    /// # Errors
+    /// As [`ShardMember::run`].
+    pub async fn run_spawned<H, F>(self, handler: H) -> Result<(), ShardsError>
+    where
+        H: FnOnce(Shard) -> F + Clone + Send + 'static,
+        F: Future<Output = HandlerResult> + Send + 'static,
+    {
+        self.run_spawned_until(pending(), handler).await
+    }
+
+    /// As [`ShardMember::run_until`], with handlers as in [`ShardMember::run_spawned`].
+    ///
+    #[doc = example!(r#"
+use atomix_coordination::shards::Departure;
+
+let shards = DistributedShards::<()>::open(&session, "/orders", 16).await?;
+let stop = async { Departure::HandOver }; // in a service: after `tokio::signal::ctrl_c()`
+shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shard| {
+    shard.stopping().await;
+    Ok(())
+}).await?;
+"#)]
+    /// # Errors
+    /// As [`ShardMember::run`].
+    pub async fn run_spawned_until<H, F>(
+        self,
+        stop: impl Future<Output = Departure>,
+        handler: H,
+    ) -> Result<(), ShardsError>
+    where
+        H: FnOnce(Shard) -> F + Clone + Send + 'static,
+        F: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let drops_handlers = self.drops_handlers();
+        let spawning = move |shard: Shard| {
+            spawned(async move {
+                let guard = shard.clone();
+                let _kept = guard.keep();
+                let call = async move { handler(shard).await };
+                if drops_handlers { guard.run(call).await? } else { call.await }
+            })
+        };
+        self.run_until(stop, spawning).await
+    }
+}
+
+/// Runs a handler as a task, which is aborted when this future is dropped.
+async fn spawned(handler: impl Future<Output = HandlerResult> + Send + 'static) -> HandlerResult {
+    let mut task = JoinSet::new();
+    task.spawn(handler.in_current_span());
+    match task.join_next().await {
+        Some(Ok(result)) => result,
+        Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
+        // The runtime shuts down, and drops the member too.
+        Some(Err(_)) | None => pending().await,
+    }
+}

@@ -1,0 +1,140 @@
+//! The settings of a task queue, and its pause.
+
+use std::num::{NonZeroU32, NonZeroU64};
+use std::time::Duration;
+
+use atomix::QueueSettings;
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::TaskQueue;
+use super::listing::milliseconds;
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::Result;
+use crate::request::json::Json;
+use crate::request::{At, NoParams};
+
+pub(super) fn routes() -> Routes {
+    let pause = Routes::new().routes(routes!(pause_tasks)).routes(routes!(resume_tasks));
+    pause.routes(routes!(get_task_settings, put_task_settings))
+}
+
+/// The settings of a task queue. A limit that is `null` or left out does not apply.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TaskSettings {
+    /// Attempts after which a task is dead.
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    attempts: Option<NonZeroU32>,
+    /// Time after which another worker gets the task, unless its worker extends it.
+    patience_ms: Option<u64>,
+    /// Time after which an attempt fails, also if it was extended.
+    time_limit_ms: Option<u64>,
+    /// Wait after the first failed attempt: 250 by default. It doubles with each further one.
+    backoff_first_ms: Option<u64>,
+    /// Longest such wait: 300,000 by default.
+    backoff_longest_ms: Option<u64>,
+    /// Most tasks, including dead ones.
+    capacity: Option<u64>,
+    rate_limit: Option<RateLimit>,
+}
+
+/// All workers together begin at most `tasks` attempts within any period.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RateLimit {
+    #[schema(value_type = u32, minimum = 1)]
+    tasks: NonZeroU32,
+    #[schema(value_type = u64, minimum = 1)]
+    period_ms: NonZeroU64,
+}
+
+impl From<QueueSettings> for TaskSettings {
+    fn from(settings: QueueSettings) -> Self {
+        let (first, longest) = settings.get_backoff();
+        let rate_limit = |(tasks, period)| {
+            Some(RateLimit {
+                tasks: NonZeroU32::new(tasks)?,
+                period_ms: NonZeroU64::new(milliseconds(period))?,
+            })
+        };
+        TaskSettings {
+            attempts: settings.get_attempts().and_then(NonZeroU32::new),
+            patience_ms: settings.get_patience().map(milliseconds),
+            time_limit_ms: settings.get_time_limit().map(milliseconds),
+            backoff_first_ms: Some(milliseconds(first)),
+            backoff_longest_ms: Some(milliseconds(longest)),
+            capacity: settings.get_capacity(),
+            rate_limit: settings.get_rate_limit().and_then(rate_limit),
+        }
+    }
+}
+
+impl From<TaskSettings> for QueueSettings {
+    fn from(given: TaskSettings) -> Self {
+        let time = Duration::from_millis;
+        let (first, longest) = QueueSettings::default().get_backoff();
+        let mut settings = QueueSettings::default().backoff(
+            given.backoff_first_ms.map_or(first, time),
+            given.backoff_longest_ms.map_or(longest, time),
+        );
+        if let Some(attempts) = given.attempts {
+            settings = settings.attempts(attempts.get());
+        }
+        if let Some(patience) = given.patience_ms {
+            settings = settings.patience(time(patience));
+        }
+        if let Some(limit) = given.time_limit_ms {
+            settings = settings.time_limit(time(limit));
+        }
+        if let Some(capacity) = given.capacity {
+            settings = settings.capacity(capacity);
+        }
+        if let Some(RateLimit { tasks, period_ms }) = given.rate_limit {
+            settings = settings.rate_limit(tasks.get(), time(period_ms.get()));
+        }
+        settings
+    }
+}
+
+/// Returns the settings of a task queue. Without a queue, these are the default ones.
+#[utoipa::path(get, path = "/v1/tasks/settings/{*path}", tag = "tasks", params(At), responses(
+    (status = 200, description = "The settings", body = TaskSettings),
+))]
+async fn get_task_settings(caller: Caller, At(path): At, _: NoParams) -> Result<Json<TaskSettings>> {
+    let inspect = |tasks: TaskQueue| async move { Ok(tasks.inspect().await?.settings) };
+    Ok(Json(caller.client().await?.find(&path, inspect).await?.unwrap_or_default().into()))
+}
+
+/// Replaces all settings, also while the queue is in use. Creates the queue if there is none.
+#[utoipa::path(put, path = "/v1/tasks/settings/{*path}", tag = "tasks", params(At), request_body = TaskSettings,
+    responses((status = 204, description = "The queue has these settings")))]
+async fn put_task_settings(
+    caller: Caller,
+    At(path): At,
+    _: NoParams,
+    Json(settings): Json<TaskSettings>,
+) -> Result<StatusCode> {
+    let settings = settings.into();
+    let configure = |tasks: TaskQueue| async move { Ok(tasks.configure(settings).await?) };
+    caller.client().await?.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Hands out no further task. Attempts that are under way go on, and clients can submit.
+#[utoipa::path(post, path = "/v1/tasks/pause/{*path}", tag = "tasks", params(At),
+    responses((status = 204, description = "The queue is paused")))]
+async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
+    let pause = |tasks: TaskQueue| async move { Ok(tasks.pause().await?) };
+    caller.client().await?.create(&path, pause).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+/// Ends a pause.
+#[utoipa::path(post, path = "/v1/tasks/resume/{*path}", tag = "tasks", params(At),
+    responses((status = 204, description = "The queue is not paused")))]
+async fn resume_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
+    let resume = |tasks: TaskQueue| async move { Ok(tasks.resume().await?) };
+    caller.client().await?.create(&path, resume).await.map(|_| StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,144 @@
+//! Which commands make the state larger. Only the leader asks, at the quota or on a full disk (M16).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_protocol::envelope::{OpenResource, Operation};
+use atomix_protocol::{ResourceId, Sequence, SessionId};
+use atomix_session::Growth;
+use bytes::Bytes;
+
+use super::Registry;
+use crate::fencing::wire;
+use crate::request::Request;
+use crate::state::context::Caller;
+use crate::state::size::SizeChange;
+use crate::transaction::wire::Commit;
+
+/// Longest command that counts as a release, although no resource says so.
+const RELEASE_BYTES: usize = 1 << 10;
+
+/// What the effects of a transaction add and remove.
+#[derive(Default)]
+struct Balance {
+    /// Bytes that the effects add beyond what they overwrite.
+    added: usize,
+    /// Bytes of the tasks that the transaction completes. It takes effect only if it removes them.
+    completed: usize,
+    /// Bytes that the other effects remove from each resource, unless an earlier command does.
+    removed: BTreeMap<ResourceId, usize>,
+    /// The data that was counted.
+    counted: BTreeSet<(ResourceId, Bytes)>,
+}
+
+impl Balance {
+    fn count(&mut self, resource: ResourceId, change: SizeChange, is_completion: bool) {
+        let is_cleared = self.counted.contains(&(resource, Bytes::new()));
+        let is_first = change.before > 0 && !is_cleared && self.counted.insert((resource, change.key));
+        let before = if is_first { change.before } else { 0 };
+        self.added += change.after.saturating_sub(before);
+        let removed =
+            if is_completion { &mut self.completed } else { self.removed.entry(resource).or_default() };
+        *removed += before.saturating_sub(change.after);
+    }
+}
+
+impl Registry {
+    pub(crate) fn growth_by(&self, session: SessionId, command: &Bytes) -> Growth {
+        let known = match Request::decode(command) {
+            Request::Operation { operation, body, .. } => self.growth_by_operation(session, operation, body),
+            Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
+            Request::Commit(open) => Some(self.growth_by_transaction(session, &open.configuration)),
+            Request::Keyed(open) => Some(self.growth_by_keyed(session, &open.configuration)),
+            Request::Delete(_)
+            | Request::Resume(_)
+            | Request::AnnounceFencing(_)
+            | Request::AnnounceRemovals(_)
+            | Request::Order(_)
+            | Request::Query(_)
+            | Request::Malformed => None,
+        };
+        // What is left are deletions, other commands of operators, and releases at deleted resources.
+        known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })
+    }
+
+    /// Returns `None` if this binary lacks the kind.
+    fn growth_by_opening(&self, open: &OpenResource, is_marked: bool) -> Option<Growth> {
+        let kind = self.kinds.get(open.kind.as_str())?;
+        let goes_unused = kind.is_removed_unused || (kind.is_removed_unwritten && is_marked);
+        let exists = self.state.paths.contains_key(open.path.as_str());
+        Some(if goes_unused || exists { Growth::Reads } else { Growth::Stores })
+    }
+
+    /// Returns `None` if the operation finds no resource.
+    pub(crate) fn growth_by_operation(
+        &self,
+        session: SessionId,
+        operation: Operation,
+        body: Bytes,
+    ) -> Option<Growth> {
+        let (_, growth, change) = self.predict(session, operation, body)?;
+        Some(if growth == Growth::Stores && change.after <= change.before {
+            Growth::Replaces
+        } else {
+            growth
+        })
+    }
+
+    /// Returns the resource of an operation, the growth that its kind declares, and what it would replace.
+    fn predict(
+        &self,
+        session: SessionId,
+        operation: Operation,
+        body: Bytes,
+    ) -> Option<(ResourceId, Growth, SizeChange)> {
+        let resource = self.state.instance_of(session, operation.instance)?;
+        let slot = self.state.resources.get(&resource)?;
+        let (number, body) = wire::innermost(operation.number, body);
+        let growth = (self.kinds.get(slot.kind)?.growth)(number, &body);
+        let caller = Caller { session, instance: operation.instance, sequence: Sequence::ZERO };
+        let known = slot.machine.size_change(caller, number, &body);
+        let is_unknown = known.is_none();
+        let mut change = known.unwrap_or_default();
+        if growth == Growth::Stores && is_unknown {
+            change.after = body.len().max(1);
+        } else if growth == Growth::Stores && self.state.unwritten.contains(resource) {
+            // The first write makes a resource stay.
+            change.after += 1;
+        }
+        Some((resource, growth, change))
+    }
+
+    /// Returns the net effect of an encoded [`Commit`] on the size of the state.
+    fn growth_by_transaction(&self, session: SessionId, encoded: &[u8]) -> Growth {
+        let Some(commit) = Commit::decode(encoded) else { return Growth::Stores };
+        let rank = |growth: &Growth| match growth {
+            Growth::Frees => 0,
+            Growth::Reads => 1,
+            Growth::Passing => 2,
+            _ => 3,
+        };
+        let mut greatest = None;
+        let mut balance = Balance::default();
+        for effect in &commit.effects {
+            let predicted = self.predict(session, effect.call.operation, effect.call.body.clone());
+            let Some((resource, growth, change)) = predicted else { return Growth::Stores };
+            greatest = greatest.into_iter().chain([growth]).max_by_key(rank);
+            balance.count(resource, change, self.completion_by(session, effect).is_some());
+        }
+        if greatest != Some(Growth::Stores) {
+            return greatest.unwrap_or(Growth::Reads);
+        }
+        // A removal of all keys overlaps with those of single keys.
+        let size = |resource| self.state.resources.get(resource).map_or(0, |slot| slot.size.bytes as usize);
+        let removed: usize = balance.removed.iter().map(|(resource, bytes)| size(resource).min(*bytes)).sum();
+        if balance.added < balance.completed && encoded.len() <= RELEASE_BYTES {
+            Growth::Frees
+        } else if balance.added <= balance.completed {
+            Growth::Replaces
+        } else if balance.added <= balance.completed + removed {
+            Growth::Exchanges
+        } else {
+            Growth::Stores
+        }
+    }
+}

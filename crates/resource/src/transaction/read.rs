@@ -1,0 +1,52 @@
+//! The future of one read.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use super::draft::SharedDraft;
+use super::error::{Part, TransactionError};
+use super::reads::Key;
+use crate::encoding::EncodingError;
+
+/// A read of a transaction. All reads that were begun before one of them is polled share one request.
+#[must_use = "a read counts only when it is awaited"]
+pub struct Read<T> {
+    pub(super) draft: SharedDraft,
+    pub(super) part: Part,
+    pub(super) key: Result<Key, TransactionError>,
+    pub(super) decode: fn(&[u8]) -> Result<T, EncodingError>,
+}
+
+impl<T> Read<T> {
+    /// Waits for the reply, and converts it. An error of `convert` names this part.
+    ///
+    /// # Errors
+    /// As awaiting the read, and those of `convert`.
+    pub async fn and_then<U, E: fmt::Display>(
+        self,
+        convert: impl FnOnce(T) -> Result<U, E>,
+    ) -> Result<U, TransactionError> {
+        let part = self.part.clone();
+        convert(self.await?).map_err(|error| TransactionError::declined(part, error))
+    }
+}
+
+impl<T> Future for Read<T> {
+    type Output = Result<T, TransactionError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let key = self.key.as_ref().map_err(Clone::clone)?;
+        let reply = ready!(self.draft.lock().poll_reply(key, cx))?;
+        let unreadable = |error| {
+            TransactionError::declined(self.part.clone(), format!("its reply can't be read: {error}"))
+        };
+        Poll::Ready((self.decode)(&reply).map_err(unreadable))
+    }
+}
+
+impl<T> fmt::Debug for Read<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Read").field(&self.part).finish()
+    }
+}

@@ -1,0 +1,107 @@
+//! Runs on servers: the snapshots and turns that let every transaction end (M17).
+//!
+//! They are in the memory of the server that answers, and no replicated state depends on them. A commit still
+//! checks all its reads. So the loss of a snapshot or a turn costs only time.
+
+mod snapshots;
+mod turns;
+pub(crate) mod wire;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use atomix_protocol::{ClusterTime, Index, InstanceId};
+use atomix_session::{QueryContext, Sizes};
+use bytes::Bytes;
+
+use self::snapshots::Snapshots;
+pub(super) use self::turns::MAX_TURN;
+use self::turns::Turns;
+use self::wire::{Answer, Id, Note, SupportQuery};
+use super::wire::{Reading, encode_decision};
+use crate::registry::Registry;
+
+/// The snapshots and turns of one server. Queries change them, so they are behind a lock.
+#[derive(Default)]
+pub(crate) struct Support(Mutex<Kept>);
+
+#[derive(Default)]
+struct Kept {
+    last_number: u64,
+    snapshots: Snapshots,
+    turns: Turns,
+}
+
+/// A copy of a registry begins without any.
+impl Clone for Support {
+    fn clone(&self) -> Self {
+        Support::default()
+    }
+}
+
+impl Support {
+    fn at(&self, now: ClusterTime) -> MutexGuard<'_, Kept> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.turns.expire(now);
+        kept
+    }
+}
+
+impl Kept {
+    fn next_id(&mut self, index: Index) -> Id {
+        self.last_number += 1;
+        Id { index, number: self.last_number }
+    }
+}
+
+impl Registry {
+    pub(crate) fn answer_support(&self, cx: &QueryContext<'_>, query: &SupportQuery) -> Bytes {
+        let answer = match query {
+            SupportQuery::TakeSnapshot(reading) => return self.answer_reading(cx, reading, true),
+            SupportQuery::ReadSnapshot { snapshot, reads, must_be_current } => {
+                match self.support.at(cx.time).snapshots.read(self, cx, *snapshot, reads, *must_be_current) {
+                    Some(decision) => return encode_decision(&decision),
+                    None => Answer::No,
+                }
+            }
+            SupportQuery::TakeTurn { renews, reads, hold_ms } => {
+                let mut kept = self.support.at(cx.time);
+                let id = renews.unwrap_or_else(|| kept.next_id(cx.index));
+                if kept.turns.take(self, cx, id, reads, *hold_ms) { Answer::Turn(id) } else { Answer::No }
+            }
+            SupportQuery::MayWrite(commands) => {
+                if self.support.at(cx.time).turns.allow(self, cx.session, commands) {
+                    Answer::Yes
+                } else {
+                    Answer::No
+                }
+            }
+            SupportQuery::End(id) => {
+                let mut kept = self.support.at(cx.time);
+                kept.snapshots.end(cx.session, *id);
+                kept.turns.end(cx.session, *id);
+                Answer::Yes
+            }
+        };
+        answer.encode()
+    }
+
+    /// Returns the note for the answer to a reading, and takes its snapshot.
+    pub(super) fn note_for(&self, cx: &QueryContext<'_>, reading: &Reading, takes_snapshot: bool) -> Note {
+        let mut kept = self.support.at(cx.time);
+        let is_open = |resource| {
+            let instances =
+                (cx.session, resource, InstanceId(0))..=(cx.session, resource, InstanceId(u64::MAX));
+            self.state.opened.range(instances).next().is_some()
+        };
+        let has_turns = kept.turns.resources().any(is_open);
+        let id = takes_snapshot.then(|| kept.next_id(cx.index));
+        Note { has_turns, snapshot: id.filter(|id| kept.snapshots.take(self, cx, *id, reading)) }
+    }
+
+    /// Drops the snapshots that are too old or too large, before a change by a command of this length.
+    pub(crate) fn follow_change(&mut self, now: ClusterTime, command_bytes: usize) {
+        let state_bytes = self.state_bytes();
+        let kept = self.support.0.get_mut().unwrap_or_else(PoisonError::into_inner);
+        kept.snapshots.follow_change(now, state_bytes, command_bytes as u64, &mut self.state.garbage);
+    }
+}

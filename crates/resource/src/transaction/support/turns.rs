@@ -1,0 +1,105 @@
+//! Turns of closures that have had repeated conflicts. Other closures ask before they write, and wait.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use atomix_protocol::{ClusterTime, ResourceId, SessionId};
+use atomix_session::QueryContext;
+
+use super::wire::Id;
+use crate::own_writes::footprint::{Keys, KeysWritten};
+use crate::registry::Registry;
+use crate::registry::machine::Kind;
+use crate::transaction::wire::Call;
+
+/// Longest turn, and longest wait of another closure.
+pub(in crate::transaction) const MAX_TURN: Duration = Duration::from_secs(4);
+const MAX_TURNS: usize = 64;
+/// Most pairs of keys that are compared at one resource. More count as an overlap.
+const MAX_COMPARISONS: usize = 10_000;
+
+/// Some keys of some resources.
+type Footprint = BTreeMap<ResourceId, Vec<Keys>>;
+
+#[derive(Default)]
+pub(super) struct Turns(BTreeMap<(SessionId, Id), Turn>);
+
+struct Turn {
+    until: ClusterTime,
+    reads: Footprint,
+}
+
+impl Turns {
+    pub(super) fn expire(&mut self, now: ClusterTime) {
+        self.0.retain(|_, turn| now < turn.until);
+    }
+
+    pub(super) fn resources(&self) -> impl Iterator<Item = ResourceId> {
+        self.0.values().flat_map(|turn| turn.reads.keys().copied())
+    }
+
+    /// Takes or renews a turn. Returns `false` if another one overlaps.
+    pub(super) fn take(
+        &mut self,
+        registry: &Registry,
+        cx: &QueryContext<'_>,
+        id: Id,
+        reads: &[Call],
+        hold_ms: u32,
+    ) -> bool {
+        self.end(cx.session, id);
+        let reads = footprint(registry, cx.session, reads, |kind, Call { operation, body }| {
+            Some((kind.keys_read)(operation.number, body, None).map_or(Keys::ALL, |read| read.keys))
+        });
+        if self.0.len() >= MAX_TURNS || self.overlap(&reads) {
+            return false;
+        }
+        let until = cx.time.plus(MAX_TURN.min(Duration::from_millis(hold_ms.into())));
+        self.0.insert((cx.session, id), Turn { until, reads });
+        true
+    }
+
+    /// Returns whether these commands change nothing that the holder of a turn reads.
+    pub(super) fn allow(&self, registry: &Registry, session: SessionId, commands: &[Call]) -> bool {
+        let writes = footprint(registry, session, commands, |kind, Call { operation, body }| {
+            match (kind.keys_written)(operation.number, body) {
+                KeysWritten::Nothing => None,
+                KeysWritten::Sets(keys, _) | KeysWritten::Removes(keys, _) => Some(keys),
+                KeysWritten::Stores(_) | KeysWritten::Unknown => Some(Keys::ALL),
+            }
+        });
+        !self.overlap(&writes)
+    }
+
+    pub(super) fn end(&mut self, session: SessionId, id: Id) {
+        self.0.remove(&(session, id));
+    }
+
+    fn overlap(&self, wanted: &Footprint) -> bool {
+        let mut shared = self.0.values().flat_map(|turn| &turn.reads);
+        shared.any(|(resource, held)| {
+            wanted.get(resource).is_some_and(|wanted| {
+                held.len() * wanted.len() > MAX_COMPARISONS
+                    || held.iter().any(|held| wanted.iter().any(|wanted| held.overlap(wanted)))
+            })
+        })
+    }
+}
+
+fn footprint(
+    registry: &Registry,
+    session: SessionId,
+    calls: &[Call],
+    keys_of: impl Fn(&Kind, &Call) -> Option<Keys>,
+) -> Footprint {
+    let mut footprint = Footprint::new();
+    for call in calls {
+        if let Some(resource) = registry.state.instance_of(session, call.operation.instance)
+            && let Some(kind) = registry.slot_of(session, call).and_then(|slot| registry.kinds.get(slot.kind))
+            && let Some(keys) = keys_of(kind, call)
+        {
+            footprint.entry(resource).or_default().push(keys);
+        }
+    }
+    footprint
+}
