@@ -179,9 +179,15 @@ fn scenario(world: &mut World, count: u32) {
     for at in 1..changes.len() {
         changes.swap(at, world.random(0..at as u64 + 1) as usize);
     }
+    let mut hits = [0; MACHINES.len()];
     for change in changes {
         let members = model.members();
         let member = members[world.random(0..members.len() as u64) as usize];
+        // A third short life in a row would suspend the member, which moves its shards (L30).
+        hits[member] += 1;
+        if hits[member] >= 3 {
+            world.run_for(60 * SECOND);
+        }
         let before = rest(world, &model, &members);
         change(world, &model, member, &before);
     }
@@ -197,7 +203,8 @@ fn scenario(world: &mut World, count: u32) {
 
 /// Waits until these members work on all shards, and nothing has moved for a second.
 fn rest(world: &mut World, model: &Model, members: &[usize]) -> Vec<usize> {
-    let deadline = now() + 90 * SECOND;
+    // Drawn faults can suspend a member, and its probation follows.
+    let deadline = now() + 300 * SECOND;
     loop {
         let before = (model.spread_over(members), model.grants.get());
         world.run_for(SECOND);
