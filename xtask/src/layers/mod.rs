@@ -42,7 +42,7 @@ const SESSION: &str = "async-trait bytes imbl postcard rand serde thiserror toki
 const RESOURCE: &str =
     "bytes corosensei crc32c futures-core imbl pin-project-lite postcard rand serde sha2 thiserror tokio";
 const FAMILY: &str = "futures-core imbl parking_lot postcard serde thiserror tokio";
-const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde thiserror tokio tracing typeid";
+const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde sha2 thiserror tokio tracing typeid";
 const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
@@ -72,9 +72,10 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("resource", Only("macros protocol session"), Small(RESOURCE)),
     ("server", Only("engine host protocol session storage transport"), Full(DRIVER)),
     // Handles and state machines of resources need no runtime and no I/O. Their `state.rs` decides.
-    ("collections", Only("resource"), Small(COLLECTIONS)),
     ("variables", Only("resource"), Small(FAMILY)),
-    // A guard asks tokio which task uses it, and logs why a request waits. It starts no task.
+    // Only `run_spawned` of a worker starts tasks.
+    ("collections", Only("resource"), Full(COLLECTIONS)),
+    // A guard asks tokio which task uses it, and logs why a request waits. Only `run_spawned` starts tasks.
     (
         "coordination",
         Only("host resource"),

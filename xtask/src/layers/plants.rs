@@ -21,7 +21,7 @@ const PLANTS: &[Plant] = &[
     (Rule::OutsideCrate, "atomix-engine -> tracing", |it| depend(it, "atomix-engine", "tracing", &[])),
     (Rule::TokioFeature, "feature `rt`", |it| depend(it, "atomix-session", "tokio", &["sync", "rt"])),
     (Rule::IndirectTokioFeature, "feature `net`", |it| {
-        it.trees.get_mut("atomix-collections").map(|tree| tree.push_str("tokio feature \"net\" (*)\n"))
+        it.trees.get_mut("atomix-resource").map(|tree| tree.push_str("tokio feature \"net\" (*)\n"))
     }),
     (Rule::OneBinary, "`atomixd`", |it| {
         let binary = Target { name: "atomixd".into(), kind: vec!["bin".into()], ..Target::default() };

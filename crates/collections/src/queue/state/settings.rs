@@ -12,11 +12,14 @@ use crate::queue::settings::{QueueSettings, milliseconds};
 impl Queue {
     pub(super) fn opened_unused(&mut self, settings: Option<QueueSettings>, is_on: &dyn Fn(Feature) -> bool) {
         let is_kept = self.extension.is_configured && is_on(Feature::TaskQueues);
-        if let Some(settings) = settings
-            && self.is_extended()
-            && self.len() == 0
-            && !is_kept
-        {
+        if !self.is_extended() || self.len() > 0 || is_kept {
+            return;
+        }
+        if settings.is_none() && is_on(Feature::TaskQueues) {
+            // The settings stay, but no client insists on them until a worker declares them again.
+            self.extension.is_timing_declared = false;
+        }
+        if let Some(settings) = settings {
             self.settings.limits = settings.limits;
             // A client that does not know the rate limit could not replace it.
             self.settings.rate = None;

@@ -255,16 +255,18 @@ fn without_the_feature_an_opening_replaces_configured_settings_as_released() {
 }
 
 #[test]
-fn a_producer_with_the_default_settings_neither_fails_nor_changes_any() {
+fn a_producer_with_the_default_settings_erases_none() {
     let loopback = loopback();
     let of_workers = defaults().attempts(3).rate_limit(5, SECOND);
-    // The producer comes first, then beside a worker, and then while the queue is empty and unused.
+    // The producer comes first, and then while the queue is empty and unused.
     ready(numbers(&loopback, defaults()).submit(&1)).unwrap();
     let worker = numbers(&loopback, of_workers);
-    assert_eq!(ready(numbers(&loopback, defaults()).inspect()).unwrap().settings, of_workers);
+    assert!(ready(Numbers::open(&loopback.session(), "/q", defaults())).is_err(), "as in released versions");
     assert_eq!(ready(take(&worker).unwrap().done()), Ok(true));
     drop(worker);
-    ready(numbers(&loopback, defaults()).submit(&2)).unwrap();
+    for task in 2..4 {
+        ready(numbers(&loopback, defaults()).submit(&task)).unwrap();
+    }
     assert_eq!(ready(numbers(&loopback, of_workers).inspect()).unwrap().settings, of_workers);
 }
 

@@ -143,7 +143,7 @@ async fn fill(atomix: &Atomix, has_offsets: bool) -> Result<usize> {
 /// Limits the queue, and submits the other mails as it finds room.
 async fn shop(process: Process, first: usize) -> Result {
     let atomix = process.client().wait_for_recovery().connect(process.servers()).await?;
-    let jobs = atomix.task_queue("/mails", Default::default()).await?;
+    let jobs: DistributedTaskQueue<Job> = atomix.get("/mails").await?;
     jobs.configure(jobs.inspect().await?.settings.capacity(CAPACITY)).await?;
     for mail in first..MAILS {
         while let Err(error) = submit(&jobs, mail).await {

@@ -47,7 +47,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace
     /// the default settings, and those of a queue that is empty, unused, and was never configured.
     ///
-    /// The default settings accept any that the queue has, and change none. So a producer need not know them.
+    /// The default settings replace none: an empty, unused queue keeps those of its workers.
     ///
     /// # Errors
     /// [`ResourceError::OtherConfiguration`] if it has other settings (see

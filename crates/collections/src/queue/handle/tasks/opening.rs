@@ -9,21 +9,25 @@ use crate::queue::op::{Agree, Declare, Inspect, Overview, QueueStatus, Status, S
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
-/// Opens a task queue. With `None` or the default settings, it accepts the settings that the queue has.
+/// Opens a task queue. With `None`, it accepts the settings that the queue has. The default settings replace none.
 pub(super) fn open(
     session: &Arc<dyn Session>,
     path: &str,
     wanted: Option<QueueSettings>,
     sharing: Sharing,
 ) -> impl Future<Output = Result<Handle<Queue>, ResourceError>> + Send + use<> {
-    let wanted = wanted.filter(|wanted| *wanted != QueueSettings::default());
-    open_checked(session, path, &wanted, sharing, move |handle| async move { agree(&handle, wanted).await })
+    let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
+    open_checked(session, path, &own, sharing, move |handle| async move { agree(&handle, wanted).await })
 }
 
 /// Fails unless this client can use the queue with the settings that it wants.
 async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
-    let found = declare(handle, wanted).await?;
+    let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
+    let found = declare(handle, own).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
+    if own.is_none() && !are_insisted_on(handle).await? {
+        return Ok(());
+    }
     let path = handle.path().to_owned();
     let wanted = brief(wanted);
     let found = brief(found);
@@ -33,6 +37,15 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     // An instance of the former release must be able to restart in the middle of a deployment.
     tracing::warn!(queue = path, wanted, found, "the queue keeps the settings that `configure` has set");
     Ok(())
+}
+
+/// Returns whether a client has declared the settings since the queue was last empty and unused. Earlier servers
+/// can't tell.
+async fn are_insisted_on(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
+    match handle.query(&Status {}, Consistency::Linearizable).reply().await {
+        Err(ResourceError::NotUnderstood { .. }) => Ok(false),
+        status => Ok(status?.overview.is_timing_declared),
+    }
 }
 
 /// Extends the queue, and tells it the settings that an opening can't carry. Returns the settings that the
