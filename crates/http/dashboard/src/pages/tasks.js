@@ -102,7 +102,13 @@ function queue(path, chosen) {
     return [
       paused && h("p.muted", {}, "The queue is paused: workers get no task."),
       h("nav.tabs", { "aria-label": "States" }, tabs),
-      present === "dead" && dead > 1 && h("p", {}, button("Revive all", () => askToReviveAll(path, dead))),
+      present === "dead" &&
+        dead > 1 &&
+        h(
+          "p",
+          {},
+          button("Revive all", () => askToReviveAll(path, dead)),
+        ),
       taskList(path, present),
     ];
   });

@@ -156,12 +156,15 @@ async fn shop(process: Process, first: usize) -> Result {
     Ok(())
 }
 
-/// Reads all accounts one by one. With a time to decide, it then writes them back.
+/// Reads all accounts slowly. With a time to decide, it reads them quickly, and then writes them back.
 async fn audit(bank: &DistributedMap<u32, u64>, decision: Option<Duration>) -> bool {
     let run = Transaction::run(async |txn| {
         let mut balances = Vec::new();
         for account in 0..ACCOUNTS {
             balances.push((account, bank.within(&txn).get(&account).await?.unwrap_or(0)));
+            if decision.is_none() {
+                sleep(SECOND / 4).await;
+            }
         }
         let sum: u64 = balances.iter().map(|(_, balance)| balance).sum();
         assert_eq!(sum, BALANCE * u64::from(ACCOUNTS), "a closure has seen two states");

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Acquit, Extras, Find, List, LocalTick, NewTask, Selector, Span, Survey, Tick,
+    Acquit, Declare, Extras, Find, List, LocalTick, NewTask, Selector, Span, Survey, Tick,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
@@ -146,6 +146,7 @@ impl User {
             _ => {
                 let settings = queue.query(&Survey {}, Consistency::Linearizable).await?.1.settings;
                 queue.command(&atomix_collections::queue::op::Configure { settings }).await?;
+                queue.command(&Declare { settings: Some(settings) }).await?;
                 let list = List { state: TaskState::Waiting, after: Index::ZERO };
                 let Some(task) = queue.query(&list, Consistency::Linearizable).await?.1.pop() else {
                     return Ok(());
