@@ -568,8 +568,10 @@ fn l2_closing_a_suspended_session_wakes_the_tasks_that_count_on_it() {
 #[test]
 fn s2_what_is_submitted_from_drop_is_not_given_up_because_a_server_is_busy_or_full() {
     let mut rig = Rig::connected();
-    rig.core.submit_detached(rig.now, Bytes::from_static(b"give it back")).expect("never refused");
-    for reason in [NotLogged::Busy, NotLogged::Full, NotLogged::Full] {
+    let release =
+        Envelope::Operation(Operation { instance: InstanceId(5), number: 2 }, Bytes::new()).encode();
+    rig.core.submit_detached(rig.now, release.clone()).expect("never refused");
+    for reason in [NotLogged::Busy, NotLogged::Full, NotLogged::Full, NotLogged::Level] {
         rig.drain();
         rig.respond(MAIN, ClientResponse::NotLogged { sequence: Sequence(1), reason });
         let sent = loop {
@@ -582,7 +584,7 @@ fn s2_what_is_submitted_from_drop_is_not_given_up_because_a_server_is_busy_or_fu
                 None => rig.pass(),
             }
         };
-        assert!(matches!(&sent, Ok(SessionEntry::Command(_, body)) if body == "give it back"), "{sent:?}");
+        assert!(matches!(&sent, Ok(SessionEntry::Command(_, body)) if *body == release), "{sent:?}");
     }
 }
 

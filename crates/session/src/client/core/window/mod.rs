@@ -259,6 +259,15 @@ impl Window {
             // No caller could submit this command again, so it is never skipped for a temporary cause.
             Some(command) if command.is_reserved && is_temporary(reason) => false,
             Some(command) if command.is_reserved && reason == NotLogged::Limit(Limit::StateBytes) => false,
+            // Most servers lack the kind for now. If a release were skipped, the closing of its handle could pass
+            // later, and the grant would outlast its session.
+            Some(command)
+                if command.is_reserved
+                    && reason == NotLogged::Level
+                    && Envelope::instance(&command.body).is_some() =>
+            {
+                false
+            }
             Some(command) if waits && !command.reported => false,
             Some(command) if command.sent && command.answer.is_none() && command.refused.is_none() => {
                 command.refused = Some(reason);
