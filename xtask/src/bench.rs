@@ -19,16 +19,13 @@ pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
         benchmark,
         Benchmark::Peers
             | Benchmark::Scaling
-            | Benchmark::Instructions
             | Benchmark::Consensus
             | Benchmark::Http
             | Benchmark::HttpReaders
             | Benchmark::Beside
     );
     if !has_options && !arguments.is_empty() {
-        return Err(usage(
-            "only peers, scaling, instructions, consensus, http, http-readers and beside take arguments",
-        ));
+        return Err(usage("only peers, scaling, consensus, http, http-readers and beside take arguments"));
     }
     // The benchmarks find the server's binary beside their own.
     let mut build = cargo(&words("build --release --locked --package bench --package atomix-cli"));

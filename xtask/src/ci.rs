@@ -61,7 +61,14 @@ const BACKGROUND: &[(&str, &str)] = &[
     ("docs", DOCS),
     ("packages", "xtask packages"),
     ("mutants", "xtask mutants --compile"),
+    (
+        "hiqlite",
+        "clippy --locked --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- -D warnings",
+    ),
 ];
+
+/// The last step runs alone, because a busy machine makes smaller batches, which cost up to 5 % more.
+const LAST: &[(&str, &str)] = &[("counts", "xtask instructions --check")];
 
 /// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
 const CLIPPY: &str = "clippy --workspace --all-targets --locked \
@@ -85,6 +92,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         outcomes.extend(run_lane(&steps(FOREGROUND), Lane::Foreground, &has_failed));
         outcomes.extend(background.join().expect("the background lane does not panic"));
     });
+    outcomes.extend(run_lane(&steps(LAST), Lane::Foreground, &has_failed));
     let may_skip = |why: &str| allowed.as_ref().is_none_or(|list| is_listed(list, why));
     Ok(report("ci", &outcomes, begin, &may_skip).into())
 }

@@ -14,6 +14,7 @@ pub mod copy;
 mod dashboard;
 mod fuzz;
 mod ignored;
+mod instructions;
 mod layers;
 mod licences;
 pub mod metadata;
@@ -63,10 +64,16 @@ enum Task {
     Fuzz(fuzz::Arguments),
     /// Print exit codes and messages of the real binary for bad input
     BadInput,
+    /// Count the instructions of a write and a read, in a release build (needs Valgrind)
+    Instructions {
+        /// Options, such as --check and --record; `-- --help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
+    },
     /// Measure the release build, mostly with real server processes
     Bench {
         benchmark: bench::Benchmark,
-        /// Options of peers, scaling, instructions, consensus, http or http-readers; `-- --help` lists them
+        /// Options of peers, scaling, consensus, http or http-readers; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
@@ -107,6 +114,7 @@ fn run(task: Task) -> Result<End> {
         Task::Python => python::run(),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::BadInput => bad_input(),
+        Task::Instructions { arguments } => instructions::run(&arguments),
         Task::Bench { benchmark, arguments } => bench::run(benchmark, &arguments),
     }
 }

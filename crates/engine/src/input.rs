@@ -25,8 +25,8 @@ pub enum Input {
     /// What the transport knows about the other end. It follows [`Input::Dialed`] or [`Input::Accepted`] at
     /// once.
     Identified(LinkId, Origin),
-    /// A frame arrived on a link.
-    Frame(LinkId, Bytes),
+    /// Frames arrived on a link.
+    Frames(LinkId, Vec<Bytes>),
     /// A link could not be dialled, or has closed.
     Closed(LinkId),
     /// The write with that number is durable.

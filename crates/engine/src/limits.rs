@@ -30,6 +30,12 @@ fn has_default_limits(node: &Node, id: LinkId) -> bool {
     node.rules().is_some() || node.links.link(id).is_some_and(|link| link.origin.has_role())
 }
 
+/// Returns whether any limit of single clients applies to the client at a link.
+pub(crate) fn has_limits(node: &Node, id: LinkId) -> bool {
+    let is_of_clients = |limit: &Limit| !matches!(limit, Limit::AllConnections | Limit::StateBytes);
+    node.options.limits.keys().any(is_of_clients) || has_default_limits(node, id)
+}
+
 /// Returns a limit for the client at a link, if it has one.
 fn limit_of(node: &Node, id: LinkId, limit: Limit) -> Option<u64> {
     if let Some(configured) = node.options.limits.get(&limit) {
@@ -119,27 +125,19 @@ pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Re
     // A session that replaces one of the same account adds none.
     let adds = node.table.principal(client) != Some(&*account);
     let more = node.accounts.used(&account).sessions + u64::from(adds);
-    // Counting the sessions of one account looks at all sessions, so it is skipped while they are few.
-    if most.is_some_and(|most| node.table.len() as u64 + more > most) {
-        within(node, id, Limit::Sessions, node.table.count_of(&account) as u64 + more)?;
-    }
+    within(node, id, Limit::Sessions, node.table.count_of(&account) as u64 + more)?;
     check_rate(node, id, Rate::Overhead, 2 * ENTRY_BYTES)?;
     Ok(if most.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
 
-/// Checks a command, or a skip if there is no body. Returns what it uses until it is applied, if the client
-/// has limits.
+/// Checks a command of a client that has limits, or a skip if there is no body. Returns what it uses until it is
+/// applied.
 pub(crate) fn check_command(
     node: &mut Node,
     id: LinkId,
     session: SessionId,
     body: Option<&Bytes>,
 ) -> Result<Option<Amounts>, Limit> {
-    let has_configured_limits =
-        node.options.limits.keys().any(|limit| !matches!(limit, Limit::AllConnections | Limit::StateBytes));
-    if !has_configured_limits && !has_default_limits(node, id) {
-        return Ok(None);
-    }
     let Some(body) = body else {
         return check_rate(node, id, Rate::Overhead, ENTRY_BYTES).map(|()| None);
     };

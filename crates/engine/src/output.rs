@@ -50,7 +50,7 @@ pub enum Output {
     Write(u64, WriteBatch),
     /// Test the idle disk, on the storage thread; report `Probed`.
     Probe,
-    /// Read entries for a follower; report `Fetched`.
+    /// Read entries for a follower, or for this server after its start; report `Fetched`.
     Fetch {
         /// The follower.
         to: ServerId,
@@ -394,7 +394,7 @@ pub enum StopReason {
     /// The data directory belongs to another cluster than the listed servers.
     #[error("the data directory belongs to another cluster: {0}")]
     ForeignCluster(String),
-    /// A snapshot can't be read.
+    /// A snapshot can't be read, or the entries after it.
     #[error("{0}")]
     Restore(String),
     /// The log is damaged, and the lost entries exist nowhere else, since this server is the only voter.

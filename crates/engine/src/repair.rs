@@ -3,7 +3,8 @@
 //! The server has lost nothing: its memory has the applied state, and all entries after it. So it goes on
 //! leading, following and voting. Storage begins a new segment, a snapshot covers the earlier ones, and
 //! storage then removes all earlier files. If the process ends before that, its next start finds the damage,
-//! and the server withholds its vote as after any other loss.
+//! and the server withholds its vote as after any other loss. A server that still replays its log lacks the entries
+//! that it can't read, so it stops.
 
 use core::time::Duration;
 use std::collections::VecDeque;

@@ -1,11 +1,11 @@
-//! Reading a received snapshot into a new state, beside the loop. The current state serves until the new one
-//! is complete.
+//! Reading a snapshot into a new state, beside the loop. If it is a received one, the current state serves until
+//! the new one is complete.
 
 use std::fmt;
+use std::io::Read;
 
 use atomix_session::table::Restored as SessionTable;
 use atomix_session::{RestoreError, StateMachine};
-use bytes::Bytes;
 
 /// An empty state machine that takes the bytes of a snapshot, on any thread.
 pub struct StateLoader(pub(crate) Box<dyn StateMachine>);
@@ -19,13 +19,33 @@ pub struct LoadedState(pub(crate) Result<(Box<SessionTable>, Box<dyn StateMachin
 pub struct RetiredState(pub(crate) Box<dyn Send>);
 
 impl StateLoader {
-    /// Reads the whole of a verified snapshot. Takes long if it is large.
+    /// Takes a state machine that has applied nothing.
     #[must_use]
-    pub fn read(self, snapshot: &Bytes) -> LoadedState {
+    pub fn new(machine: Box<dyn StateMachine>) -> Self {
+        StateLoader(machine)
+    }
+
+    /// Returns the state of a server without a snapshot.
+    #[must_use]
+    pub fn empty(self) -> LoadedState {
+        LoadedState(Ok((Box::default(), self.0)))
+    }
+
+    /// Reads a snapshot of `size` bytes. Takes long if it is large.
+    #[must_use]
+    pub fn read(self, snapshot: &mut dyn Read, size: u64) -> LoadedState {
         let StateLoader(mut machine) = self;
-        let sessions = SessionTable::read(snapshot, machine.as_mut());
+        let sessions = SessionTable::read_from(snapshot, size, machine.as_mut());
         // The box keeps every input of the engine small.
         LoadedState(sessions.map(|sessions| (Box::new(sessions), machine)))
+    }
+}
+
+impl LoadedState {
+    /// Returns the state machine, if the snapshot could be read.
+    #[must_use]
+    pub fn machine(&self) -> Option<&dyn StateMachine> {
+        self.0.as_ref().ok().map(|(_, machine)| &**machine)
     }
 }
 

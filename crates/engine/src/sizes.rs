@@ -36,7 +36,8 @@ pub(crate) struct Measuring {
 
 impl Measuring {
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
-        if self.since.is_some() || node.raft.is_none() {
+        // A measurement would delay the replay, whose reads run on the same thread.
+        if self.since.is_some() || node.raft.as_ref().is_none_or(Raft::is_replaying) {
             return None;
         }
         node.machine.sizes()?.unmeasured_bytes()?;

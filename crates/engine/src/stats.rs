@@ -12,6 +12,10 @@ pub struct Stats {
     pub answered_from_table: u64,
     /// Queries answered.
     pub queries_answered: u64,
+    /// Linearizable reads that this leader has confirmed. A follower's request counts as one.
+    pub reads_confirmed: u64,
+    /// Linearizable reads for which this follower has got a read index.
+    pub follower_reads: u64,
     /// Calls of resources that have taken a second or more.
     pub slow_calls: u64,
     /// Commands that have waited before the log, for the end of a call or for their session's turn.

@@ -78,6 +78,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("automatic_roles", node.options.autopilot.is_some().into()),
         ("upgrade_held", node.levels.hold.is_some().into()),
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
+        ("follower_reads_total", node.stats.follower_reads),
         ("slow_calls_total", node.stats.slow_calls),
         ("call_running_ms", crate::sessions::millis(node.call_watch.running())),
         ("comparisons_total", node.stats.comparisons),
@@ -105,6 +106,8 @@ fn all_counters(node: &Node) -> Counters {
         commands_applied: node.stats.commands_applied,
         answered_from_table: node.stats.answered_from_table,
         queries_answered: node.stats.queries_answered,
+        // Consensus counts batches of reads.
+        reads_confirmed: node.stats.reads_confirmed,
         sessions_expired: node.stats.sessions_expired,
         snapshots_taken: node.stats.snapshots_taken,
         snapshots_installed: node.stats.snapshots_installed,

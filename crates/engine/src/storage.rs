@@ -1,12 +1,18 @@
 //! This server's own disk: what was found there at the start, and what is known of it since.
 
+use std::collections::VecDeque;
+
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::sizes::Space;
 use atomix_protocol::{Configuration, Entry, HardState, Identity, Index, LocalTime, WriteBatch};
-use bytes::Bytes;
+use atomix_raft::OlderEntries;
 
 use crate::repair::Repair;
 use crate::scrub::Scrub;
+
+/// Entries that no follower lacks may fill this share of the log's memory. By default that is as much as can
+/// be in flight to a follower. So a new leader sends them without a read from its disk.
+pub(crate) const KEPT_SHARE: u64 = 8;
 
 /// What a server found on its disk.
 #[derive(Clone, Debug, Default)]
@@ -21,14 +27,49 @@ pub struct Recovered {
     /// is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are
     /// lost.
     pub repair_until: Option<Index>,
-    /// The newest published snapshot, whole.
-    pub snapshot: Option<(SnapshotMeta, Bytes)>,
-    /// The entries after it.
+    /// The newest published snapshot.
+    pub snapshot: Option<SnapshotMeta>,
+    /// The first entries after it, which stay on the disk until they are applied.
+    pub older: OlderEntries,
+    /// The entries after those. Invariant: not empty if there are older ones.
     pub entries: Vec<Entry>,
     /// Descriptions of damage, for operators. Empty if there is none.
     pub damage: Vec<String>,
     /// Whether the disk may have been restored from an older copy since a process last used it.
     pub may_be_a_copy: bool,
+}
+
+/// Takes the entries that a storage recovers, and keeps only the newest ones in memory.
+#[derive(Debug, Default)]
+pub struct RecoveredLog {
+    older: OlderEntries,
+    newest: VecDeque<Entry>,
+    bytes: u64,
+    most_bytes: u64,
+}
+
+impl RecoveredLog {
+    /// Keeps as many entries as a running server with this bound on its log's memory.
+    #[must_use]
+    pub fn new(log_memory_bytes: u64) -> Self {
+        RecoveredLog { most_bytes: log_memory_bytes / KEPT_SHARE, ..RecoveredLog::default() }
+    }
+
+    /// Adds the next entry.
+    pub fn push(&mut self, entry: Entry) {
+        self.bytes += entry.weight();
+        while let Some(oldest) = self.newest.pop_front_if(|_| self.bytes > self.most_bytes) {
+            self.bytes -= oldest.weight();
+            self.older.push(oldest);
+        }
+        self.newest.push_back(entry);
+    }
+
+    /// Returns [`Recovered::older`] and [`Recovered::entries`].
+    #[must_use]
+    pub fn finish(self) -> (OlderEntries, Vec<Entry>) {
+        (self.older, self.newest.into())
+    }
 }
 
 /// What is known of the disk.
@@ -78,7 +119,7 @@ pub(crate) struct RestoredDisk {
 
 impl Disk {
     pub(crate) fn new(recovered: &Recovered, now: LocalTime) -> Self {
-        let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| meta.last.index);
+        let snapshot = recovered.snapshot.as_ref().map(|meta| meta.last.index);
         let last = recovered.entries.last().map(|entry| entry.id.index).or(snapshot).unwrap_or_default();
         let restored = RestoredDisk { began: now, last, settled_at: None };
         let restored = (recovered.may_be_a_copy && last > Index::ZERO).then_some(restored);

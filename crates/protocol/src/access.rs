@@ -129,9 +129,9 @@ impl Limit {
 
     const fn row(self) -> (&'static str, u64) {
         match self {
-            Limit::AllConnections => ("max-connections", 10_000),
-            Limit::Connections => ("max-client-connections", 4_096),
-            Limit::Sessions => ("max-client-sessions", 4_096),
+            Limit::AllConnections => ("max-connections", 32_768),
+            Limit::Connections => ("max-client-connections", 16_384),
+            Limit::Sessions => ("max-client-sessions", 16_384),
             Limit::Resources => ("max-client-resources", 1_000_000),
             Limit::Handles => ("max-session-handles", 100_000),
             Limit::BytesInFlight => ("max-client-bytes-in-flight", 16 << 20),

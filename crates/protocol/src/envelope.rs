@@ -113,6 +113,15 @@ pub enum OperationStatus {
     Malformed,
 }
 
+impl Operation {
+    /// Returns the bytes that precede the operation's body in an envelope.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn head(&self) -> codec::Head {
+        codec::Head::new(OPERATION, self)
+    }
+}
+
 impl Envelope {
     /// Encodes the body of a command or query.
     #[must_use]
@@ -137,16 +146,17 @@ impl Envelope {
     ///
     /// # Errors
     /// If the bytes are not an envelope.
+    #[inline]
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
-        let (tag, rest) = codec::split_tag(bytes)?;
-        match tag {
-            OPEN => codec::from_bytes(&rest).map(Envelope::Open),
+        let (tag, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
+        match *tag {
+            OPEN => codec::from_bytes(rest).map(Envelope::Open),
             OPERATION => {
-                let (operation, body) = codec::take_from_bytes(&rest)?;
+                let (operation, body) = codec::take_behind(1, bytes)?;
                 Ok(Envelope::Operation(operation, body))
             }
-            DELETE => codec::from_bytes(&rest).map(Envelope::Delete),
-            EXISTS => codec::from_bytes(&rest).map(Envelope::Exists),
+            DELETE => codec::from_bytes(rest).map(Envelope::Delete),
+            EXISTS => codec::from_bytes(rest).map(Envelope::Exists),
             other => Err(DecodeError::UnknownKind(other)),
         }
     }
@@ -154,7 +164,8 @@ impl Envelope {
     /// Returns the instance of an encoded operation. `None` if the envelope is not an operation.
     #[must_use]
     pub fn instance(bytes: &Bytes) -> Option<InstanceId> {
-        let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == OPERATION)?;
-        codec::take_from_bytes::<Operation>(&rest).ok().map(|(operation, _)| operation.instance)
+        let (operation, _): (Operation, _) =
+            postcard::take_from_bytes(bytes.strip_prefix(&[OPERATION])?).ok()?;
+        Some(operation.instance)
     }
 }

@@ -17,7 +17,7 @@ pub const VERSIONS: (u16, u16) = (1, 1);
 pub const FEATURE_LEVEL: u32 = UPGRADES;
 
 /// The first feature level at which a leader holds upgrades and compares all copies, a joining server reports
-/// its kinds, and a server stops at a feature that it lacks.
+/// its kinds, a server stops at a feature that it lacks, and a follower answers linearizable reads.
 pub const UPGRADES: u32 = 6;
 
 /// The first feature level at which clients have names, servers relay for clients, and servers report their

@@ -66,3 +66,5 @@ pub(crate) const UPGRADE_STATUS: u8 = 73;
 pub(crate) const CHECKSUM_REQUEST: u8 = 74;
 pub(crate) const CHECKSUM_REPORT: u8 = 75;
 pub(crate) const AUTOPILOT: u8 = 76;
+pub(crate) const READ_INDEX_REQUEST: u8 = 77;
+pub(crate) const READ_INDEX_REPLY: u8 = 78;

@@ -61,6 +61,8 @@ pub mod envelope;
 pub mod expulsion;
 #[doc(hidden)]
 pub mod feature;
+mod frame;
+mod frame_buffer;
 pub mod handshake;
 pub mod ids;
 pub mod introduction;
@@ -75,6 +77,8 @@ pub mod overview;
 mod parts;
 pub mod peer;
 pub mod question;
+#[doc(hidden)]
+pub mod read_index;
 pub mod relay;
 pub mod session;
 pub mod setup;

@@ -126,6 +126,13 @@ pub(crate) const RAISE_LEVEL: u8 = 8;
 const OVERFLOW: u8 = 9;
 const STOP: u8 = 10;
 
+impl CommandHeader {
+    /// Returns the bytes that precede the body in the entry of a command. Without a body, the entry is a skip.
+    pub(crate) fn head(&self, has_body: bool) -> codec::Head {
+        codec::Head::new(if has_body { COMMAND } else { SKIP }, self)
+    }
+}
+
 impl SessionEntry {
     /// Returns the bytes for the client's frame and the log.
     #[must_use]
@@ -148,22 +155,23 @@ impl SessionEntry {
     ///
     /// # Errors
     /// If the bytes are not exactly one session entry of a kind that this version knows.
+    #[inline]
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
-        let (tag, rest) = codec::split_tag(bytes)?;
-        match tag {
-            OPEN => codec::from_bytes(&rest).map(SessionEntry::Open),
+        let (tag, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
+        match *tag {
+            OPEN => codec::from_bytes(rest).map(SessionEntry::Open),
             COMMAND => {
-                let (header, body) = codec::take_from_bytes(&rest)?;
+                let (header, body) = codec::take_behind(1, bytes)?;
                 Ok(SessionEntry::Command(header, body))
             }
-            SKIP => codec::from_bytes(&rest).map(SessionEntry::Skip),
-            CLOSE => codec::from_bytes(&rest).map(SessionEntry::Close),
-            EXPIRE => codec::from_bytes(&rest).map(SessionEntry::Expire),
-            TIME => codec::from_bytes::<()>(&rest).map(|()| SessionEntry::Time),
-            ACKNOWLEDGE => codec::from_bytes(&rest).map(SessionEntry::Acknowledge),
-            RAISE_LEVEL => codec::from_bytes(&rest).map(SessionEntry::RaiseLevel),
-            OVERFLOW => codec::from_bytes(&rest).map(SessionEntry::Overflow),
-            STOP => codec::from_bytes(&rest).map(SessionEntry::Stop),
+            SKIP => codec::from_bytes(rest).map(SessionEntry::Skip),
+            CLOSE => codec::from_bytes(rest).map(SessionEntry::Close),
+            EXPIRE => codec::from_bytes(rest).map(SessionEntry::Expire),
+            TIME => codec::from_bytes::<()>(rest).map(|()| SessionEntry::Time),
+            ACKNOWLEDGE => codec::from_bytes(rest).map(SessionEntry::Acknowledge),
+            RAISE_LEVEL => codec::from_bytes(rest).map(SessionEntry::RaiseLevel),
+            OVERFLOW => codec::from_bytes(rest).map(SessionEntry::Overflow),
+            STOP => codec::from_bytes(rest).map(SessionEntry::Stop),
             other => Err(DecodeError::UnknownKind(other)),
         }
     }

@@ -21,7 +21,10 @@ impl Server {
 
     /// Outputs the entries committed since the last call.
     pub(crate) fn hand_on(&mut self) {
-        if self.handed < self.commit_index {
+        self.hand_on_slice();
+        if self.handed < self.commit_index && self.is_replaying() {
+            self.fetch_slice();
+        } else if self.handed < self.commit_index {
             let entries = self.log.slice(self.handed.next(), self.commit_index, u64::MAX);
             assert!(
                 entries.len() as u64 == self.commit_index.since(self.handed),
@@ -35,12 +38,13 @@ impl Server {
         }
     }
 
-    /// Returns the bytes of the entries that the caller has got, and has not applied yet.
+    /// Returns the bytes of the entries that wait for the state machine.
     pub(crate) fn backlog_bytes(&self) -> u64 {
-        if self.snapshots.applied.index == self.handed {
+        let through = if self.is_replaying() { self.commit_index } else { self.handed };
+        if self.snapshots.applied.index == through {
             return 0;
         }
-        self.log.bytes_behind(self.snapshots.applied.index) - self.log.bytes_behind(self.handed)
+        self.log.bytes_behind(self.snapshots.applied.index) - self.log.bytes_behind(through)
     }
 
     /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are
@@ -101,7 +105,8 @@ impl Raft {
         );
         while server.snapshots.applied.index < index {
             let next = server.snapshots.applied.index.next();
-            let Some(entry) = server.log.get(next) else { break };
+            let replayed = server.replay.handed.pop_front();
+            let Some(entry) = replayed.as_ref().or(server.log.get(next)) else { break };
             server.snapshots.record_applied(entry);
         }
         self.server.release_memory(self.compactable_index());

@@ -53,6 +53,7 @@ mod progress;
 mod quorum;
 mod raft;
 mod repair;
+mod replay;
 mod requests;
 mod role;
 mod rpc;
@@ -65,6 +66,8 @@ mod view;
 
 pub use config::{Config, ConfigError};
 pub use input::{ChunkOutcome, Input};
+#[doc(hidden)]
+pub use log::OlderEntries;
 pub use output::{Output, Refused};
 pub use raft::Raft;
 pub use role::Role;

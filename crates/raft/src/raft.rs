@@ -10,7 +10,7 @@ use crate::invariant::Watermarks;
 use crate::leader::{Leader, LeaderContext};
 use crate::server::{Recovered, Server};
 use crate::state::State;
-use crate::{Config, Input, Output, Role, quorum};
+use crate::{Config, Input, OlderEntries, Output, Role, quorum};
 
 /// Greatest plausible step between the own term and that of a message. No cluster gets so far ahead by
 /// elections.
@@ -35,7 +35,22 @@ impl Raft {
     /// If `config` does not validate, or `server` is not in the configuration.
     #[must_use]
     pub fn new(config: Config, server: ServerId, recovered: Recovered, seed: u64, now: LocalTime) -> Self {
-        let mut server = Server::new(config, server, recovered, seed, now);
+        Raft::with_older(config, server, recovered, OlderEntries::default(), seed, now)
+    }
+
+    /// As [`Raft::new`], but the first entries after the snapshot stay on the disk. This server requests them
+    /// with an [`Output::Fetch`] for itself. At least one entry must follow them in `recovered`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_older(
+        config: Config,
+        server: ServerId,
+        recovered: Recovered,
+        older: OlderEntries,
+        seed: u64,
+        now: LocalTime,
+    ) -> Self {
+        let mut server = Server::new(config, server, recovered, older, seed, now);
         let reported = (Role::Follower, server.hard_state.term, None);
         // A server that is a quorum by itself campaigns at once.
         if !quorum::holds(server.log.configuration(), |voter| voter == server.id) {
@@ -62,6 +77,9 @@ impl Raft {
             Input::Installed { last } => self.server.on_installed(now, last),
             Input::NotWritten { token } => self.server.on_not_written(token),
             Input::Room(room) => self.server.on_room(room),
+            Input::Fetched { to, from, entries } if to == self.server.id => {
+                self.server.on_slice(from, entries)
+            }
             Input::Fetched { to, from, entries } => {
                 if let Some(mut leader) = self.leader_context(now) {
                     leader.on_fetched(to, from, entries);

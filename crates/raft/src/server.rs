@@ -18,9 +18,10 @@ use crate::durability::Durability;
 use crate::lease::Promise;
 use crate::log::{Log, later};
 use crate::patience::Patience;
+use crate::replay::Replay;
 use crate::snapshot::Snapshots;
 use crate::timer::Timers;
-use crate::{Config, Output, Stats, quorum};
+use crate::{Config, OlderEntries, Output, Stats, quorum};
 
 /// Part of the memory bound that the leader may use for its own entries on top of it, as a divisor.
 const RESERVE: u64 = 8;
@@ -72,6 +73,7 @@ pub(crate) struct Server {
     pub(crate) commit_index: Index,
     /// Last entry given to the caller to apply. Invariant: applied <= handed <= committed.
     pub(crate) handed: Index,
+    pub(crate) replay: Replay,
     pub(crate) leader_view: LeaderView,
     /// Payload of the no-op that begins each term of this leader.
     pub(crate) no_op: Bytes,
@@ -119,7 +121,14 @@ pub(crate) struct LeaderView {
 
 impl Server {
     /// Returns the server as it starts.
-    pub(crate) fn new(config: Config, id: ServerId, recovered: Recovered, seed: u64, now: LocalTime) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        id: ServerId,
+        recovered: Recovered,
+        older: OlderEntries,
+        seed: u64,
+        now: LocalTime,
+    ) -> Self {
         assert_eq!(config.validate(), Ok(()), "server {id}: the timeouts and limits are not valid");
         let Recovered { mut hard_state, configuration, snapshot, entries, abstention } = recovered;
         let (base, time) =
@@ -127,7 +136,7 @@ impl Server {
         let rebuilds = snapshot.is_some() && entries.is_empty();
         let before = snapshot.as_ref().map_or(&configuration, |meta| &meta.configuration);
         let committed_configuration = later(before.clone(), configuration.clone());
-        let mut log = Log::new(base, time, before.clone(), entries);
+        let mut log = Log::with_older(base, time, before.clone(), older, entries);
         // A log that holds the committed configuration also holds the one before it. Any other log either
         // ends before that configuration or contradicts it.
         if !log.carries(&committed_configuration) {
@@ -173,6 +182,7 @@ impl Server {
             yield_full_at: now,
             commit_index: base.index,
             handed: base.index,
+            replay: Replay::default(),
             leader_view: LeaderView::default(),
             no_op: Bytes::new(),
             promise,

@@ -3,6 +3,7 @@
 use atomix_protocol::peer::{InstallOutcome, SnapshotMeta};
 use atomix_protocol::{ClusterTime, Entry, EntryId, Index, LocalTime, ServerId, Term};
 
+use crate::replay::Replay;
 use crate::server::Server;
 use crate::{ChunkOutcome, Output};
 
@@ -180,6 +181,7 @@ impl Server {
         }
         self.commit_index = last.index;
         self.handed = last.index;
+        self.replay = Replay::default();
         self.snapshots = Snapshots { writing: self.snapshots.writing, ..Snapshots::new(Some(meta)) };
         self.release_memory(last.index);
         self.counters.snapshots_installed += 1;

@@ -6,11 +6,11 @@ use atomix_protocol::Incarnation;
 use atomix_session::StateMachine;
 use atomix_storage::StorageError;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::ServerError;
 use crate::driver::{Disk, Driver};
+use crate::opening::Opening;
 use crate::read_thread::start_reader;
 use crate::server::{build, random_u128};
 use crate::snapshot_thread::start_writer;
@@ -42,14 +42,14 @@ impl Driver {
         );
         writer.join().await;
         reader.join().await;
-        let (opened, opening) = oneshot::channel();
-        storage.give(Job::SetAside(opened));
+        let (opening, opened) = Opening::new(machine, rejoining.options.raft.log_memory_bytes);
+        storage.give(Job::SetAside(opening));
         let ended = || StorageError::Failed("the storage has ended while its data was set aside".into());
-        let opened = match opening.await.unwrap_or_else(|_| Err(ended())) {
+        let opened = match opened.await.unwrap_or_else(|_| Err(ServerError::Storage(ended()))) {
             Ok(opened) => opened,
             Err(error) => {
                 storage.join().await;
-                return Err(ServerError::Storage(error));
+                return Err(error);
             }
         };
         // These results concern the earlier data.
@@ -62,7 +62,7 @@ impl Driver {
         let mut options = rejoining.options.clone();
         options.fresh_incarnation = Incarnation(random_u128(&*self.host)?);
         options.autopilot.iter_mut().for_each(|settings| settings.expects_cluster = true);
-        let engine = build(&self.host, options, opened.recovered, machine).await?;
+        let engine = build(&self.host, options, opened.recovered, opened.state).await?;
         let earlier = std::mem::replace(&mut self.engine, engine);
         self.engine.succeed(earlier);
         Ok(())

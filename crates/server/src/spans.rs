@@ -44,8 +44,8 @@ impl Spans {
         }
         for input in inputs {
             match input {
-                Input::Frame(link, frame) if enabled && frame.first() == Some(&self.command_kind) => {
-                    self.received(*link, frame)
+                Input::Frames(link, frames) if enabled => {
+                    frames.iter().for_each(|frame| self.received(*link, frame))
                 }
                 Input::Written(_) => self.durable(),
                 Input::Closed(link) => self.abandon(*link, ALL, "the connection closed"),
@@ -71,7 +71,7 @@ impl Spans {
     }
 
     fn received(&mut self, link: LinkId, frame: &Bytes) {
-        if self.open.len() >= MOST_SPANS {
+        if frame.first() != Some(&self.command_kind) || self.open.len() >= MOST_SPANS {
             return;
         }
         let Ok(Frame::Request(ClientRequest::Command(payload))) = Frame::decode(frame) else { return };

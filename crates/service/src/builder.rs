@@ -168,6 +168,7 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let builder = set(builder, args.reader_session_timeout, ReplicaBuilder::reader_session_timeout);
     let builder = set(builder, args.hold_upgrades, ReplicaBuilder::hold_upgrades);
     let builder = set(builder, args.compare_interval, ReplicaBuilder::compare_interval);
+    let builder = set(builder, args.socket_threads.map(usize::from), ReplicaBuilder::socket_threads);
     let builder = set(builder, args.snapshot_log_bytes, ReplicaBuilder::snapshot_log_bytes);
     let builder = set(builder, args.segment_bytes, ReplicaBuilder::segment_bytes);
     let for_etcd = args.etcd_listen.is_some().then_some(COMMAND_BYTES_MAX);

@@ -68,6 +68,7 @@ mod set_aside;
 mod snapshot;
 mod spares;
 mod storage;
+mod verifying;
 mod version_mark;
 mod volume;
 mod window;

@@ -47,7 +47,7 @@ fn refusal<T>() -> Result<T, StorageError> {
 
 impl Storage for ReadOnlyStorage {
     fn recover(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError> {
-        let mut survey = Survey::of(&mut self.disk, entry)?;
+        let mut survey = Survey::of(&mut self.disk, &mut |_, _| (), entry)?;
         if let Some(refusal) = survey.refusal() {
             return Err(refusal);
         }

@@ -14,14 +14,13 @@ use parking_lot::Mutex;
 
 use crate::disk::{failed, failed_or_full, remove};
 use crate::format::{Decoded, HEADER, check_preamble, field, preamble};
+use crate::verifying::{Consumer, verify};
 use crate::window::ReadFile;
 use crate::{Disk, names};
 
 const MAGIC: [u8; 8] = *b"ATOMIXSN";
 /// Data is verified in pieces of this length, also when only a part of it is read.
 pub(crate) const PIECE: usize = 64 << 10;
-/// Bytes of one read while a whole snapshot is verified.
-const VERIFIED: usize = 256 << 10;
 /// Bytes between two syncs of a snapshot. A single sync at its end would delay the syncs of the log, for
 /// which commits wait.
 const SYNC_BYTES: u64 = 1 << 20;
@@ -38,7 +37,7 @@ pub(crate) struct Pieces {
 
 impl Pieces {
     /// Adds the next bytes.
-    fn take(&mut self, mut data: &[u8]) {
+    pub(crate) fn take(&mut self, mut data: &[u8]) {
         self.head.extend(data.iter().take(mark::SNAPSHOT_HEAD.len() - self.head.len()));
         while !data.is_empty() {
             let filled = (self.size % PIECE as u64) as usize;
@@ -55,7 +54,7 @@ impl Pieces {
     }
 
     /// Returns the CRC of all data.
-    fn crc(&self) -> u32 {
+    pub(crate) fn crc(&self) -> u32 {
         self.crcs.last().copied().unwrap_or(0)
     }
 
@@ -131,7 +130,11 @@ impl Snapshots {
     ///
     /// # Errors
     /// If the device refused.
-    pub(crate) fn recover(disk: &mut dyn Disk, files: &[(EntryId, u64)]) -> Result<Snapshots, StorageError> {
+    pub(crate) fn recover(
+        disk: &mut dyn Disk,
+        files: &[(EntryId, u64)],
+        consume: &mut Consumer<'_>,
+    ) -> Result<Snapshots, StorageError> {
         let mut list = SnapshotList::default();
         let mut newest = None;
         let mut damaged = Vec::new();
@@ -142,7 +145,7 @@ impl Snapshots {
                 list.published.insert(0, (*last, None));
                 break;
             }
-            match verify(disk, *last, *length)? {
+            match verify(disk, *last, *length, consume)? {
                 Decoded::Valid((meta, pieces)) => {
                     list.published.push((*last, Some(Arc::new(pieces))));
                     newest = Some(meta);
@@ -247,35 +250,6 @@ impl Snapshots {
         self.clear(disk)?;
         Ok(true)
     }
-}
-
-/// Verifies a published snapshot, and returns its description and its pieces.
-///
-/// # Errors
-/// If the device refused.
-pub(crate) fn verify(
-    disk: &mut dyn Disk,
-    last: EntryId,
-    length: u64,
-) -> Result<Decoded<(SnapshotMeta, Pieces)>, StorageError> {
-    let name = names::snapshot(last);
-    let mut read =
-        |offset, buffer: &mut [u8]| disk.read_at(&name, offset, buffer).map_err(failed("read", &name));
-    let meta = match describe(&mut read, last, Some(length))? {
-        Decoded::Valid(meta) => meta,
-        Decoded::Foreign => return Ok(Decoded::Foreign),
-        Decoded::Invalid => return Ok(Decoded::Invalid),
-    };
-    let mut pieces = Pieces::default();
-    let mut data = vec![0; VERIFIED];
-    while pieces.size < meta.size {
-        let wanted = usize::try_from(meta.size - pieces.size).unwrap_or(usize::MAX).min(VERIFIED);
-        if read(data_at(pieces.size), &mut data[..wanted])? < wanted {
-            return Ok(Decoded::Invalid);
-        }
-        pieces.take(&data[..wanted]);
-    }
-    Ok(if pieces.crc() == meta.checksum { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
 }
 
 /// Verifies all of a snapshot's file but its data, and returns the description. `length` is that of the file,

@@ -17,6 +17,7 @@ use crate::recovery::{Fit, Survey, Verdict};
 use crate::scrub::Scrub;
 use crate::set_aside;
 use crate::snapshot::{FileSnapshotWriter, Snapshots, data_at};
+use crate::verifying::Consumer;
 use crate::version_mark::VersionMark;
 use crate::{Disk, FileOptions};
 
@@ -88,11 +89,15 @@ impl FileStorage {
         result
     }
 
-    fn recover_all(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError> {
+    fn recover_all(
+        &mut self,
+        snapshot: &mut Consumer<'_>,
+        entry: &mut dyn FnMut(Entry),
+    ) -> Result<Recovered, StorageError> {
         let disk = &mut *self.disk;
         set_aside::finish(disk)?;
         let mut version_mark = VersionMark::default();
-        let mut survey = Survey::of(disk, &mut |found| {
+        let mut survey = Survey::of(disk, snapshot, &mut |found| {
             version_mark.note(&found);
             entry(found);
         })?;
@@ -301,8 +306,16 @@ impl OpenFiles {
 
 impl Storage for FileStorage {
     fn recover(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError> {
+        self.recover_streaming(&mut |_, _| (), entry)
+    }
+
+    fn recover_streaming(
+        &mut self,
+        snapshot: &mut Consumer<'_>,
+        entry: &mut dyn FnMut(Entry),
+    ) -> Result<Recovered, StorageError> {
         assert!(self.open.is_none() && self.failed.is_none(), "`recover` must be called only once");
-        let result = self.recover_all(entry);
+        let result = self.recover_all(snapshot, entry);
         self.note(result)
     }
 

@@ -15,6 +15,7 @@ mod inspect_folder;
 mod repair;
 mod set_aside;
 mod space;
+mod streaming;
 mod superseded;
 mod support;
 mod version_mark;

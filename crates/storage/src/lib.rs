@@ -31,7 +31,7 @@ pub use atomix_protocol::sizes::Space;
 #[cfg(unix)]
 pub use copy::may_be_a_copy;
 pub use error::StorageError;
-pub use load::load;
+pub use load::{load, stream};
 pub use memory::MemoryStorage;
 pub use receive::{Received, receive};
 pub use storage::{Recovered, SnapshotWriter, Storage, StorageReader};

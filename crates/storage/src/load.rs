@@ -1,7 +1,9 @@
-//! Reads a whole published snapshot.
+//! Reads a published snapshot from its beginning to its end.
+
+use std::io::{self, Read};
 
 use atomix_protocol::peer::SnapshotMeta;
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
 use crate::{StorageError, StorageReader};
 
@@ -13,27 +15,79 @@ const READ_BYTES: usize = 1 << 20;
 /// # Errors
 /// If the device refused, or the snapshot does not match its description.
 pub fn load(reader: &mut dyn StorageReader, meta: &SnapshotMeta) -> Result<Bytes, StorageError> {
-    let mut whole = BytesMut::new();
-    while (whole.len() as u64) < meta.size {
-        let left = usize::try_from(meta.size - whole.len() as u64).unwrap_or(usize::MAX);
-        match reader.snapshot(meta.last, whole.len() as u64, left.min(READ_BYTES))? {
-            Some(data) if !data.is_empty() => whole.extend_from_slice(&data),
-            _ => {
-                let missing = meta.size - whole.len() as u64;
-                let last = meta.last;
-                return Err(StorageError::Corrupt(format!(
-                    "the last {missing} bytes of the snapshot at {last} are missing"
-                )));
-            }
+    let mut whole = Vec::new();
+    // The stream keeps the error.
+    stream(reader, meta, |bytes| _ = bytes.read_to_end(&mut whole))?;
+    Ok(whole.into())
+}
+
+/// Lets `consume` read a published snapshot in pieces. The last piece comes only if the whole has verified.
+///
+/// # Errors
+/// As [`load`], whatever `consume` has made of the failed read.
+#[doc(hidden)]
+pub fn stream<T>(
+    reader: &mut dyn StorageReader,
+    meta: &SnapshotMeta,
+    consume: impl FnOnce(&mut dyn Read) -> T,
+) -> Result<T, StorageError> {
+    let mut pieces = Pieces { reader, meta, piece: Bytes::new(), offset: 0, crc: 0, failure: None };
+    let consumed = consume(&mut pieces);
+    // Damage further on may be why the consumer has given up.
+    while pieces.fill()? {
+        pieces.piece.clear();
+    }
+    Ok(consumed)
+}
+
+struct Pieces<'a> {
+    reader: &'a mut dyn StorageReader,
+    meta: &'a SnapshotMeta,
+    /// The unread part of the last piece.
+    piece: Bytes,
+    /// End of that piece, and the checksum through it.
+    offset: u64,
+    crc: u32,
+    failure: Option<StorageError>,
+}
+
+impl Pieces<'_> {
+    /// Returns whether there are unread bytes. An error repeats itself.
+    fn fill(&mut self) -> Result<bool, StorageError> {
+        if self.failure.is_none() && self.piece.is_empty() {
+            self.failure = self.read_next().err();
         }
+        self.failure.clone().map_or(Ok(!self.piece.is_empty()), Err)
     }
-    if crc32c::crc32c(&whole) != meta.checksum {
-        return Err(StorageError::Corrupt(format!(
-            "the checksum of the snapshot at {} does not match",
-            meta.last
-        )));
+
+    fn read_next(&mut self) -> Result<(), StorageError> {
+        let SnapshotMeta { last, size, checksum, .. } = *self.meta;
+        let left = size.saturating_sub(self.offset);
+        if left > 0 {
+            let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(READ_BYTES);
+            let piece = self.reader.snapshot(last, self.offset, wanted)?.filter(|piece| !piece.is_empty());
+            self.piece = piece.ok_or_else(|| {
+                StorageError::Corrupt(format!("the last {left} bytes of the snapshot at {last} are missing"))
+            })?;
+            self.offset += self.piece.len() as u64;
+            self.crc = crc32c::crc32c_append(self.crc, &self.piece);
+        }
+        if self.offset >= size && self.crc != checksum {
+            return Err(StorageError::Corrupt(format!(
+                "the checksum of the snapshot at {last} does not match"
+            )));
+        }
+        Ok(())
     }
-    Ok(whole.freeze())
+}
+
+impl Read for Pieces<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill().map_err(io::Error::other)?;
+        let length = buffer.len().min(self.piece.len());
+        self.piece.copy_to_slice(&mut buffer[..length]);
+        Ok(length)
+    }
 }
 
 #[cfg(test)]

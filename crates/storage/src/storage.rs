@@ -1,5 +1,7 @@
 //! The storage traits.
 
+use std::io::Read;
+
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, WriteBatch};
 use bytes::Bytes;
@@ -87,6 +89,26 @@ pub trait Storage: Send {
     ///   an empty storage.
     /// - [`StorageError::Failed`]: the data can't be read.
     fn recover(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError>;
+
+    /// As [`recover`](Storage::recover), and lets the server read the snapshot while the storage verifies it. So a
+    /// start reads the snapshot only once. The server calls this method in place of `recover`.
+    ///
+    /// `snapshot` gets the description and the bytes of a snapshot, before any entry is passed on. Reading them
+    /// must fail before their end if they are damaged. `snapshot` may stop early, and may be called again with an
+    /// older snapshot.
+    ///
+    /// The default never calls it, which suits a storage that verifies nothing at its start. The server then reads
+    /// the snapshot through the [`reader`](Storage::reader).
+    ///
+    /// # Errors
+    /// Those of [`recover`](Storage::recover).
+    fn recover_streaming(
+        &mut self,
+        _snapshot: &mut dyn FnMut(&SnapshotMeta, &mut dyn Read),
+        entry: &mut dyn FnMut(Entry),
+    ) -> Result<Recovered, StorageError> {
+        self.recover(entry)
+    }
 
     /// Returns whether the data may have been replaced by an older copy since a process last used it. Called
     /// once, after [`recover`](Storage::recover).

@@ -22,6 +22,7 @@ mod link;
 mod links;
 mod memory;
 mod transport;
+mod waiting;
 
 pub use allowance::Allowance;
 pub use delegated::DelegatedWrites;

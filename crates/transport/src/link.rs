@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::JoinHandle;
@@ -83,6 +84,17 @@ pub(crate) struct Task(JoinHandle<()>);
 impl Task {
     pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) -> Self {
         Task(tokio::spawn(future))
+    }
+
+    /// With `None`, the task runs on the present runtime.
+    pub(crate) fn spawn_on(
+        runtime: Option<&Handle>,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        match runtime {
+            Some(runtime) => Task(runtime.spawn(future)),
+            None => Task::spawn(future),
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all
 //! bytes at once gets a task that finishes the write. Other threads may take over the writes of a large flush.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -13,28 +13,31 @@ use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::link::{Link, Outgoing, Task, finish, read};
+use crate::waiting::Waiting;
 use crate::{Connection, DelegatedWrites, Listener, Transport, TransportError};
 
 /// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
 const ACCEPTED: usize = 128;
 /// With a low limit of links, fewer may wait: each has a file descriptor, also one that will be dropped.
 const LINKS_PER_ACCEPTED: usize = 32;
-/// Factor by which waiting bytes may exceed their limit for a while.
-const BURST_FACTOR: usize = 4;
-/// Longest time for which they may do so.
-const BURST_TIME: Duration = Duration::from_secs(5);
 /// Links that a flush writes itself before it delegates, and most links of one [`DelegatedWrites`]. Their
 /// writes take far longer than the wake-up of a thread.
 const LINKS_PER_THREAD: usize = 64;
 /// Longest delegated write. If the threads fall behind, the writes grow. The event loop then does them itself,
 /// and so can't fill the memory with frames.
 const DELEGATED_BYTES: usize = 16 << 10;
+/// With [`Links::serve_on`], few links may delegate longer writes, up to this total.
+const ALL_DELEGATED_BYTES: usize = 16 << 20;
+/// With [`Links::serve_on`], the event loop writes up to this many frames itself. A single caller would otherwise
+/// wait for a thread to wake up.
+const OWN_FRAMES: usize = 4;
 
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
@@ -105,46 +108,13 @@ pub struct Links {
     /// Links with frames that [`Links::flush`] has not written yet.
     unflushed: Vec<u64>,
     delegate: Option<Box<dyn FnMut(DelegatedWrites) + Send>>,
+    /// The runtime of the accepted connections, if it is not that of the event loop.
+    serving: Option<Handle>,
     listening: Option<Task>,
     certificate_expiry: Option<watch::Receiver<SystemTime>>,
     waiting: Waiting,
     allowances: Allowances,
     counters: Counters,
-}
-
-/// Bytes that wait for links that are not preferred.
-#[derive(Default)]
-struct Waiting {
-    limit: Option<usize>,
-    /// Invariant: sum of the bytes in `links`.
-    total: usize,
-    /// Bytes and number of each link with waiting bytes.
-    links: BTreeSet<(usize, u64)>,
-    /// Since when the total is above the limit.
-    above_since: Option<Instant>,
-}
-
-impl Waiting {
-    /// Returns whether links must be closed. One large event for many clients exceeds the limit for a moment,
-    /// although all of them read.
-    fn is_excessive(&mut self) -> bool {
-        let Some(limit) = self.limit.filter(|limit| self.total > *limit) else {
-            self.above_since = None;
-            return false;
-        };
-        self.total / BURST_FACTOR > limit
-            || self.above_since.get_or_insert_with(Instant::now).elapsed() >= BURST_TIME
-    }
-
-    fn set(&mut self, link: u64, entry: &mut Link, bytes: usize) {
-        self.links.remove(&(entry.waiting, link));
-        self.total -= mem::take(&mut entry.waiting);
-        if bytes > 0 && !entry.preferred {
-            entry.waiting = bytes;
-            self.total += bytes;
-            self.links.insert((bytes, link));
-        }
-    }
 }
 
 #[derive(Default)]
@@ -167,6 +137,7 @@ impl Links {
             links: BTreeMap::new(),
             unflushed: Vec::new(),
             delegate: None,
+            serving: None,
             listening: None,
             certificate_expiry: None,
             waiting: Waiting::default(),
@@ -198,6 +169,14 @@ impl Links {
         self.delegate = Some(Box::new(delegate));
     }
 
+    /// Leaves the accepted connections to another runtime, on which the listener was created. Its tasks accept and
+    /// read them. They also write, except to preferred links and for a flush of a few frames.
+    #[doc(hidden)]
+    pub fn serve_on(&mut self, runtime: Handle) {
+        self.serving = Some(runtime.clone());
+        self.delegate_writes(move |writes| drop(runtime.spawn(async { writes.run() })));
+    }
+
     /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's
     /// overhead.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
@@ -218,7 +197,7 @@ impl Links {
         self.certificate_expiry = listener.certificate_expiry();
         let notifier = self.ordinary.notifier.clone();
         let room = Arc::new(Semaphore::new((self.limits.links / LINKS_PER_ACCEPTED).clamp(1, ACCEPTED)));
-        self.listening = Some(Task::spawn(async move {
+        self.listening = Some(Task::spawn_on(self.serving.as_ref(), async move {
             while let Ok(connection) = listener.accept().await {
                 let Ok(permit) = room.clone().acquire_owned().await else { return };
                 if notifier.send(Notice::Accepted(connection, permit)).is_err() {
@@ -251,7 +230,7 @@ impl Links {
     pub fn adopt(&mut self, link: u64, mut connection: Connection) {
         let inbox = Inbox::new(link, &self.ordinary);
         self.allowances.give(&mut connection, &inbox);
-        let task = Task::spawn(read(connection.receiver, inbox.clone()));
+        let task = Task::spawn_on(self.serving.as_ref(), read(connection.receiver, inbox.clone()));
         self.remove(link);
         self.links.insert(link, Link::new(connection.peer, inbox, Outgoing::Idle(connection.sender), task));
     }
@@ -300,7 +279,10 @@ impl Links {
             }
             !is_preferred
         });
-        let (own, others) = unflushed.split_at(unflushed.len().min(LINKS_PER_THREAD));
+        let frames = unflushed.iter().filter_map(|link| self.links.get(link)).map(|entry| entry.queue.len());
+        let is_worth_a_thread = self.serving.is_some() && frames.sum::<usize>() > OWN_FRAMES;
+        let own = if is_worth_a_thread { 0 } else { unflushed.len().min(LINKS_PER_THREAD) };
+        let (own, others) = unflushed.split_at(own);
         self.flush_elsewhere(others);
         for link in own {
             self.flush_one(*link);
@@ -428,6 +410,7 @@ impl Links {
 
     /// Begins to write the queued frames of a link, unless a write is under way. Then enforces the limits.
     fn flush_with(&mut self, link: u64, delegated: Option<&mut DelegatedWrites>) {
+        let share = if self.serving.is_some() { ALL_DELEGATED_BYTES / self.links.len().max(1) } else { 0 };
         let Some(entry) = self.links.get_mut(&link) else { return };
         entry.unflushed = false;
         if let Err(error) = entry.collect_delegated(self.waiting.limit.is_some()) {
@@ -437,7 +420,7 @@ impl Links {
             Outgoing::Idle(sender) if !entry.queue.is_empty() => {
                 self.counters.sent += entry.queued as u64;
                 let write = entry.begin(sender);
-                let may_delegate = !entry.preferred && entry.writing <= DELEGATED_BYTES;
+                let may_delegate = !entry.preferred && entry.writing <= share.max(DELEGATED_BYTES);
                 if let Some(delegated) = delegated.filter(|_| may_delegate) {
                     entry.outgoing = Outgoing::Delegated(delegated.add(link, write));
                 } else if let Err(error) = entry.follow_up(write.attempt(), self.waiting.limit.is_some()) {

@@ -3,6 +3,7 @@
 mod leader_loss;
 mod lease_reads;
 mod map_migration;
+mod member_reads;
 mod members;
 mod new_kinds;
 mod older_data;

@@ -123,6 +123,22 @@ async fn w1_a_slow_command_costs_no_election_and_no_lock_and_the_doctor_names_it
 }
 
 #[tokio::test]
+async fn socket_threads_serve_clients_and_peers_and_free_the_address_at_the_end() -> Test {
+    let mut cluster = Cluster::dev(3).configure(|_, builder| builder.socket_threads(2)).await?;
+    let counter = cluster.client().await?.long("/counter").await?;
+    for server in 0..3 {
+        let additions = Vec::from_iter((0..500).map(|_| counter.add_and_get(1)));
+        timeout(WAIT, cluster.stop(server)).await??;
+        timeout(WAIT, cluster.restart(server)).await??;
+        for addition in additions {
+            timeout(WAIT, addition).await??;
+        }
+    }
+    assert_eq!(counter.get().await?, 1_500);
+    Ok(())
+}
+
+#[tokio::test]
 async fn w2_a_hung_query_fails_and_its_server_hands_over_and_still_shuts_down() -> Test {
     let mut cluster = start(Duration::from_secs(2)).await?;
     let client = cluster.client().await?;

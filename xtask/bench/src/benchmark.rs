@@ -6,8 +6,6 @@ pub(crate) enum Benchmark {
     Peers,
     /// Cost per write against members, sessions, keys, watchers and value size
     Scaling,
-    /// Instructions per write and per read, counted by callgrind
-    Instructions,
     /// Consensus alone, in memory, beside openraft
     Consensus,
     /// The HTTP API beside etcd's JSON gateway

@@ -41,8 +41,6 @@ enum Command {
     Peers(peers::comparison::Options),
     /// Cost per write against members, sessions, keys, watchers and value size
     Scaling(peers::scaling::Options),
-    /// Instructions per write and per read, counted by callgrind
-    Instructions(peers::instructions::Options),
     /// Consensus alone, in memory, beside openraft
     Consensus(consensus::Options),
     /// The HTTP API beside etcd's JSON gateway
@@ -93,7 +91,6 @@ fn run(arguments: Arguments) -> Result<End> {
     match command {
         Command::Peers(options) => peers::drive(peers::comparison::run(&options))?,
         Command::Scaling(options) => peers::drive(peers::scaling::run(&options))?,
-        Command::Instructions(options) => peers::drive(peers::instructions::run(&options))?,
         Command::Consensus(options) => consensus::run(&options)?,
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,

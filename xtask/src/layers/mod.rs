@@ -93,6 +93,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("xtask", Only("harness"), Any),
     ("product-tasks", Only(TASKS), Any),
     ("harness", Only("atomix cli"), Any),
+    ("instructions", Only("atomix harness"), Any),
     (
         "bench",
         Only(

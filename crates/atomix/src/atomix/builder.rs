@@ -130,8 +130,9 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sends sequential and causal reads to this server instead of the leader. The leader still answers
-    /// those that this server would delay, such as a read behind a write in flight.
+    /// Sends reads to this server instead of the leader. Linearizable reads stay linearizable, because the server
+    /// asks the leader for a read index. The leader still answers the reads that this server would delay, such as
+    /// one behind a write in flight.
     pub fn read_from(mut self, server: impl Into<Address>) -> Self {
         self.options.read_from = Some(server.into());
         self

@@ -143,6 +143,13 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Sets the number of threads that read, decrypt and write the connections which this replica accepts. With zero,
+    /// the consensus thread does that. The default is half of the cores, up to eight, and zero below four cores.
+    pub fn socket_threads(mut self, threads: usize) -> Self {
+        self.server.socket_threads = Some(threads);
+        self
+    }
+
     /// Sets the time after which a command, a query or a timer of a resource counts as hung. The default is
     /// 10 s. A shorter call delays other requests, but costs no election and no session.
     ///

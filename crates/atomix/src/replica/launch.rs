@@ -9,6 +9,7 @@ use atomix_resource::StateMachine;
 use atomix_server::Server;
 use atomix_storage::Storage;
 
+use super::reading_here;
 use super::{OwnClient, Replica, ReplicaBuilder};
 use crate::atomix::check_command_bytes;
 use crate::guests::Ways;
@@ -63,7 +64,7 @@ impl ReplicaBuilder {
         // After a restart, the server knows its cluster.
         client_options.cluster = server.status().cluster;
         ways.entrance = door.map(|door| (server.address().clone(), door));
-        let client = OwnClient::new(Atomix::lazy(client_options.clone(), transport.clone(), ways));
+        let client = OwnClient::new(Atomix::lazy(reading_here(&client_options), transport.clone(), ways));
         if has_seeds {
             client.report_to(server.remark());
         }

@@ -134,10 +134,13 @@ impl Replica {
     /// Returns the client of this replica's cluster. It connects when it is first used, unless
     /// [`Replica::ready`] has done so. If the session of the last client has ended, this returns a new
     /// client.
+    ///
+    /// This replica answers the client's linearizable reads from its own copy, after it has asked the leader for a
+    /// read index. If the copy lags, the leader answers.
     #[must_use]
     pub fn atomix(&self) -> Atomix {
         self.client.get(|ended| {
-            Atomix::lazy(self.client_options.clone(), self.transport.clone(), ended.ways().clone())
+            Atomix::lazy(reading_here(&self.client_options), self.transport.clone(), ended.ways().clone())
         })
     }
 
@@ -267,6 +270,17 @@ fn what_is_missing(status: &Status) -> &str {
     } else {
         "the cluster has not opened a session yet"
     }
+}
+
+/// Returns the options of a replica's own client. The first of its servers is that replica.
+fn reading_here(options: &ClientOptions) -> ClientOptions {
+    let mut options = options.clone();
+    if options.read_from.is_none() {
+        options.read_from = options.servers.first().cloned();
+        // Here a weaker read could be stale, or wait for a heartbeat, and the program has not asked for that.
+        options.reads_only_linearizably_there = true;
+    }
+    options
 }
 
 #[cfg(test)]

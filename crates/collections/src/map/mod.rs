@@ -30,6 +30,9 @@
 //! never skips changes: if a program takes them too slowly, the stream ends as lagged. To stop watching, drop
 //! the stream.
 //!
+//! **Writes.** [`DistributedMap::put`] returns the previous value. If you don't need it, [`DistributedMap::set`]
+//! is faster, most of all with large values.
+//!
 //! **Ranges.** Keys are in order, so [`DistributedMap::range`] and [`DistributedMap::starting_with`] read
 //! some of them, in pages. [`DistributedMap::watch_range`] and [`DistributedMap::remove_range`] take the same
 //! ranges.

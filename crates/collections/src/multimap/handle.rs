@@ -85,7 +85,7 @@ where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let put = self.0.set(&(key, value), &(), When::Absent);
+        let put = self.0.submit_write(&(key, value), &(), When::Absent);
         async move { Ok(put?.reply.await?.1.done) }
     }
 
@@ -125,7 +125,7 @@ where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let put = self.0.with_lifetime(Lifetime::of(ttl)).set(&(key, value), &(), When::Always);
+        let put = self.0.with_lifetime(Lifetime::of(ttl)).submit_write(&(key, value), &(), When::Always);
         async move { Ok(put?.reply.await?.1.before.is_none()) }
     }
 

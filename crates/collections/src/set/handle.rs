@@ -114,7 +114,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let add = self.0.with_lifetime(Lifetime::of(ttl)).set(value, &(), When::Always);
+        let add = self.0.with_lifetime(Lifetime::of(ttl)).submit_write(value, &(), When::Always);
         async move { Ok(add?.reply.await?.1.before.is_none()) }
     }
 

@@ -22,7 +22,8 @@ pub struct Call {
 }
 
 pub(crate) enum Work {
-    Apply(Entry),
+    /// The list is empty, and gets the effects.
+    Apply(Entry, Vec<Effect>),
     Answer(SessionId, Bytes),
 }
 
@@ -43,7 +44,10 @@ impl Call {
     pub fn run(self) -> Returned {
         let Call { mut state, work } = self;
         let outcome = match work {
-            Work::Apply(entry) => Outcome::Applied(state.table.apply(&entry, &mut *state.machine)),
+            Work::Apply(entry, mut effects) => {
+                state.table.apply_into(&entry, &mut *state.machine, &mut effects);
+                Outcome::Applied(effects)
+            }
             Work::Answer(session, query) => {
                 let (index, time) = state.table.applied();
                 let cx = QueryContext { index, time, session, levels: state.table.levels() };

@@ -17,12 +17,10 @@ use crate::leader::Leader;
 use crate::output::{Notice, Output};
 use crate::reads::answering::Query;
 use crate::restore::RetiredState;
+use crate::storage::KEPT_SHARE;
 
 /// After calls of this time, the server takes inputs and sends replies again.
 const SLICE: Duration = Duration::from_millis(2);
-/// Entries that no follower lacks may fill this share of the log's memory. By default that is as much as can
-/// be in flight to a follower. So a new leader sends them without a read from its disk.
-const KEPT_SHARE: u64 = 8;
 
 /// The calls that are due.
 #[derive(Default)]
@@ -38,6 +36,8 @@ pub(super) struct Calls {
     pub(super) slice: Duration,
     /// The last applied entry, if the other parts have not learned of it yet.
     unreported: Option<Index>,
+    /// An empty list for the effects of the next entry.
+    effects: Vec<Effect>,
 }
 
 enum Running {
@@ -152,13 +152,13 @@ impl Engine {
         if self.node.stop_if_lacking(&entry) {
             return None;
         }
-        Some((Running::Entry(entry.clone()), Work::Apply(entry)))
+        Some((Running::Entry(entry.clone()), Work::Apply(entry, core::mem::take(&mut self.calls.effects))))
     }
 
     fn next_query(&mut self, link: LinkId, clock: &dyn Fn() -> LocalTime) -> Option<(Running, Work)> {
         // A query must see the rules of the state that it reads.
         self.report_applied();
-        let Some(read) = self.reads.next_ready(link) else {
+        let Some(read) = self.reads.next_ready(&self.node, link) else {
             self.calls.turns.end_turn(&mut self.node.links);
             return None;
         };
@@ -202,9 +202,10 @@ impl Engine {
         {
             effects.rotate_right(1);
         }
-        for effect in effects {
+        for effect in effects.drain(..) {
             self.on_effect(effect);
         }
+        self.calls.effects = effects;
         // The frames for many watchers may cost more than the call, and are the writer's cost too.
         if has_events {
             took += self.count_time(clock());

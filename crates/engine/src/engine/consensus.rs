@@ -8,7 +8,7 @@ use crate::calls::turns::Source;
 use crate::connections::{self, identity};
 use crate::elections;
 use crate::leader::Leader;
-use crate::output::{Notice, Output};
+use crate::output::{Notice, Output, StopReason};
 
 impl Engine {
     /// Lets consensus and the other parts react to each other until consensus has no more outputs.
@@ -20,8 +20,15 @@ impl Engine {
             if let Some(leader) = &mut self.leader {
                 leader.lead(&mut self.node);
             }
+            self.reads.begin_rounds(&mut self.node, self.leader.as_mut());
             elections::announce_resignation(&mut self.node);
             let Some(raft) = &mut self.node.raft else { return };
+            if let Some(index) = raft.unreadable_from() {
+                return self.node.stop(StopReason::Restore(format!(
+                    "the log from entry {index} on has become unreadable since this server started; check the disk, \
+                     and restart the server, which then reports the damage and its remedy"
+                )));
+            }
             let outputs = raft.drain(self.node.now);
             if outputs.is_empty() {
                 return self.follow_members();
@@ -66,11 +73,11 @@ impl Engine {
                 self.calls.turns.enter(&mut node.links, Source::Log);
             }
             Asked::ReadsReady { reads, index, lease } => {
-                self.reads.confirm(node, &reads, index, lease);
+                self.reads.on_confirmed(node, &reads, index, lease);
                 self.reads.confirm_attachments(&reads, index);
             }
             Asked::ReadsFailed { reads } => {
-                self.reads.fail(node, &reads);
+                self.reads.on_failed(node, &reads);
                 self.reads.redirect_unconfirmed(node, &reads);
             }
             Asked::RoundConfirmed { term, round } => {
@@ -122,6 +129,7 @@ impl Engine {
         elections::on_role_changed(&mut self.node, term, leader);
         self.forming.confirm_cluster(&self.node);
         connections::relay::on_leader_changed(&mut self.node, leader);
+        self.reads.abandon_index_requests(&mut self.node, None);
         // This leadership has begun already.
         if role == Role::Leader && self.node.leads_in == Some(term) {
             return;

@@ -3,12 +3,13 @@
 use atomix_protocol::LinkId;
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::bootstrap::BootstrapMessage;
-use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, NotAnswered};
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::setup::Setup;
 use atomix_protocol::upgrade::UpgradeAction;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 
 use super::Engine;
 use super::postponing::waits_for_state;
+use super::runs::NO_SESSION;
 use crate::connections::{handshake, identity, probing, relay};
 use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
@@ -26,7 +28,6 @@ use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
-use crate::reads::waiting::Read;
 use crate::{access, autopilot, overview, sessions, setup};
 
 impl Engine {
@@ -120,7 +121,15 @@ impl Engine {
         let Some(link) = node.links.link(id) else { return false };
         let is_client = matches!(link.stage, LinkStage::Client(_));
         let peer = node.links.peer(id).map(|peer| peer.server);
-        if is_client && Setup::is_request(bytes) {
+        if peer.is_some()
+            && let Some(request) = ReadIndexRequest::decode(bytes)
+        {
+            self.reads.on_index_request(id, request);
+        } else if peer.is_some()
+            && let Some(reply) = ReadIndexReply::decode(bytes)
+        {
+            self.reads.on_index_reply(node, id, reply);
+        } else if is_client && Setup::is_request(bytes) {
             setup::on_request(node, &self.members.presences, id);
         } else if is_client && let Some(action) = UpgradeAction::decode(bytes) {
             match (access::authorize(node, id, Action::Manage), &mut self.leader) {
@@ -182,27 +191,15 @@ impl Engine {
         true
     }
 
+    /// Handles a request other than a command or a query. Those come in runs.
     fn on_request(&mut self, id: LinkId, request: ClientRequest) {
+        if !self.admit(id, 0, access::action_of(&request)) {
+            return;
+        }
         let node = &mut self.node;
-        let Some(client) = node.links.client_mut(id) else { return };
-        let session = client.session;
-        let reads_as = client.reads_as;
+        let Some(client) = node.links.client(id) else { return };
         let detached = client.detached;
-        if let Some(count) = client.count(node.now, &request) {
-            overview::report_queries(node, self.leader.as_mut(), count);
-        }
-        if let Err(denial) = access::authorize(node, id, access::action_of(&request)) {
-            return access::deny(node, id, denial);
-        }
-        // Each request of an attached session counts as a contact, not only a keep-alive.
-        let mut served = self.leader.as_mut().zip(session);
-        if let Some((leader, session)) = &mut served {
-            leader.record_contact(node, *session, None);
-        }
-        match (request, served) {
-            (ClientRequest::Command(payload), Some((leader, session))) => {
-                leader.command(node, id, session, payload)
-            }
+        match (request, self.leader.as_mut().zip(client.session)) {
             (ClientRequest::KeepAlive(alive), Some((leader, session))) => {
                 leader.keep_alive(node, session, alive)
             }
@@ -214,19 +211,12 @@ impl Engine {
                 node.park(id, ClientRequest::Close)
             }
             (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
-            (ClientRequest::Query(header, query), _) if let Some(session) = session.or(reads_as) => {
-                self.reads.query(node, self.leader.as_mut(), Read { link: id, session, header, query });
-            }
             // Only the leader counts contacts and logs acknowledgements.
             (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}
             // The client sent this before it learned that its session has left the link.
-            (ClientRequest::Command(_) | ClientRequest::Close, None) if detached => {}
-            (ClientRequest::Query(header, _), _) if detached => {
-                let reason = NotAnswered::Redirect(node.leader_address());
-                node.respond(id, ClientResponse::NotAnswered { ticket: header.ticket, reason });
-            }
+            (ClientRequest::Close, None) if detached => {}
             (ClientRequest::Command(_) | ClientRequest::Close | ClientRequest::Query(..), _) => {
-                node.turn_away(id, "no session is attached to this link");
+                node.turn_away(id, NO_SESSION);
             }
             (ClientRequest::Open(open), _) => match &mut self.leader {
                 Some(leader) if node.is_established() && !node.is_lent() => leader.open(node, id, open),
@@ -326,6 +316,9 @@ impl Engine {
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
+            if matches!(stage, LinkStage::Peer(_)) {
+                self.reads.abandon_index_requests(&mut self.node, Some(id));
+            }
             let LinkStage::Client(client) = stage else { continue };
             self.members.forget(id);
             if let Some(leader) = &mut self.leader
@@ -334,7 +327,7 @@ impl Engine {
                 leader.detach(id, session);
             }
             if client.reads > 0 {
-                self.reads.forget(id);
+                self.reads.forget(&mut self.node, id);
             }
         }
         while let Some(read) = self.leader.as_mut().and_then(|leader| leader.take_released_read()) {

@@ -6,11 +6,13 @@ mod consensus;
 mod frames;
 mod inspect;
 mod postponing;
+mod runs;
 mod turn;
 
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{Index, LinkId, LocalTime, Term};
-use atomix_session::{RestoreError, StateMachine};
+use atomix_session::RestoreError;
+use atomix_session::table::Table;
 
 use self::calls::Calls;
 use self::postponing::Postponed;
@@ -28,7 +30,7 @@ use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
 use crate::repair::Reading;
-use crate::restore::RetiredState;
+use crate::restore::{LoadedState, RetiredState};
 use crate::sizes::Measuring;
 use crate::snapshots::{self, Snapshots, backups};
 use crate::storage::Recovered;
@@ -57,23 +59,24 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates a server from what its disk holds.
+    /// Creates a server from what its disk holds. `state` is that of the snapshot.
     ///
     /// # Errors
-    /// If the snapshot can't be read.
+    /// If the snapshot could not be read.
     pub fn new(
         options: Options,
         recovered: Recovered,
-        machine: Box<dyn StateMachine>,
+        state: LoadedState,
         now: LocalTime,
     ) -> Result<Self, RestoreError> {
+        let (sessions, machine) = state.0?;
         let mut node = Node::new(options, &recovered, machine, now);
-        if let Some((meta, bytes)) = &recovered.snapshot {
-            node.table.restore(bytes, &mut *node.machine)?;
+        if let Some(meta) = &recovered.snapshot {
+            Table::replace(&mut node.table, *sessions);
             node.levels.follow(node.table.levels()).map_err(RestoreError)?;
             node.stats.restored_index = meta.last.index;
         }
-        let snapshots = Snapshots::new(&mut node, recovered.snapshot.as_ref().map(|(meta, _)| meta.clone()));
+        let snapshots = Snapshots::new(&mut node, recovered.snapshot.clone());
         let digests = OwnDigests::new(node.stats.restored_index);
         let mut forming = Forming::default();
         forming.start(&mut node, recovered);
@@ -145,7 +148,7 @@ impl Engine {
             Input::Dialed(link) => probing::on_dialed(node, link),
             Input::Accepted(link) => probing::on_accepted(node, link),
             Input::Identified(link, origin) => limits::on_identified(node, link, origin),
-            Input::Frame(link, frame) => self.on_frame(link, &frame),
+            Input::Frames(link, frames) => self.on_frames(link, frames),
             Input::Closed(link) => self.on_closed(link),
             Input::Written(token) if node.raft.is_some() => disk::on_log_written(node, token),
             Input::Written(_) => self.forming.on_own_write(node),
@@ -209,7 +212,7 @@ impl Engine {
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
             self.leader.iter_mut().for_each(Leader::end_turn);
         }
-        core::mem::take(&mut self.node.outputs)
+        self.node.take_outputs()
     }
 
     /// Returns the latest time at which the next [`Input::Tick`] is needed.

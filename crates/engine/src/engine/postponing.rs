@@ -61,7 +61,7 @@ pub(super) fn needs_state(input: &Input) -> bool {
         | Input::Dialed(_)
         | Input::Accepted(_)
         | Input::Identified(..)
-        | Input::Frame(..)
+        | Input::Frames(..)
         | Input::Closed(_)
         | Input::Written(_)
         | Input::NotWritten(..)
@@ -117,7 +117,7 @@ impl Engine {
         if postponed.frames < MOST_FRAMES && postponed.bytes + frame.len() <= MOST_BYTES {
             postponed.frames += 1;
             postponed.bytes += frame.len();
-            postponed.push(Input::Frame(id, frame.clone()));
+            postponed.push(Input::Frames(id, vec![frame.clone()]));
         } else if self.node.links.peer(id).is_none() {
             self.node.close(id);
         }

@@ -36,6 +36,7 @@ impl Engine {
     /// Reads the clock for an answer that only a lease allows, at the moment when the answer is about to
     /// leave. In time, the answer becomes an [`Output::Send`]. Too late, it is dropped, and a heartbeat round
     /// confirms the read: further outputs follow. All other outputs pass unchanged.
+    #[inline]
     pub fn in_time(&mut self, output: Output, clock: &dyn Fn() -> LocalTime) -> Option<Output> {
         let Output::Answer { link, frame, not_after, read } = output else { return Some(output) };
         let now = clock();

@@ -25,11 +25,11 @@ impl Forming {
     /// Decides from the data directory what this server is: a member, removed, or empty.
     pub(crate) fn start(&mut self, node: &mut Node, mut recovered: Recovered) {
         self.restored_at = restored::index_of(&recovered);
-        let of_snapshot = recovered.snapshot.as_mut().map(|(meta, _)| &mut meta.configuration);
+        let of_snapshot = recovered.snapshot.as_mut().map(|meta| &mut meta.configuration);
         for known in recovered.configuration.iter_mut().chain(of_snapshot) {
             fill_in(node, known);
         }
-        let snapshot = recovered.snapshot.as_ref().map(|(meta, _)| meta);
+        let snapshot = recovered.snapshot.as_ref();
         let of_snapshot = snapshot.map(|meta| &meta.configuration);
         let configuration =
             recovered.configuration.iter().chain(of_snapshot).max_by_key(|c| c.index).cloned();
@@ -365,15 +365,17 @@ fn become_member(node: &mut Node, configuration: Configuration, recovered: Recov
     let Some(server) = node.own_record(&configuration).map(|member| member.id) else { return };
     node.roster.committed = Some(configuration.clone());
     node.notice(Notice::Member { cluster: configuration.cluster, server });
+    let older = recovered.older;
     let recovered = atomix_raft::Recovered {
         hard_state: recovered.hard_state,
         configuration,
-        snapshot: recovered.snapshot.map(|(meta, _)| meta),
+        snapshot: recovered.snapshot,
         entries: recovered.entries,
         abstention: recovered.repair_until,
     };
     let config = node.options.raft.clone();
-    let mut raft = atomix_raft::Raft::new(config, server, recovered, node.options.seed, node.now);
+    let mut raft =
+        atomix_raft::Raft::with_older(config, server, recovered, older, node.options.seed, node.now);
     // The random number tells this leadership from one at the same index in another history.
     raft.set_no_op(Bytes::copy_from_slice(&node.options.boot_nonce.0.to_le_bytes()));
     node.raft = Some(raft);

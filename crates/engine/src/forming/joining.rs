@@ -99,8 +99,9 @@ pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let below = |configuration: &Configuration| {
         node.own_record(configuration).is_none_or(|record| wants_more_than(node, record.kind))
     };
-    let forgotten = recovered.snapshot.as_ref().map(|(meta, _)| &meta.configuration);
-    let entries = recovered.entries.iter().filter(|entry| entry.kind == EntryKind::Configuration);
+    let forgotten = recovered.snapshot.as_ref().map(|meta| &meta.configuration);
+    let entries = recovered.older.configurations().iter().chain(&recovered.entries);
+    let entries = entries.filter(|entry| entry.kind == EntryKind::Configuration);
     let mut logged = entries.filter_map(|entry| codec::from_bytes::<Configuration>(&entry.payload).ok());
     let is_damaged = recovered.repair_until.is_some() || !recovered.damage.is_empty();
     let snapshot_names_this = forgotten.is_some_and(|configuration| node.own_record(configuration).is_some());

@@ -3,7 +3,7 @@
 use atomix_protocol::client::{ClientResponse, NotLogged};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::session::{CommandHeader, SessionEntry};
-use atomix_protocol::{Index, LinkId, Sequence, SessionId};
+use atomix_protocol::{Index, LinkId, Sequence, SessionId, tags};
 use atomix_raft::{Refused, Role};
 use atomix_session::KindLevel;
 use atomix_session::table::{Effect, Lookup};
@@ -12,54 +12,69 @@ use bytes::Bytes;
 
 use super::Leader;
 use super::queueing::Command;
+use crate::conditions::Conditions;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 use crate::{access, disk, limits, sizes};
 
 impl Leader {
     /// Takes a command of a client.
-    pub(crate) fn command(&mut self, node: &mut Node, id: LinkId, session: SessionId, payload: Bytes) {
+    pub(crate) fn command(
+        &mut self,
+        node: &mut Node,
+        conditions: &mut Conditions,
+        session: SessionId,
+        payload: Bytes,
+    ) {
         let (header, body) = match SessionEntry::decode(&payload) {
             Ok(SessionEntry::Command(header, body)) if header.session == session => (header, Some(body)),
             Ok(SessionEntry::Skip(header)) if header.session == session => (header, None),
             _ => {
-                return node.turn_away(id, "not a command of this link's session");
+                return node.turn_away(conditions.link, "not a command of this link's session");
             }
         };
-        self.acknowledge(node, session, header.acknowledged_event, Some(header.lowest_unanswered));
-        self.log_or_queue(node, id, Command { header, body, payload });
+        let acknowledged = (header.acknowledged_event, header.lowest_unanswered);
+        if conditions.acknowledged.replace(acknowledged) != Some(acknowledged) {
+            self.acknowledge(node, session, header.acknowledged_event, Some(header.lowest_unanswered));
+        }
+        self.log_or_queue(node, conditions, Command { header, body, payload });
     }
 
     /// Logs a command, or answers a retry with the kept reply.
-    pub(super) fn log_or_answer(&mut self, node: &mut Node, id: LinkId, command: Command) {
+    pub(super) fn log_or_answer(&mut self, node: &mut Node, conditions: &Conditions, command: Command) {
         let Command { header, body, payload } = command;
         let session = header.session;
         // An earlier leader may have confined the command that the client repeats.
-        if let Some(attachment) = self.attachments.get_mut(&session)
+        if conditions.has_rules
+            && let Some(attachment) = self.attachments.get_mut(&session)
             && header.sequence <= attachment.logged
-            && body.as_ref().is_some_and(|body| confined(node, id, body).is_some())
+            && body.as_ref().is_some_and(|body| confined(node, conditions.link, body).is_some())
         {
             attachment.confined.insert(header.sequence);
         }
         match node.table.lookup(session, header.sequence) {
-            Lookup::New => self.log_command(node, id, header, body.as_ref(), payload),
+            Lookup::New => self.log_command(node, conditions, header, body.as_ref(), payload),
             Lookup::Kept(reply, body, atomic) => {
                 self.count_retry(node, reply.index);
                 self.answer(node, session, reply, body, atomic);
             }
-            Lookup::NoSession(reason) => node.respond(id, ClientResponse::Ended { session, reason }),
+            Lookup::NoSession(reason) => {
+                node.respond(conditions.link, ClientResponse::Ended { session, reason })
+            }
         }
     }
 
     fn log_command(
         &mut self,
         node: &mut Node,
-        id: LinkId,
+        conditions: &Conditions,
         header: CommandHeader,
         body: Option<&Bytes>,
         payload: Bytes,
     ) {
-        if let Some(body) = body
+        let id = conditions.link;
+        let ruled = body.filter(|_| conditions.has_rules);
+        if let Some(body) = ruled
             && self.lower_timeout_for(node, id, header.session, body)
         {
             // The link is closed, and the client sends the command again on the next one.
@@ -84,13 +99,13 @@ impl Leader {
             return;
         }
         attachment.since_gap = None;
-        let replacement = body.and_then(|body| confined(node, id, body));
+        let replacement = ruled.and_then(|body| confined(node, id, body));
         let is_confined = replacement.is_some();
         let payload = match replacement {
             Some(body) => SessionEntry::Command(header, body).encode(),
             None => payload,
         };
-        let reason = match admit_command(node, id, header, body) {
+        let reason = match admit_command(node, conditions, header, body) {
             Err(reason) => reason,
             Ok(amounts) => match node.propose(payload, None) {
                 Ok(index) => {
@@ -200,30 +215,36 @@ fn confined(node: &Node, id: LinkId, command: &Bytes) -> Option<Bytes> {
 /// client's limits.
 fn admit_command(
     node: &mut Node,
-    id: LinkId,
+    conditions: &Conditions,
     header: CommandHeader,
     body: Option<&Bytes>,
 ) -> Result<Option<Amounts>, NotLogged> {
+    let id = conditions.link;
     if let Some(body) = body {
         if body.len() > node.options.command_bytes {
             return Err(NotLogged::TooLarge);
         }
-        access::authorize(node, id, Action::Command(header.session, body))
-            .map_err(|_| NotLogged::Forbidden)?;
+        if conditions.has_rules && access::authorize(node, id, Action::Command(header.session, body)).is_err()
+        {
+            return Err(NotLogged::Forbidden);
+        }
         if !node.machine.admits(header.session, body) {
             return Err(NotLogged::Malformed);
         }
         if let Some(reason) = lacks_level(node, header.session, body) {
             return Err(reason);
         }
-        check_space(node, id, header.session, body)?;
+        check_space(node, conditions, header.session, body)?;
     }
     // The table keeps one window of replies, and would not apply a command beyond it.
     if header.sequence.since(header.lowest_unanswered) >= node.options.window {
         return Err(NotLogged::Busy);
     }
-    match limits::check_command(node, id, header.session, body) {
-        Ok(amounts) => check_reserve(node, header, body).map(|()| amounts),
+    let limited =
+        if conditions.has_limits { limits::check_command(node, id, header.session, body) } else { Ok(None) };
+    match limited {
+        Ok(amounts) if conditions.is_disk_full => check_reserve(node, header, body).map(|()| amounts),
+        Ok(amounts) => Ok(amounts),
         Err(limit) if node.links.knows_access(id) => Err(NotLogged::Limit(limit)),
         // A client of an earlier version can't decode a named limit.
         Err(_) => Err(NotLogged::Busy),
@@ -232,7 +253,7 @@ fn admit_command(
 
 /// Charges what passes on a full disk to its reserve.
 fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -> Result<(), NotLogged> {
-    if disk::refuses_for_room(node) && !disk::has_room_for_command(node, header, body.map_or(0, Bytes::len)) {
+    if !disk::has_room_for_command(node, header, body.map_or(0, Bytes::len)) {
         node.stats.full_refused += 1;
         return Err(NotLogged::Full);
     }
@@ -240,8 +261,13 @@ fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -
 }
 
 /// Refuses a command for which the disk or the quota has no room. One that frees something passes.
-fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes) -> Result<(), NotLogged> {
-    let is_full = disk::refuses_for_room(node);
+fn check_space(
+    node: &mut Node,
+    conditions: &Conditions,
+    session: SessionId,
+    command: &Bytes,
+) -> Result<(), NotLogged> {
+    let is_full = conditions.is_disk_full;
     let is_crowded = disk::has_too_much_in_flight(node, command.len());
     if !is_full && !is_crowded && !sizes::may_reach_quota(node) {
         return Ok(());
@@ -255,7 +281,7 @@ fn check_space(node: &mut Node, id: LinkId, session: SessionId, command: &Bytes)
         return Err(NotLogged::Full);
     }
     match growth {
-        Growth::Stores => sizes::check_quota(node, id)?,
+        Growth::Stores => sizes::check_quota(node, conditions.link)?,
         Growth::Exchanges => sizes::check_exchange(node)?,
         Growth::Replaces => sizes::check_replacement(node)?,
         _ => return Ok(()),
@@ -277,7 +303,8 @@ fn lacks_level(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLo
     if node.levels.own.is_empty() {
         return None;
     }
-    let has_no_level = matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.levels().of(&open.kind) == 0);
+    let has_no_level = command.first() == Some(&tags::OPEN)
+        && matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.levels().of(&open.kind) == 0);
     let is_fatal = node.levels.is_mixed()
         && node.levels.used_by(&*node.machine, session, command).any(|used| stops_majority(node, &used));
     (has_no_level || is_fatal).then_some(NotLogged::Level)

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use atomix_protocol::client::{ClientResponse, NotLogged};
 use atomix_protocol::session::CommandHeader;
-use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
+use atomix_protocol::{Index, LocalTime, SessionId};
 use bytes::Bytes;
 
 use super::Leader;
+use crate::conditions::Conditions;
 use crate::limits;
 use crate::node::Node;
 
@@ -29,7 +30,7 @@ const IDLE: Duration = Duration::from_secs(1);
 /// Size from which a built-in command may be a transaction that is worth timing.
 const LARGE_BYTES: usize = 4 << 10;
 /// Weight of the earlier measurements, against one for the latest.
-const SMOOTHING: u32 = 3;
+const SMOOTHING: u128 = 3;
 /// Most memory of the waiting commands of all sessions.
 const QUEUED_BYTES: usize = 128 << 20;
 /// Memory that a waiting command takes beside its own bytes.
@@ -84,7 +85,9 @@ pub(super) struct Queueing {
 }
 
 fn smoothed(typical: Duration, latest: Duration) -> Duration {
-    (typical * SMOOTHING + latest) / (SMOOTHING + 1)
+    // Each command passes here, and the arithmetic of `Duration` costs several times as much.
+    let nanos = (typical.as_nanos() * SMOOTHING + latest.as_nanos()) / (SMOOTHING + 1);
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
 fn timed_operation(node: &Node, command: &Command) -> Option<Operation> {
@@ -104,9 +107,9 @@ impl Queueing {
         operation: Option<Operation>,
     ) -> bool {
         let of_operation = operation.map(|it| self.costs.get(&it).copied().unwrap_or(UNKNOWN_COST));
-        let cost = typical.max(of_operation.unwrap_or_default());
-        let most = WORK_AHEAD + self.commit_time * 2;
-        let fits = |ahead: u64| cost.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX)) <= most;
+        let cost = typical.max(of_operation.unwrap_or_default()).as_nanos();
+        let most = WORK_AHEAD.as_nanos() + self.commit_time.as_nanos() * 2;
+        let fits = |ahead: u64| cost.saturating_mul(ahead.into()) <= most;
         // Usually a whole window fits, which saves a search in the table.
         fits(node.options.window)
             || node
@@ -117,7 +120,7 @@ impl Queueing {
 }
 
 impl Leader {
-    pub(super) fn log_or_queue(&mut self, node: &mut Node, id: LinkId, command: Command) {
+    pub(super) fn log_or_queue(&mut self, node: &mut Node, conditions: &Conditions, command: Command) {
         let session = command.header.session;
         let Some(queue) = self.attachments.get_mut(&session).map(|attachment| &mut attachment.queue) else {
             return;
@@ -128,14 +131,15 @@ impl Leader {
         if queue.commands.is_empty() && !node.is_lent() {
             let operation = timed_operation(node, &command);
             if self.queueing.has_room(node, command.header, queue.cost, operation) {
-                return self.log_timed(node, id, command, operation);
+                return self.log_timed(node, conditions, command, operation);
             }
         }
         let size = command.size();
         if !limits::has_share(queue.bytes, self.queueing.bytes + size, QUEUED_BYTES) {
             node.stats.not_logged += 1;
             let sequence = command.header.sequence;
-            return node.respond(id, ClientResponse::NotLogged { sequence, reason: NotLogged::Busy });
+            return node
+                .respond(conditions.link, ClientResponse::NotLogged { sequence, reason: NotLogged::Busy });
         }
         node.stats.commands_queued += 1;
         queue.bytes += size;
@@ -174,7 +178,7 @@ impl Leader {
             let Some(command) = queue.commands.pop_front() else { break };
             queue.bytes -= command.size();
             self.queueing.bytes -= command.size();
-            self.log_timed(node, id, command, operation);
+            self.log_timed(node, &Conditions::of(node, id), command, operation);
         }
         true
     }
@@ -188,10 +192,16 @@ impl Leader {
         }
     }
 
-    fn log_timed(&mut self, node: &mut Node, id: LinkId, command: Command, operation: Option<Operation>) {
+    fn log_timed(
+        &mut self,
+        node: &mut Node,
+        conditions: &Conditions,
+        command: Command,
+        operation: Option<Operation>,
+    ) {
         let last = |node: &Node| node.raft.as_ref().map_or(Index::ZERO, |raft| raft.last().index);
         let before = last(node);
-        self.log_or_answer(node, id, command);
+        self.log_or_answer(node, conditions, command);
         let index = last(node);
         if index > before {
             self.queueing.sample.get_or_insert((index, node.now));

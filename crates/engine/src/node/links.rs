@@ -158,6 +158,8 @@ pub(crate) struct ClientLink {
     pub(crate) reads: usize,
     /// Memory that these reads take.
     pub(crate) read_bytes: usize,
+    /// The part of this memory that counts for the client's account.
+    pub(crate) charged_bytes: usize,
     /// The time that these reads have had.
     pub(crate) share: Share,
     /// Results that the client has not taken yet.

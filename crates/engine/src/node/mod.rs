@@ -36,6 +36,7 @@ use self::levels::Levels;
 use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
+use self::sending::Outgoing;
 use crate::calls::watch::CallWatch;
 use crate::disk_watch::DiskWatch;
 use crate::elections::Elections;
@@ -79,6 +80,7 @@ pub(crate) struct Node {
     /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
     pub(crate) now: LocalTime,
     pub(crate) outputs: Vec<Output>,
+    outgoing: Outgoing,
     pub(crate) stopped: bool,
 }
 
@@ -114,6 +116,7 @@ impl Node {
             stats: Stats::default(),
             now,
             outputs: Vec::new(),
+            outgoing: Outgoing::default(),
             stopped: false,
             options,
         }

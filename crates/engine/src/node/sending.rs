@@ -3,20 +3,42 @@
 use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, ClientResponse, Servers};
-use atomix_protocol::codec::Frame;
+use atomix_protocol::codec::{Frame, FrameBuffer};
 use atomix_protocol::handshake::{Refusal, RefusalReason};
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{GroupId, LinkId, MemberKind, ServerId, SessionId};
+use atomix_protocol::{LinkId, MemberKind, ServerId, SessionId};
+use bytes::Bytes;
 
 use super::Node;
 use super::accounts::Amounts;
 use super::links::{CONTEST, LinkStage};
 use crate::output::{Notice, Output};
 
+/// What the frames of one turn share.
+#[derive(Default)]
+pub(super) struct Outgoing {
+    buffer: FrameBuffer,
+    /// The last message of consensus with its bytes. The next follower usually gets the same.
+    last_message: Option<(Frame, Bytes)>,
+}
+
 impl Node {
+    /// Ends a turn.
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
+        self.outgoing = Outgoing::default();
+        // The next turn seldom has to grow its list, whose items are large.
+        let next = Vec::with_capacity(self.outputs.capacity().min(2 * self.outputs.len()));
+        core::mem::replace(&mut self.outputs, next)
+    }
+
+    pub(crate) fn encode(&mut self, id: LinkId, frame: &Frame) -> Bytes {
+        self.outgoing.buffer.encode(id, frame)
+    }
+
     pub(crate) fn send(&mut self, id: LinkId, frame: &Frame) {
-        self.push(Output::Send(id, frame.encode(GroupId::DEFAULT)));
+        let bytes = self.encode(id, frame);
+        self.push(Output::Send(id, bytes));
     }
 
     /// Sends a message of consensus, or drops it if the server is not connected: consensus repeats what
@@ -24,13 +46,19 @@ impl Node {
     /// back on the other one's link. Otherwise that one might never be elected.
     pub(crate) fn send_to(&mut self, to: ServerId, message: PeerMessage) {
         let links = [&self.peers.outgoing, &self.peers.incoming];
-        if let Some(link) = links.iter().find_map(|links| links.get(&to)).copied() {
-            self.send(link, &Frame::Peer(message));
-        }
+        let Some(link) = links.iter().find_map(|links| links.get(&to)).copied() else { return };
+        let frame = Frame::Peer(message);
+        let bytes = match self.outgoing.last_message.take() {
+            Some((last, bytes)) if last == frame => bytes,
+            _ => self.encode(link, &frame),
+        };
+        self.push(Output::Send(link, bytes.clone()));
+        self.outgoing.last_message = Some((frame, bytes));
     }
 
     pub(crate) fn respond(&mut self, id: LinkId, response: ClientResponse) {
-        self.send(id, &Frame::Response(response));
+        let bytes = self.outgoing.buffer.response(id, &response);
+        self.push(Output::Send(id, bytes));
     }
 
     /// Sends clients the addresses of the members, since those that a client was started with may all be
@@ -134,7 +162,7 @@ impl Node {
 
     /// Counts a link and its waiting queries no more.
     pub(crate) fn release_connection(&mut self, id: LinkId) {
-        let bytes = self.links.client(id).map_or(0, |client| client.read_bytes as u64);
+        let bytes = self.links.client(id).map_or(0, |client| client.charged_bytes as u64);
         if let Some(account) = self.links.link_mut(id).and_then(|link| link.account.take()) {
             self.accounts.release(&account, Amounts { bytes, ..Amounts::connection() });
         }

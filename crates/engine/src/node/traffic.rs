@@ -3,7 +3,6 @@
 use core::time::Duration;
 
 use atomix_protocol::LocalTime;
-use atomix_protocol::client::ClientRequest;
 use atomix_protocol::introduction::QueryCount;
 
 use super::links::ClientLink;
@@ -57,11 +56,12 @@ impl Traffic {
 }
 
 impl ClientLink {
-    /// Counts a request. Returns a report for the leader, if this link only reads and one is due.
-    pub(crate) fn count(&mut self, now: LocalTime, request: &ClientRequest) -> Option<QueryCount> {
+    /// Counts commands and queries; zero for another request. Returns a report for the leader, if this link
+    /// only reads and one is due.
+    pub(crate) fn count(&mut self, now: LocalTime, calls: u64) -> Option<QueryCount> {
         self.traffic.heard = now;
-        if matches!(request, ClientRequest::Command(_) | ClientRequest::Query(..)) {
-            self.traffic.count(now, 1);
+        if calls > 0 {
+            self.traffic.count(now, calls);
         }
         let session = self.reads_as?;
         Some(QueryCount::new(session, self.traffic.take_report(now)?))

@@ -1,15 +1,16 @@
 //! A read whose turn has come: the last checks, the queries that the engine answers itself, and the answer.
 
-use atomix_protocol::client::{AnswerHeader, ClientResponse, EndReason, NotAnswered};
+use atomix_protocol::client::{AnswerHeader, ClientResponse, Consistency, EndReason, NotAnswered};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::question::{Delivered, FindKind};
-use atomix_protocol::{GroupId, LocalTime, Term};
+use atomix_protocol::{LocalTime, Term, tags};
+use atomix_raft::Raft;
 use atomix_session::Action;
 use bytes::Bytes;
 
-use super::waiting::Read;
+use super::waiting::{Read, WaitingRead};
 use super::{Reads, refuse};
-use crate::leader::Leader;
+use crate::leader::{Leader, logged_time};
 use crate::node::Node;
 use crate::output::Output;
 use crate::{access, overview};
@@ -25,88 +26,115 @@ pub(crate) struct Query {
 impl Reads {
     /// Begins to answer a read whose index is applied. Returns it if the state machine must answer. Otherwise
     /// it has ended, or waits for something else.
-    pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: u64) -> Option<Query> {
-        let (header, lease) = self.check(node, read)?;
-        let Read { link, session, query, .. } = self.waiting.get_mut(read)?.read.clone();
-        let body = if let Some(Delivered { index }) = Delivered::decode(&query) {
-            // Only a leader knows what clients have acknowledged.
-            let leader = self.require_leader(node, leader, read)?;
-            if let Some(held) = leader.hold(&node.table, index) {
-                // Queries that have timed out are dropped, so that retries don't make the list grow.
-                held.reads.retain(|other| self.waiting.is_waiting(*other) && *other != read);
-                held.reads.push(read);
-                return None;
-            }
-            Some(Delivered::answer())
-        } else if let Some(query) = overview::Query::decode(&query) {
-            let leader = self.require_leader(node, leader, read)?;
-            Some(query.answer(node, leader, link, session))
-        } else if let Some(FindKind { kind }) = FindKind::decode(&query) {
-            Some(FindKind::answer(node.levels.state_of(&kind)))
-        } else if leader.is_some_and(|leader| leader.delays_reads(node)) {
-            self.waiting.by_time.insert(read);
+    pub(crate) fn begin(
+        &mut self,
+        node: &mut Node,
+        leader: Option<&mut Leader>,
+        waiting: WaitingRead,
+    ) -> Option<Query> {
+        let Read { link, session, header: asked, .. } = waiting.read;
+        let Some(info) = node.table.session(session) else {
+            self.end(node, waiting);
+            node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
             return None;
-        } else {
-            None
         };
-        let lease = lease.map(|until| (node.leads_in, until));
-        let query = Query { read: self.take_read(node, read)?, header, lease };
+        if info.last_sequence < asked.after_sequence {
+            // The query must see a command of its session that is not applied yet.
+            node.stats.reads_waited += 1;
+            self.waiting.by_sequence.push(waiting);
+            return None;
+        }
+        let not_after = node.raft.as_ref().filter(|_| waiting.lease).and_then(Raft::lease_until);
+        if waiting.lease && not_after.is_none_or(|until| until < node.now) {
+            // The read waited for longer than the lease lasts.
+            self.confirm_again(node, waiting);
+            return None;
+        }
+        // The rules are those of the state that the answer shows.
+        let action = Action::Query(session, &waiting.read.query);
+        if node.rules().is_some() && access::authorize(node, link, action).is_err() {
+            self.end(node, waiting);
+            let reason =
+                if node.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
+            refuse(node, link, asked.ticket, reason);
+            return None;
+        }
+        let (waiting, body) = self.prepare(node, leader, waiting)?;
+        let (index, _) = node.table.applied();
+        let header = AnswerHeader { ticket: asked.ticket, index, event_index: info.needed_event };
+        let lease = not_after.map(|until| (node.leads_in, until));
+        let query = Query { read: self.end(node, waiting), header, lease };
         let Some(body) = body else { return Some(query) };
         query.answer(node, body);
         None
     }
 
-    fn require_leader<'a>(
+    /// Returns a read that can be answered now, with the answer if the engine gives it. Otherwise the read waits
+    /// again, or is left to the leader.
+    fn prepare(
         &mut self,
         node: &mut Node,
-        leader: Option<&'a mut Leader>,
-        read: u64,
-    ) -> Option<&'a mut Leader> {
-        if leader.is_none() {
-            self.fail(node, &[read]);
-        }
-        leader
-    }
-
-    /// Returns the header of the answer, and the end of the lease if the read relies on one. `None` if the read
-    /// can't be answered now.
-    fn check(&mut self, node: &mut Node, read: u64) -> Option<(AnswerHeader, Option<LocalTime>)> {
-        let waiting = self.waiting.get_mut(read)?;
-        let Read { link, session, header, .. } = waiting.read;
-        let Some(info) = node.table.session(session) else {
-            self.take_read(node, read);
-            node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
-            return None;
+        leader: Option<&mut Leader>,
+        waiting: WaitingRead,
+    ) -> Option<(WaitingRead, Option<Bytes>)> {
+        let Read { link, session, header, ref query } = waiting.read;
+        let body = match (EngineQuery::decode(query), leader) {
+            (Some(EngineQuery::Kind(FindKind { kind })), _) => {
+                Some(FindKind::answer(node.levels.state_of(&kind)))
+            }
+            (Some(EngineQuery::Overview(query)), Some(leader)) => {
+                Some(query.answer(node, leader, link, session))
+            }
+            (Some(EngineQuery::Delivered(Delivered { index })), Some(leader)) => {
+                if let Some(held) = leader.hold(&node.table, index) {
+                    // Queries that have timed out are dropped, so that retries don't make the list grow.
+                    held.reads.retain(|other| self.waiting.held.contains_key(other));
+                    held.reads.push(waiting.number);
+                    self.waiting.held.insert(waiting.number, waiting);
+                    return None;
+                }
+                Some(Delivered::answer())
+            }
+            (None, Some(leader)) => {
+                if leader.delays_reads(node) {
+                    self.waiting.by_time.push(waiting);
+                    return None;
+                }
+                None
+            }
+            // The other reads have passed this check when they arrived.
+            (None, None) if header.consistency != Consistency::Linearizable || is_time_fresh(node) => None,
+            // Only a leader knows what clients have acknowledged, and only a leader can log the time.
+            (_, None) => {
+                self.redirect(node, waiting);
+                return None;
+            }
         };
-        if info.last_sequence < header.after_sequence {
-            // The query must see a command of its session that is not applied yet.
-            node.stats.reads_waited += 1;
-            self.waiting.by_sequence.insert(read);
-            return None;
+        Some((waiting, body))
+    }
+}
+
+fn is_time_fresh(node: &Node) -> bool {
+    logged_time::age(node) <= logged_time::MAX_AGE
+}
+
+/// A query that the engine answers itself.
+enum EngineQuery {
+    Delivered(Delivered),
+    Overview(overview::Query),
+    Kind(FindKind),
+}
+
+impl EngineQuery {
+    fn decode(query: &Bytes) -> Option<Self> {
+        match *query.first()? {
+            tags::DELIVERED => Delivered::decode(query).map(EngineQuery::Delivered),
+            tags::FIND_KIND => FindKind::decode(query).map(EngineQuery::Kind),
+            tags::LIST_SESSIONS | tags::LIST_PARTICIPANTS => {
+                overview::Query::decode(query).map(EngineQuery::Overview)
+            }
+            _ => None,
         }
-        if node.is_congested(link) {
-            self.waiting.set_aside(link, read);
-            return None;
-        }
-        let lease_until = node.raft.as_ref().and_then(atomix_raft::Raft::lease_until);
-        let not_after = lease_until.filter(|until| waiting.lease && node.now <= *until);
-        if waiting.lease && not_after.is_none() {
-            // The read waited for longer than the lease lasts.
-            node.stats.reads_too_late += 1;
-            self.waiting.unconfirm(read);
-            self.confirm_by_round(node, read);
-            return None;
-        }
-        // The rules are those of the state that the answer shows.
-        if access::authorize(node, link, Action::Query(session, &waiting.read.query)).is_err() {
-            self.take_read(node, read);
-            let reason =
-                if node.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
-            refuse(node, link, header.ticket, reason);
-            return None;
-        }
-        let (index, _) = node.table.applied();
-        Some((AnswerHeader { ticket: header.ticket, index, event_index: info.needed_event }, not_after))
     }
 }
 
@@ -120,10 +148,10 @@ impl Query {
         match lease {
             Some((term, until)) => {
                 // Heartbeats renew the lease during a slow query. Otherwise it would have to run twice.
-                let renewed = node.raft.as_ref().and_then(atomix_raft::Raft::lease_until);
+                let renewed = node.raft.as_ref().and_then(Raft::lease_until);
                 let not_after = renewed.filter(|_| node.leads_in == term).unwrap_or(until);
                 node.stats.reads_by_lease += 1;
-                let frame = Frame::Response(answer).encode(GroupId::DEFAULT);
+                let frame = node.encode(link, &Frame::Response(answer));
                 node.push(Output::Answer { link, frame, not_after, read });
             }
             None => node.respond(link, answer),

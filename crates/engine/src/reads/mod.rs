@@ -2,15 +2,19 @@
 
 pub(crate) mod answering;
 pub(crate) mod readers;
+mod rounds;
 pub(crate) mod waiting;
 
+use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use atomix_protocol::client::{Attach, ClientResponse, Consistency, Leadership, NotAnswered};
 use atomix_protocol::question::Delivered;
+use atomix_protocol::read_index::ReadIndexRequest;
 use atomix_protocol::{Index, LinkId, LocalTime};
 
-use self::waiting::{READ_OVERHEAD, Read, WaitingRead, WaitingReads};
+use self::waiting::{Read, WaitingRead, WaitingReads};
+use crate::conditions::Conditions;
 use crate::leader::{Leader, logged_time};
 use crate::limits;
 use crate::node::Node;
@@ -30,6 +34,10 @@ const FRESH_HEARTBEATS: u32 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: WaitingReads,
+    /// Whether an open read has come too late for the lease, so that heartbeats must confirm its round.
+    has_missed_lease: bool,
+    /// Requests of followers whose round has not begun.
+    index_requests: Vec<(LinkId, ReadIndexRequest)>,
     /// Attachments of clients that have seen entries which this leader lacks. Each waits for the read that
     /// confirms the leadership.
     attachments: BTreeMap<u64, (LinkId, Attach)>,
@@ -41,104 +49,108 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Takes a query of a client.
-    pub(crate) fn query(&mut self, node: &mut Node, leader: Option<&mut Leader>, read: Read) {
+    pub(crate) fn query(&mut self, node: &mut Node, conditions: &Conditions, read: Read) {
         let Read { link, header, ref query, .. } = read;
-        let Some(client) = node.links.client_mut(link) else { return };
+        let Some(client) = node.links.client(link) else { return };
         if query.len() > node.options.command_bytes {
             return node.turn_away(link, "the query is too large");
         }
-        let bytes = query.len() + READ_OVERHEAD;
         if client.reads >= READS
-            || !limits::has_share(client.read_bytes, self.waiting.bytes + bytes, READ_BYTES)
-            || limits::check_bytes(node, link, bytes).is_err()
+            || !limits::has_share(client.read_bytes, self.waiting.bytes + read.size(), READ_BYTES)
+            || (conditions.has_limits && limits::check_bytes(node, link, read.size()).is_err())
         {
             return refuse(node, link, header.ticket, NotAnswered::Busy);
         }
-        // Only the leader confirms a linearizable read. Any fresh replica may answer the others.
-        let served = match header.consistency {
-            Consistency::Linearizable => node.leads(),
-            Consistency::Sequential | Consistency::Causal => is_fresh(node),
+        let is_linearizable = header.consistency == Consistency::Linearizable;
+        let wait = match is_linearizable {
+            true if node.leads() => node.options.read_wait,
+            // A follower that lags must not delay a read that the leader could answer.
+            true if rounds::link_to_leader(node).is_some() => node.options.raft.heartbeat * FRESH_HEARTBEATS,
+            false if is_fresh(node) => node.options.read_wait,
+            _ => return redirect(node, link, header.ticket),
         };
-        if !served {
-            return redirect(node, link, header.ticket);
-        }
-        let read = self.add_read(node, read);
-        if header.consistency == Consistency::Linearizable {
-            let requested = node.raft.as_mut().map(|raft| raft.read(node.now, read));
-            if requested != Some(Ok(())) {
-                self.fail(node, &[read]);
-            }
+        let read = self.add(node, read, wait, conditions.has_limits);
+        if is_linearizable {
+            self.waiting.open.push(read);
         } else {
             // The read needs no quorum. It waits only for what its client has seen.
-            self.confirm(node, &[read], Index::ZERO, false);
-            self.serve_all(node, leader);
+            self.await_index(node, read, Index::ZERO);
         }
     }
 
-    fn add_read(&mut self, node: &mut Node, read: Read) -> u64 {
+    fn add(&mut self, node: &mut Node, read: Read, wait: Duration, is_charged: bool) -> WaitingRead {
         if let Some(client) = node.links.client_mut(read.link) {
-            let bytes = read.query.len() + READ_OVERHEAD;
             client.reads += 1;
-            client.read_bytes += bytes;
-            node.accounts.add(&node.account_of(read.link), Amounts::bytes(bytes));
-        }
-        self.waiting.add(read, node.now + node.options.read_wait)
-    }
-
-    /// Takes up a read whose answer came too late for the lease. A heartbeat round confirms it now.
-    pub(crate) fn read_again(&mut self, node: &mut Node, late: Read) {
-        node.stats.reads_too_late += 1;
-        if node.links.client_mut(late.link).is_some() {
-            let read = self.add_read(node, late);
-            self.confirm_by_round(node, read);
-        }
-    }
-
-    fn confirm_by_round(&mut self, node: &mut Node, read: u64) {
-        let requested = node.raft.as_mut().map(|raft| raft.read_by_round(node.now, read));
-        if requested != Some(Ok(())) {
-            self.fail(node, &[read]);
-        }
-    }
-
-    /// Marks reads as confirmed. Either a heartbeat round has begun after they came, or the lease allows them
-    /// for now. Otherwise the client accepts a state as fresh as this server's.
-    pub(crate) fn confirm(&mut self, node: &mut Node, reads: &[u64], index: Index, lease: bool) {
-        let (applied, _) = node.applied();
-        for read in reads {
-            let needed = self.waiting.confirm(*read, index, lease);
-            node.stats.reads_waited += u64::from(needed.is_some_and(|needed| needed > applied));
-        }
-    }
-
-    fn take_read(&mut self, node: &mut Node, read: u64) -> Option<Read> {
-        let WaitingRead { read, .. } = self.waiting.remove(read)?;
-        if let Some(client) = node.links.client_mut(read.link) {
-            let bytes = read.query.len() + READ_OVERHEAD;
-            client.reads -= 1;
-            client.read_bytes -= bytes;
-            node.accounts.release(&node.account_of(read.link), Amounts::bytes(bytes));
-        }
-        Some(read)
-    }
-
-    /// Sends the clients of reads that can no longer be confirmed here to the leader.
-    pub(crate) fn fail(&mut self, node: &mut Node, reads: &[u64]) {
-        for read in reads {
-            if let Some(read) = self.take_read(node, *read) {
-                redirect(node, read.link, read.header.ticket);
+            client.read_bytes += read.size();
+            if is_charged {
+                client.charged_bytes += read.size();
+                node.accounts.add(&node.account_of(read.link), Amounts::bytes(read.size()));
             }
         }
+        self.waiting.begin(read, node.now + wait, is_charged)
+    }
+
+    /// Ends the wait of a read that is in no stage.
+    fn end(&mut self, node: &mut Node, WaitingRead { read, is_charged, .. }: WaitingRead) -> Read {
+        self.waiting.end(&read);
+        if let Some(client) = node.links.client_mut(read.link) {
+            client.reads -= 1;
+            client.read_bytes -= read.size();
+            if is_charged {
+                client.charged_bytes -= read.size();
+                node.accounts.release(&node.account_of(read.link), Amounts::bytes(read.size()));
+            }
+        }
+        read
+    }
+
+    /// Takes up a read whose answer came too late for the lease.
+    pub(crate) fn read_again(&mut self, node: &mut Node, late: Read) {
+        if node.links.client(late.link).is_some() {
+            let read = self.add(node, late, node.options.read_wait, false);
+            self.confirm_again(node, read);
+        }
+    }
+
+    /// Lets a round of heartbeats confirm a read that has missed the lease.
+    fn confirm_again(&mut self, node: &mut Node, mut read: WaitingRead) {
+        read.lease = false;
+        node.stats.reads_too_late += 1;
+        self.has_missed_lease = true;
+        self.waiting.open.push(read);
+    }
+
+    /// Lets a read wait until `index` is applied, and all that its client has seen.
+    fn await_index(&mut self, node: &mut Node, waiting: WaitingRead, index: Index) {
+        let index = index.max(waiting.read.header.after_index);
+        if index <= node.applied().0 {
+            self.waiting.make_ready(waiting);
+        } else {
+            node.stats.reads_waited += 1;
+            self.waiting.by_index.entry(index).or_default().push(waiting);
+        }
+    }
+
+    /// Sends the client of a read that this server can't answer to the leader.
+    fn redirect(&mut self, node: &mut Node, waiting: WaitingRead) {
+        let read = self.end(node, waiting);
+        redirect(node, read.link, read.header.ticket);
     }
 
     pub(crate) fn redirect_link(&mut self, node: &mut Node, link: LinkId) {
-        let reads = self.waiting.of_link(link);
-        self.fail(node, &reads);
+        if node.links.client(link).is_some_and(|client| client.reads > 0) {
+            for read in self.waiting.extract(|waiting| waiting.read.link == link) {
+                self.redirect(node, read);
+            }
+        }
     }
 
     pub(crate) fn expire(&mut self, node: &mut Node) {
-        while let Some(read) = self.waiting.first_expired(node.now) {
-            if let Some(read) = self.take_read(node, read) {
+        for waiting in self.waiting.take_expired(node.now) {
+            if waiting.read.header.consistency == Consistency::Linearizable && !node.leads() {
+                self.redirect(node, waiting);
+            } else {
+                let read = self.end(node, waiting);
                 refuse(node, read.link, read.header.ticket, NotAnswered::TimedOut);
             }
         }
@@ -150,22 +162,19 @@ impl Reads {
             return;
         }
         self.tell_readers(node);
-        let (index, _) = node.table.applied();
-        self.waiting.take_reached(index);
-        if !self.waiting.by_time.is_empty() && !leader.is_some_and(|leader| leader.delays_reads(node)) {
-            self.waiting.take_timed();
+        let waiting = &mut self.waiting;
+        waiting.take_reached(node.table.applied().0);
+        let has_command = |WaitingRead { read, .. }: &mut WaitingRead| {
+            node.table
+                .session(read.session)
+                .is_none_or(|info| info.last_sequence >= read.header.after_sequence)
+        };
+        let mut ready = Vec::from_iter(waiting.by_sequence.extract_if(.., has_command));
+        if !waiting.by_time.is_empty() && !leader.is_some_and(|leader| leader.delays_reads(node)) {
+            ready.append(&mut waiting.by_time);
         }
-        let mut cursor = 0;
-        while let Some(read) = self.waiting.by_sequence.range(cursor..).next().copied() {
-            cursor = read + 1;
-            let lacks_command = self.waiting.get_mut(read).is_some_and(|WaitingRead { read, .. }| {
-                let info = node.table.session(read.session);
-                info.is_some_and(|info| info.last_sequence < read.header.after_sequence)
-            });
-            if !lacks_command {
-                self.waiting.by_sequence.remove(&read);
-                self.waiting.make_ready(read);
-            }
+        for read in ready {
+            waiting.make_ready(read);
         }
     }
 
@@ -175,13 +184,17 @@ impl Reads {
     }
 
     /// Gives a turn to a read that has waited for acknowledgements.
-    pub(crate) fn release(&mut self, read: u64) {
-        self.waiting.make_ready(read);
+    pub(crate) fn release(&mut self, number: u64) {
+        if let Some(read) = self.waiting.held.remove(&number) {
+            self.waiting.make_ready(read);
+        }
     }
 
     /// Passes on the links whose reads have begun to wait for their turn.
     pub(crate) fn take_ready(&mut self, enter: impl FnMut(LinkId)) {
-        self.waiting.newly_ready.drain(..).for_each(enter);
+        if self.has_ready() {
+            self.waiting.newly_ready.drain(..).for_each(enter);
+        }
     }
 
     /// Returns whether [`Reads::take_ready`] has links.
@@ -193,16 +206,22 @@ impl Reads {
     /// does not count, because it may wait for that very session.
     pub(crate) fn delays_close(&self, node: &Node, link: LinkId) -> bool {
         node.links.client(link).is_some_and(|client| client.reads > 0)
-            && self.waiting.any(|read| read.link == link && Delivered::decode(&read.query).is_none())
+            && self
+                .waiting
+                .iter()
+                .any(|WaitingRead { read, .. }| read.link == link && Delivered::decode(&read.query).is_none())
     }
 
-    pub(crate) fn next_ready(&mut self, link: LinkId) -> Option<u64> {
-        self.waiting.pop_ready(link)
+    /// Takes the next read of a link, unless its client must take earlier results first.
+    pub(crate) fn next_ready(&mut self, node: &Node, link: LinkId) -> Option<WaitingRead> {
+        if node.is_congested(link) { None } else { self.waiting.pop_ready(link) }
     }
 
     /// Forgets the reads of a closed link.
-    pub(crate) fn forget(&mut self, link: LinkId) {
-        self.waiting.forget(link);
+    pub(crate) fn forget(&mut self, node: &mut Node, link: LinkId) {
+        for read in self.waiting.extract(|waiting| waiting.read.link == link) {
+            self.end(node, read);
+        }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<LocalTime> {

@@ -179,7 +179,7 @@ fn d5_nothing_is_asked_of_a_failed_disk_again() {
     let asker = rig.greeted_by(client(None));
     // In the same turn, outputs for the disk from before the failure are withdrawn.
     let body = command(session, 1).encode(atomix_protocol::GroupId::DEFAULT);
-    rig.engine.step(rig.now, Input::Frame(link, body));
+    rig.engine.step(rig.now, Input::Frames(link, vec![body]));
     rig.outputs.clear();
     rig.step(Input::DiskFailed(WHY.into()));
     rig.hear(link, &command(session, 2));

@@ -10,6 +10,9 @@ use atomix_protocol::{BootNonce, ClusterId, GroupId, Incarnation, LinkId, Server
 use crate::support::single_server::{CLUSTER, SingleServer, address, client, incarnation, leader, peer};
 use crate::support::world::World;
 
+/// The default of `max-connections`.
+const MAX_CONNECTIONS: usize = 32_768;
+
 /// The answer of a member of three to a first frame.
 #[track_caller]
 fn check(hello: Hello, expected: Result<Role, RefusalReason>) {
@@ -143,7 +146,7 @@ fn i5_a_link_without_a_handshake_closes_in_time() {
 #[test]
 fn i5_too_many_links_are_refused_as_busy() {
     let mut rig = SingleServer::member(1);
-    for _ in 0..10_000 {
+    for _ in 0..MAX_CONNECTIONS {
         rig.accept();
     }
     rig.outputs.clear();
@@ -156,7 +159,7 @@ fn i5_too_many_links_are_refused_as_busy() {
 fn i5_clients_leave_room_for_servers() {
     let mut rig = SingleServer::member(3);
     let refused = |rig: &SingleServer, link| matches!(rig.sent(link).last(), Some(Frame::Refusal(_)));
-    let last = (0..10_000).map(|_| rig.greeted_by(client(None))).last().expect("many");
+    let last = (0..MAX_CONNECTIONS).map(|_| rig.greeted_by(client(None))).last().expect("many");
     assert!(refused(&rig, last) && rig.is_closed(last));
     let server = rig.greeted_by(peer(2));
     assert!(matches!(rig.sent(server)[..], [Frame::Hello(_)]) && !rig.is_closed(server));

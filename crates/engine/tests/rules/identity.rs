@@ -179,7 +179,7 @@ fn i14_nothing_of_a_stranger_counts_from_the_entry_on_that_names_the_owner() {
         (stranger, Frame::Peer(heartbeat(9))),
     ];
     for (link, frame) in frames {
-        rig.engine.step(rig.now, Input::Frame(link, frame.encode(GroupId::DEFAULT)));
+        rig.engine.step(rig.now, Input::Frames(link, vec![frame.encode(GroupId::DEFAULT)]));
     }
     rig.step(Input::Tick);
     assert_eq!((rig.engine.status(rig.now).term, rig.engine.status(rig.now).members.len()), (Term(1), 4));

@@ -92,8 +92,10 @@ fn r7_a_joiner_that_stops_after_its_request_for_a_vote_does_not_get_it() {
         if stops {
             world.vanish(learner);
         }
-        world
-            .step(leader, Input::Frame(world.accepted[&(learner, leader)], request.encode(GroupId::DEFAULT)));
+        world.step(
+            leader,
+            Input::Frames(world.accepted[&(learner, leader)], vec![request.encode(GroupId::DEFAULT)]),
+        );
         assert_serves(&mut world);
         assert_eq!(world.voters(leader).len(), if stops { 1 } else { 2 });
     }

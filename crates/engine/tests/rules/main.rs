@@ -15,6 +15,7 @@ mod expiry;
 mod expulsions;
 mod failed_disk;
 mod failover;
+mod follower_reads;
 mod full_disk;
 mod handshake;
 mod history;

@@ -245,7 +245,7 @@ fn w1_a_program_that_exits_during_a_call_loses_neither_its_commands_nor_its_clos
     world.run(SECOND / 2);
     let link = world.accepted[&(CLIENTS + leaving, leader)];
     for request in [ClientRequest::Command(entry(session, 1, b"last").encode()), ClientRequest::Close] {
-        world.step(leader, Input::Frame(link, Frame::Request(request).encode(GroupId::DEFAULT)));
+        world.step(leader, Input::Frames(link, vec![Frame::Request(request).encode(GroupId::DEFAULT)]));
     }
     world.cut_off(leaving);
     world.run(2 * SECOND);
@@ -259,7 +259,10 @@ fn w1_the_end_of_a_session_waits_for_its_slow_queries() {
     let queries = [(); 5].map(|()| ask(&mut world, closing, "work 50", Consistency::Linearizable));
     let link = world.accepted[&(CLIENTS + closing, leader)];
     world.until("the queries have arrived", |world| world.engine(leader).stats().queries_answered > 0);
-    world.step(leader, Input::Frame(link, Frame::Request(ClientRequest::Close).encode(GroupId::DEFAULT)));
+    world.step(
+        leader,
+        Input::Frames(link, vec![Frame::Request(ClientRequest::Close).encode(GroupId::DEFAULT)]),
+    );
     world.run(SECOND);
     assert!(queries.iter().all(|query| world.clients[closing].answers[query].is_ok()));
     assert_eq!(world.lines(leader), "left");

@@ -41,7 +41,7 @@ fn deploy(world: &mut World, servers: impl IntoIterator<Item = usize>, program: 
 fn ask(world: &mut World, action: UpgradeAction) -> UpgradeStatus {
     let leader = world.leader().expect("a leader");
     let (link, _) = world.exchange(None, &[Frame::Hello(client(None))]);
-    world.step(leader, Input::Frame(link, action.encode()));
+    world.step(leader, Input::Frames(link, vec![action.encode()]));
     world.run(Duration::from_millis(100));
     let mut heard = world.heard.drain(..).filter(|(_, to, _)| *to == link);
     heard.find_map(|(.., frame)| UpgradeStatus::decode(&frame)).expect("an answer")

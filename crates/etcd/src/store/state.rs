@@ -116,7 +116,8 @@ impl Store {
 
 impl Resource for Store {
     const KIND: &'static str = "std/etcd";
-    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), read_in_pieces: Hooks::IN_PIECES, ..Hooks::NONE };
     type Operations = StoreOperations;
     type Configuration = ();
     type Event = NoEvent;

@@ -111,14 +111,20 @@ impl Log {
     ///
     /// If the log has a different entry at that index, the configurations behind it no longer count.
     pub(crate) fn learn_committed(&mut self, configuration: Configuration) {
-        let entry = self.get(configuration.index);
-        let conflicts = entry.is_some_and(|entry| carried(entry).as_ref() != Some(&configuration));
+        let logged = self.logged_at(configuration.index);
+        let conflicts = logged.is_some_and(|logged| logged.as_ref() != Some(&configuration));
         self.configurations.learn_committed(configuration, conflicts);
     }
 
-    /// Whether an entry in memory contains this configuration.
+    /// Whether a known entry contains this configuration.
     pub(crate) fn carries(&self, configuration: &Configuration) -> bool {
-        self.get(configuration.index).and_then(carried).as_ref() == Some(configuration)
+        self.logged_at(configuration.index).flatten().as_ref() == Some(configuration)
+    }
+
+    /// Returns the configuration in the entry at an index, if it has one. `None` if the entry is not known.
+    fn logged_at(&self, index: Index) -> Option<Option<Configuration>> {
+        let entry = self.get(index).map(Some).or_else(|| self.older.find(index))?;
+        Some(entry.and_then(carried))
     }
 }
 

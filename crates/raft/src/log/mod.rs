@@ -1,6 +1,7 @@
 //! The log in memory: the newest entries, the terms since the snapshot, and the configurations (§3.5, §4.1).
 
 mod configurations;
+mod older;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,6 +11,7 @@ use atomix_protocol::{ClusterTime, Configuration, Entry, EntryId, Index, Term};
 use configurations::{Configurations, carried};
 
 pub(crate) use configurations::later;
+pub use older::OlderEntries;
 
 /// A list with room for eight times this many entries never shrinks.
 const FEW_ENTRIES: usize = 4_096;
@@ -20,6 +22,8 @@ pub(crate) struct Log {
     /// First entry whose term is known. The known part of the log lies behind it. Invariant: covered by the
     /// snapshot.
     base: EntryId,
+    /// Cluster time of the entry behind which this log was created.
+    base_time: ClusterTime,
     /// First index of each run of entries with the same term, behind `base`, ascending.
     terms: Vec<(Index, Term)>,
     /// The newest entries. Invariant: consecutive, behind `base`, ending with `last`.
@@ -30,6 +34,8 @@ pub(crate) struct Log {
     /// The same total for each entry that [`Log::evict`] has dropped, and that memory would still have room
     /// for. Invariant: these entries directly precede those in memory.
     evicted: VecDeque<u64>,
+    /// Recovered entries that are not applied yet, and not in memory. They count as evicted.
+    older: OlderEntries,
     /// Cluster time of the entry before the first one in memory.
     time_before: ClusterTime,
     /// Last index that memory may drop: the entries through it are durable, committed and applied.
@@ -54,8 +60,21 @@ impl Log {
         configuration: Configuration,
         entries: Vec<Entry>,
     ) -> Self {
+        Log::with_older(base, time, configuration, OlderEntries::default(), entries)
+    }
+
+    /// As [`Log::new`]. The older entries precede the others.
+    pub(crate) fn with_older(
+        base: EntryId,
+        time: ClusterTime,
+        configuration: Configuration,
+        older: OlderEntries,
+        entries: Vec<Entry>,
+    ) -> Self {
         let mut log = Log {
             base,
+            base_time: time,
+            older: OlderEntries::default(),
             terms: Vec::new(),
             entries: VecDeque::new(),
             last: base,
@@ -65,6 +84,7 @@ impl Log {
             released: base.index,
             configurations: Configurations::new(configuration),
         };
+        log.begin_with(older);
         for entry in entries {
             log.append(entry);
         }
@@ -200,9 +220,11 @@ impl Log {
 
     /// Removes the entries behind `index`, and the configurations in them (§4.1).
     pub(crate) fn truncate_after(&mut self, index: Index) {
-        while self.last.index > index {
-            self.entries.pop_back();
+        while self.last.index > index && self.entries.pop_back().is_some() {
             self.last.index = self.last.index.previous();
+        }
+        if self.last.index > index {
+            self.truncate_older(index);
         }
         self.terms.retain(|(first, _)| *first <= index);
         self.last.term = self.terms.last().map_or(self.base.term, |(_, term)| *term);
@@ -221,6 +243,7 @@ impl Log {
     /// than `bound` bytes.
     pub(crate) fn release(&mut self, through: Index, bound: u64) {
         self.released = self.released.max(through.min(self.last.index));
+        self.release_older();
         self.drop_oldest(self.released, bound);
     }
 

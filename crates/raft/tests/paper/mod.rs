@@ -10,6 +10,7 @@ mod durability;
 mod elections;
 mod memory;
 mod odd_messages;
+mod replay;
 mod request_vote;
 mod servers;
 

@@ -38,7 +38,7 @@ impl Encoding {
             Encoding::Postcard => postcard::to_allocvec(value)
                 .map(Bytes::from)
                 .map_err(|error| EncodingError::new(error.to_string())),
-            Encoding::SelfDescribing if has_any_depth => encode_state(value).map(Bytes::from),
+            Encoding::SelfDescribing if has_any_depth => encode_state(value),
             Encoding::SelfDescribing => encode_value(value),
         }
     }
@@ -67,12 +67,11 @@ impl<O: Operations<S>, S> Codec<O, S> {
         value: &T,
         most: usize,
     ) -> Result<Bytes, EncodingError> {
-        let bytes = if Self::IS_POSTCARD {
-            compact::encode(head, value, most, Bounds::REQUEST)?
+        if Self::IS_POSTCARD {
+            compact::encode(head, value, most, Bounds::REQUEST)
         } else {
-            [head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, most)?].concat()
-        };
-        Ok(bytes.into())
+            Ok([head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, most)?].concat().into())
+        }
     }
 
     /// Decodes what a client has sent. `bounds` are those of postcard.

@@ -1,5 +1,6 @@
 //! Encoding of what a handle sends.
 
+use std::any::type_name;
 use std::collections::BTreeMap;
 
 use atomix_session::NotDone;
@@ -44,7 +45,7 @@ impl Encoder {
     /// # Errors
     /// Also if the value is too large.
     pub fn value<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes> {
-        serializer::encode::<value::Value, T>(value, DEPTH, self.most).map(Bytes::from)
+        serializer::encode::<value::Value, T>(value, DEPTH, self.most)
     }
 
     /// As [`encode_readable_value`](super::encode_readable_value).
@@ -58,6 +59,9 @@ impl Encoder {
         Q: Serialize + ?Sized,
     {
         let bytes = self.value(value)?;
+        if is_read_back_unchanged::<T, Q>() {
+            return Ok(bytes);
+        }
         let read: T = decode_value(&bytes).map_err(EncodingError::on_reading_back)?;
         let again = Self::UNLIMITED.value(&read)?;
         // Less is what the type itself gives up, such as a field that it skips.
@@ -74,7 +78,7 @@ impl Encoder {
     /// # Errors
     /// Also if the key is too large.
     pub fn key<T: Serialize + ?Sized>(self, key: &T) -> Result<Bytes> {
-        serializer::encode::<key::Key, T>(key, DEPTH, self.most).map(Bytes::from)
+        serializer::encode::<key::Key, T>(key, DEPTH, self.most)
     }
 
     /// As [`encode_readable_key`](super::encode_readable_key).
@@ -88,6 +92,9 @@ impl Encoder {
         Q: Serialize + ?Sized,
     {
         let bytes = self.key(key)?;
+        if is_read_back_unchanged::<T, Q>() {
+            return Ok(bytes);
+        }
         let read: T = decode_key(&bytes).map_err(EncodingError::on_reading_back)?;
         if Self::UNLIMITED.key(&read)? != bytes {
             return Err(EncodingError::new("the same key would be written differently the next time"));
@@ -101,9 +108,7 @@ impl Encoder {
     /// # Errors
     /// If the value is too large or too deep, or its type refuses.
     pub fn postcard<T: Serialize + ?Sized>(self, value: &T) -> std::result::Result<Bytes, ResourceError> {
-        compact::encode(&[], value, self.most, Bounds::REQUEST)
-            .map(Bytes::from)
-            .map_err(EncodingError::of_operation)
+        compact::encode(&[], value, self.most, Bounds::REQUEST).map_err(EncodingError::of_operation)
     }
 }
 
@@ -120,6 +125,28 @@ impl EncodingError {
     /// As [`EncodingError::not_sent`], for a whole operation.
     pub(crate) fn of_operation(self) -> ResourceError {
         if self.is_beyond_limit() { self.not_sent() } else { ResourceError::Unencodable }
+    }
+}
+
+/// Returns whether each `Q` is read back as an equal `T`, so that no check is needed. The types need not be
+/// `'static`, so this compares their names. Those of a program's types begin with its crate.
+#[inline]
+fn is_read_back_unchanged<T, Q: ?Sized>() -> bool {
+    macro_rules! is_any {
+        ($($read:ty: $($written:ty),+;)*) => {
+            $((type_name::<T>() == type_name::<$read>() && ($(type_name::<Q>() == type_name::<$written>())||+)))||*
+        };
+    }
+    is_any! {
+        String: String, str;
+        Vec<u8>: Vec<u8>, [u8];
+        Bytes: Bytes;
+        u32: u32;
+        u64: u64;
+        i32: i32;
+        i64: i64;
+        bool: bool;
+        (): ();
     }
 }
 

@@ -12,7 +12,7 @@ use super::value::Value;
 use super::{deserializer, serializer};
 
 /// Encodes the state of a resource. It may have any depth, because shallow commands can build a deep state.
-pub(crate) fn encode_state<T: Serialize>(state: &T) -> Result<Vec<u8>, EncodingError> {
+pub(crate) fn encode_state<T: Serialize>(state: &T) -> Result<Bytes, EncodingError> {
     serializer::encode::<Value, T>(state, u32::MAX, usize::MAX)
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Resu
 
 /// Encodes a state again as a `T`, which drops the fields that `T` lacks.
 pub(crate) fn without_unknown_fields<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
-    encode_state(&decode_state::<T>(bytes).ok()?).ok().map(Bytes::from)
+    encode_state(&decode_state::<T>(bytes).ok()?).ok()
 }
 
 /// Returns the path to the first part in which two encoded states differ.

@@ -43,6 +43,7 @@ mod error;
 mod key;
 mod losses;
 pub(crate) mod outline;
+mod scratch;
 mod serializer;
 pub(crate) mod stack;
 #[cfg(test)]

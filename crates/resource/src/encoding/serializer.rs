@@ -4,26 +4,23 @@ use std::any::type_name;
 use std::borrow::Cow;
 use std::marker::PhantomData;
 
+use bytes::Bytes;
 use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
-use super::stack;
 use super::stack::{MOST_ROOM, Room};
 use super::token::{Group, Integer, Token, Write};
+use super::{scratch, stack};
 
 /// Encodes a value with at most this many levels of lists and maps, and this many bytes.
-pub(super) fn encode<F: Write, T: Serialize + ?Sized>(
-    value: &T,
-    levels: u32,
-    bytes: usize,
-) -> Result<Vec<u8>> {
+pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, bytes: usize) -> Result<Bytes> {
     stack::with_room(MOST_ROOM, |room| {
-        let mut out = Vec::with_capacity(128);
+        let mut out = scratch::take();
         let limits = Limits { levels, bytes, room };
         value.serialize(Encoder::<F>::new(&mut out, levels, &limits))?;
         limits.check_length(out.len())?;
-        Ok(out)
+        Ok(scratch::finish(out))
     })
 }
 

@@ -36,6 +36,7 @@ pub(crate) struct Room {
 }
 
 impl Room {
+    #[inline]
     fn below_here(bytes: usize, is_largest: bool) -> Self {
         let floor = if CAN_SWITCH { position().saturating_sub(bytes) } else { 0 };
         Room { floor, is_used_up: Cell::new(false), is_largest }
@@ -63,30 +64,31 @@ impl Room {
 /// If the system has no memory for a stack. An error could give a command another result on this server than
 /// on the others.
 pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> T {
+    let room = Room::below_here(FIRST_ROOM, FIRST_ROOM >= most);
+    if let Some(value) = Some(attempt(&room)).filter(|_| room.is_last_attempt()) {
+        return value;
+    }
     let mut result = None;
     repeat_until_it_fits(most, &mut |room| {
         // A discarded result can be as deep as the stack that built it. Only that stack can drop it.
-        let value = attempt(room);
-        if room.is_last_attempt() {
-            result = Some(value);
-        }
+        result = Some(attempt(room)).filter(|_| room.is_last_attempt());
     });
     result.expect("the last attempt keeps its result")
 }
 
 /// The loop of [`with_room`]. It has no type parameter, so that it is compiled once and not for each value.
+#[cold]
 fn repeat_until_it_fits(most: usize, attempt: &mut dyn FnMut(&Room)) {
-    let mut is_done_with = |bytes| {
-        let room = Room::below_here(bytes, bytes >= most);
-        attempt(&room);
-        room.is_last_attempt()
-    };
     let mut bytes = FIRST_ROOM;
-    let mut is_done = is_done_with(bytes);
+    let mut is_done = false;
     while !is_done {
         bytes = bytes.saturating_mul(4).min(most);
         let mut stack = Stack::new(bytes + RESERVE).expect("no memory for the stack that a deep value needs");
-        run(&mut stack, &mut || is_done = is_done_with(bytes));
+        run(&mut stack, &mut || {
+            let room = Room::below_here(bytes, bytes >= most);
+            attempt(&room);
+            is_done = room.is_last_attempt();
+        });
     }
 }
 

@@ -115,6 +115,13 @@ impl KeyedRequest {
         CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
     }
 
+    /// Returns whether the caller runs in the [scope](KeyedRequest::scope) of a request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_scope() -> bool {
+        Self::current().is_some()
+    }
+
     /// Begins a write.
     pub(crate) fn attempt(&self) -> Attempt {
         let mut progress = self.progress();

@@ -1,7 +1,7 @@
 //! A resource with its type erased, as the registry stores it.
 
 use std::any::Any;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -212,6 +212,8 @@ pub(crate) fn unshared(machine: &mut AnyMachine) -> &mut dyn Machine {
     machine.0.as_mut().and_then(Arc::get_mut).expect("a copy that was just made is not shared")
 }
 
+type RestoreInPieces = fn(u16, &mut dyn Read, u64) -> Option<Result<AnyMachine, RestoreError>>;
+
 /// A registered kind of resource.
 #[derive(Clone, Copy)]
 pub(crate) struct Kind {
@@ -244,6 +246,8 @@ pub(crate) struct Kind {
     pub(crate) reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
+    /// Does the same while it reads a state of this many bytes. `None` if it can't, and has read nothing.
+    pub(crate) restore_in_pieces: RestoreInPieces,
     /// Encodes a state again, without the fields that this binary does not know.
     pub(crate) without_new_fields: fn(&Bytes) -> Option<Bytes>,
 }
@@ -303,6 +307,7 @@ impl Kind {
             reply_for_receipt: R::HOOKS.reply_for_receipt,
             create,
             restore,
+            restore_in_pieces: restore_in_pieces::<R>,
             without_new_fields: without_new_fields::<R>,
         }
     }
@@ -353,4 +358,17 @@ fn without_new_fields<R: Resource>(state: &Bytes) -> Option<Bytes> {
 
 fn restore<R: Resource>(version: u16, state: &Bytes) -> Result<AnyMachine, RestoreError> {
     run::<R, _>(|| R::restore(version, state).map(AnyMachine::new))
+}
+
+fn restore_in_pieces<R: Resource>(
+    version: u16,
+    state: &mut dyn Read,
+    length: u64,
+) -> Option<Result<AnyMachine, RestoreError>> {
+    let read = R::HOOKS.read_in_pieces.filter(|_| version == R::VERSION)?;
+    Some(
+        read(state, length)
+            .map(AnyMachine::new)
+            .map_err(|reason| RestoreError(format!("{}: {reason}", R::KIND))),
+    )
 }

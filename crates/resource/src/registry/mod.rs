@@ -13,6 +13,7 @@ mod levels;
 pub(crate) mod local;
 pub(crate) mod machine;
 mod participants;
+mod parts;
 mod reconfiguration;
 pub(crate) mod releases;
 mod sizes;
@@ -206,11 +207,27 @@ impl Registry {
         reply
     }
 
+    /// Answers a query that is part of another request. The caller has checked that this binary has it.
     pub(crate) fn answer(
         &self,
         cx: &EntryQueryContext<'_>,
         operation: envelope::Operation,
         body: &Bytes,
+    ) -> Reply {
+        self.answer_or(cx, operation, body, |kind, level| {
+            self.expect_known(cx.index, kind, level, operation.number);
+            Reply::refused(OperationStatus::UnknownOperation)
+        })
+    }
+
+    /// Answers a query. `lacking` gives the reply if the kind's level allows the operation, and this binary lacks
+    /// it.
+    fn answer_or(
+        &self,
+        cx: &EntryQueryContext<'_>,
+        operation: envelope::Operation,
+        body: &Bytes,
+        lacking: impl FnOnce(&str, u16) -> Reply,
     ) -> Reply {
         let envelope::Operation { instance, number } = operation;
         let EntryQueryContext { index, time, session, .. } = *cx;
@@ -224,7 +241,9 @@ impl Registry {
         if number > level {
             return Reply::refused(OperationStatus::UnknownOperation);
         }
-        self.expect_known(index, slot.kind, level, number);
+        if self.kinds.get(slot.kind).is_none_or(|kind| kind.level < number) {
+            return lacking(slot.kind, level);
+        }
         if let Some(stopped) = self.state.stopped.get(&resource) {
             return Reply::stopped(&stopped.reason);
         }

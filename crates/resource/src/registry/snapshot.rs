@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
 use atomix_protocol::envelope::Sharing;
 use atomix_protocol::{InstanceId, ResourceId, codec};
@@ -12,7 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Registry;
-use super::machine::{Kind, unshared};
+use super::machine::{AnyMachine, Kind, unshared};
+use super::parts::Parts;
 use super::releases::Origins;
 use super::state::{Instance, Slot, State};
 use super::stopped::{guarded, is_guarded};
@@ -21,7 +22,7 @@ use crate::path::is_valid_path;
 use crate::revocation::Revocations;
 use crate::state::ordered::Ordered;
 use crate::state::size::StateSize;
-use crate::state::snapshot::{read_exact, read_part, write_part, write_value};
+use crate::state::snapshot::{read_exact, write_part, write_value};
 use crate::unwritten::Unwritten;
 
 // Names of the parts of a snapshot, in this order. `resources` has the number of resources, and one part
@@ -106,45 +107,50 @@ impl SnapshotSource for State {
 }
 
 impl State {
-    pub(crate) fn read(kinds: &BTreeMap<&'static str, Kind>, mut bytes: Bytes) -> Result<Self, RestoreError> {
-        let Ordered::<InstanceId, Instance>(instances) = read_one(INSTANCES, &mut bytes)?;
-        let Ordered(timers) = read_one(TIMERS, &mut bytes)?;
-        let Ordered(ending) = read_one(ENDING, &mut bytes)?;
+    pub(crate) fn read(
+        kinds: &BTreeMap<&'static str, Kind>,
+        input: &mut dyn Read,
+    ) -> Result<Self, RestoreError> {
+        let parts = &mut Parts::new(input);
+        let Ordered::<InstanceId, Instance>(instances) = read_one(INSTANCES, parts)?;
+        let Ordered(timers) = read_one(TIMERS, parts)?;
+        let Ordered(ending) = read_one(ENDING, parts)?;
         let mut state = State { timers, ending, ..State::default() };
         let origins =
-            if has_next(RELEASES, &bytes) { read_one(RELEASES, &mut bytes)? } else { Origins::new() };
-        let count: u64 = read_one(RESOURCES, &mut bytes)?;
-        for _ in 0..count {
-            let (version, body) = read_part(RESOURCE, &mut bytes)?;
-            state.read_resource(kinds, &origins, version, &body)?;
+            if parts.peek()? == Some(RELEASES) { read_one(RELEASES, parts)? } else { Origins::new() };
+        let count: u64 = read_one(RESOURCES, parts)?;
+        let own = state.read_resources(kinds, parts, count)?;
+        if parts.peek()? == Some(OPENINGS) {
+            Ordered(state.openings) = read_one(OPENINGS, parts)?;
         }
-        if has_next(OPENINGS, &bytes) {
-            Ordered(state.openings) = read_one(OPENINGS, &mut bytes)?;
+        if parts.peek()? == Some(STOPPED) {
+            Ordered(state.stopped) = read_one(STOPPED, parts)?;
         }
-        if has_next(STOPPED, &bytes) {
-            Ordered(state.stopped) = read_one(STOPPED, &mut bytes)?;
+        if parts.peek()? == Some(TOKENS) {
+            state.tokens = read_one(TOKENS, parts)?;
         }
-        if has_next(TOKENS, &bytes) {
-            state.tokens = read_one(TOKENS, &mut bytes)?;
+        if parts.peek()? == Some(UNWRITTEN) {
+            state.unwritten = read_one(UNWRITTEN, parts)?;
         }
-        if has_next(UNWRITTEN, &bytes) {
-            state.unwritten = read_one(UNWRITTEN, &mut bytes)?;
+        if parts.peek()? == Some(DELETED_KINDS) {
+            Ordered(state.deleted_kinds) = read_one(DELETED_KINDS, parts)?;
         }
-        if has_next(DELETED_KINDS, &bytes) {
-            Ordered(state.deleted_kinds) = read_one(DELETED_KINDS, &mut bytes)?;
+        if parts.peek()? == Some(REVOCATIONS) {
+            state.revocations = read_one(REVOCATIONS, parts)?;
         }
-        if has_next(REVOCATIONS, &bytes) {
-            state.revocations = read_one(REVOCATIONS, &mut bytes)?;
+        if parts.peek()? == Some(RECEIPTS) {
+            state.receipts = read_one(RECEIPTS, parts)?;
         }
-        if has_next(RECEIPTS, &bytes) {
-            state.receipts = read_one(RECEIPTS, &mut bytes)?;
-        }
-        if has_next(RECEIPT_OWNERS, &bytes) {
-            let owned = state.receipts.with_owners(read_one(RECEIPT_OWNERS, &mut bytes)?);
+        if parts.peek()? == Some(RECEIPT_OWNERS) {
+            let owned = state.receipts.with_owners(read_one(RECEIPT_OWNERS, parts)?);
             state.receipts = owned.ok_or_else(|| RestoreError("not each receipt has one owner".into()))?;
         }
-        if !bytes.is_empty() {
+        if parts.peek()?.is_some() {
             return Err(RestoreError("bytes are left over after the last part".into()));
+        }
+        for (found, bytes) in own {
+            let machine = state.read_machine(found.kind, &origins, found.version, &bytes)?;
+            state.add_found(found, machine)?;
         }
         for (id, instance) in &instances {
             let is_second_shared = instance.sharing == Sharing::Shared
@@ -171,29 +177,64 @@ impl State {
         Ok(())
     }
 
-    fn read_resource(
+    /// Adds the resources of Atomix's own kinds, and returns those of the program. The program's code gets its
+    /// bytes only after the end of the snapshot, because damage may show only there.
+    fn read_resources<'k>(
         &mut self,
-        kinds: &BTreeMap<&'static str, Kind>,
-        origins: &Origins,
-        version: u16,
-        body: &Bytes,
-    ) -> Result<(), RestoreError> {
-        let (header, state) = codec::take_from_bytes::<ResourceHeader>(body)
-            .map_err(|error| RestoreError(format!("header of a resource: {error}")))?;
-        let ResourceHeader { id, path, kind } = header;
-        let Some(kind) = kinds.get(kind.as_str()) else {
-            return Err(RestoreError(format!(
-                "{path} is a {kind}, which this binary does not know; start this server with a program that has the kind"
-            )));
-        };
-        let ascends = self.resources.get_max().is_none_or(|(last, _)| *last < id);
-        if !ascends || !is_valid_path(&path) || self.paths.contains_key(path.as_str()) {
-            return Err(RestoreError(format!("resource {id:?} is out of order, or can't be at {path:?}")));
+        kinds: &'k BTreeMap<&'static str, Kind>,
+        parts: &mut Parts<'_>,
+        count: u64,
+    ) -> Result<Vec<(Found<'k>, Bytes)>, RestoreError> {
+        let mut own = Vec::new();
+        let mut last = None;
+        for _ in 0..count {
+            let (version, mut body) = parts.take(RESOURCE)?;
+            let ResourceHeader { id, path, kind } = body.take_header("a resource")?;
+            let Some(kind) = kinds.get(kind.as_str()) else {
+                return Err(RestoreError(format!(
+                    "{path} is a {kind}, which this binary does not know; start this server with a program that has the kind"
+                )));
+            };
+            let found = Found { id, path, kind, version, length: body.len() };
+            if last.replace(id).is_some_and(|last| last >= id) {
+                return Err(found.misplaced());
+            }
+            if is_guarded(kind.name) {
+                own.push((found, body.into_bytes()?));
+                continue;
+            }
+            let machine = match (kind.restore_in_pieces)(version, &mut body, found.length) {
+                Some(machine) => machine?,
+                None => (kind.restore)(version, &body.into_bytes()?)?,
+            };
+            self.add_found(found, machine)?;
         }
-        let machine = self.read_machine(kind, origins, version, &state)?;
-        let size = StateSize::new(0, state.len());
-        self.add_resource(id, Slot { path: path.into(), kind: kind.name, machine, size });
+        Ok(own)
+    }
+
+    fn add_found(&mut self, found: Found<'_>, machine: AnyMachine) -> Result<(), RestoreError> {
+        if !is_valid_path(&found.path) || self.paths.contains_key(found.path.as_str()) {
+            return Err(found.misplaced());
+        }
+        let size = StateSize::new(0, usize::try_from(found.length).unwrap_or(usize::MAX));
+        self.add_resource(found.id, Slot { path: found.path.into(), kind: found.kind.name, machine, size });
         Ok(())
+    }
+}
+
+/// A resource in a snapshot, apart from its state.
+struct Found<'k> {
+    id: ResourceId,
+    path: String,
+    kind: &'k Kind,
+    version: u16,
+    /// Bytes of the state.
+    length: u64,
+}
+
+impl Found<'_> {
+    fn misplaced(&self) -> RestoreError {
+        RestoreError(format!("resource {:?} is out of order, or can't be at {:?}", self.id, self.path))
     }
 }
 
@@ -202,35 +243,32 @@ impl Registry {
     /// and stops at bytes that it can't read.
     #[doc(hidden)]
     #[must_use]
-    pub fn unknown_kinds(&self, mut snapshot: Bytes) -> BTreeSet<String> {
+    pub fn unknown_kinds(&self, snapshot: Bytes) -> BTreeSet<String> {
         let mut unknown = BTreeSet::new();
-        for name in [INSTANCES, TIMERS, ENDING, RELEASES, RESOURCES] {
-            if has_next(name, &snapshot) {
-                _ = read_part(name, &mut snapshot);
-            }
-        }
-        while let Ok((_, body)) = read_part(RESOURCE, &mut snapshot)
-            && let Ok((ResourceHeader { kind, .. }, _)) = codec::take_from_bytes(&body)
+        let mut input = &snapshot[..];
+        let mut parts = Parts::new(&mut input);
+        while let Ok(Some(name)) = parts.peek().map(|name| name.map(String::from))
+            && let Ok((_, mut body)) = parts.take(&name)
         {
-            unknown.extend((!self.kinds.contains_key(kind.as_str())).then_some(kind));
+            if name == RESOURCE
+                && let Ok(ResourceHeader { kind, .. }) = body.take_header("a resource")
+            {
+                unknown.extend((!self.kinds.contains_key(kind.as_str())).then_some(kind));
+            }
+            _ = io::copy(&mut body, &mut io::sink());
         }
         unknown
     }
 }
 
-/// Whether the next part has this name.
-fn has_next(name: &str, bytes: &Bytes) -> bool {
-    read_part(name, &mut bytes.clone()).is_ok()
-}
-
-fn read_one<T: Serialize + DeserializeOwned>(name: &str, bytes: &mut Bytes) -> Result<T, RestoreError> {
-    let (version, body) = read_part(name, bytes)?;
+fn read_one<T: Serialize + DeserializeOwned>(name: &str, parts: &mut Parts<'_>) -> Result<T, RestoreError> {
+    let (version, body) = parts.take(name)?;
     if version != VERSION {
         return Err(RestoreError(format!(
             "part {name} has version {version}, but this binary reads version {VERSION}"
         )));
     }
-    read_exact(&body).map_err(|reason| RestoreError(format!("part {name}: {reason}")))
+    read_exact(&body.into_bytes()?).map_err(|reason| RestoreError(format!("part {name}: {reason}")))
 }
 
 /// Writes a part that holds one value.

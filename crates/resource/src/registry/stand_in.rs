@@ -45,7 +45,10 @@ impl LastCall {
     }
 
     pub(super) fn note(&self, index: Index, path: &Arc<str>, kind: &'static str, entrance: Entrance) {
-        *self.lock() = Some(Entered { index, path: path.clone(), kind, entrance });
+        let mut last = self.lock();
+        // Consecutive calls mostly concern one resource. Its path then needs no further reference.
+        let same = last.take().map(|last| last.path).filter(|last| Arc::ptr_eq(last, path));
+        *last = Some(Entered { index, path: same.unwrap_or_else(|| path.clone()), kind, entrance });
     }
 
     pub(super) fn note_at(&self, index: Index, slot: &Slot, entrance: Entrance) {

@@ -1,6 +1,7 @@
 //! The registry as the session table sees it: passes each request, timer and ended session to its part.
 
 use std::any::Any;
+use std::io::Read;
 use std::time::Duration;
 
 use atomix_protocol::envelope::{self, OperationStatus};
@@ -73,11 +74,10 @@ impl StateMachine for Registry {
     }
 
     fn query(&self, cx: &EntryQueryContext<'_>, query: &Bytes) -> Bytes {
-        let unknown = || Reply::refused(OperationStatus::UnknownOperation).into_bytes();
+        let unknown = || Reply::refused(OperationStatus::UnknownOperation);
         let query = match Request::decode(query) {
-            Request::Operation { operation, .. } if self.lacks_query(cx, operation) => return unknown(),
             Request::Operation { operation, body, .. } => {
-                return self.answer(cx, operation, &body).into_bytes();
+                return self.answer_or(cx, operation, &body, |_, _| unknown()).into_bytes();
             }
             Request::Query(query) => query,
             _ => return malformed(),
@@ -92,11 +92,11 @@ impl StateMachine for Registry {
             Query::Reading(reading)
                 if reading.queries().any(|query| self.lacks_query(cx, query.operation)) =>
             {
-                unknown()
+                unknown().into_bytes()
             }
             Query::Reading(reading) => self.answer_reading(cx, &reading, false),
             Query::Support(query) if query.calls().any(|call| self.lacks_query(cx, call.operation)) => {
-                unknown()
+                unknown().into_bytes()
             }
             Query::Support(query) => self.answer_support(cx, &query),
             Query::List(list) => List::answer(&self.state.list(&list)),
@@ -115,8 +115,10 @@ impl StateMachine for Registry {
                 // Atomix's own kinds admit all commands.
                 let kind =
                     slot.filter(|slot| is_guarded(slot.kind)).and_then(|slot| self.kinds.get(slot.kind));
-                let (number, body) = wire::innermost(operation.number, body);
-                kind.is_none_or(|kind| (kind.admits)(Some(number), &body))
+                kind.is_none_or(|kind| {
+                    let (number, body) = wire::innermost(operation.number, body);
+                    (kind.admits)(Some(number), &body)
+                })
             }
             Request::Open { open, .. } => match self.kinds.get(open.kind.as_str()) {
                 Some(kind) => (kind.admits)(None, &open.configuration),
@@ -266,6 +268,10 @@ impl StateMachine for Registry {
     }
 
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
+        self.restore_from(&mut &snapshot[..])
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
         self.state = State::read(&self.kinds, snapshot)?;
         Ok(())
     }

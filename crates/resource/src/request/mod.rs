@@ -72,6 +72,7 @@ pub(crate) enum Query {
 }
 
 impl Request {
+    #[inline]
     pub(crate) fn decode(bytes: &Bytes) -> Request {
         match Envelope::decode(bytes) {
             Ok(Envelope::Operation(operation, body)) => {

@@ -1,5 +1,7 @@
 //! What only Atomix's own kinds tell the registry and their handles.
 
+use std::io::Read;
+
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
 use atomix_session::QueueGauges;
@@ -23,6 +25,9 @@ type Reconfigure<R> = fn(&mut R, <R as Resource>::Configuration, &dyn Fn(Feature
 
 /// Predicts the effect of a command on the size, from its caller, its number and its body.
 type PredictChange<R> = fn(&R, Caller, u16, &Bytes) -> Option<SizeChange>;
+
+/// Reads a state of this many bytes.
+type ReadInPieces<R> = fn(&mut dyn Read, u64) -> Result<R, &'static str>;
 
 /// The hooks of a kind. A kind sets those that it needs, and takes the rest from [`Hooks::NONE`].
 #[derive(Debug)]
@@ -60,6 +65,8 @@ pub struct Hooks<R: Resource> {
     pub session_closes: Option<fn(&mut R, SessionId)>,
     /// Returns the numbers of a queue at a time, for metrics and `atomix doctor`. It must not panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
+    /// [`Hooks::IN_PIECES`] for a kind whose state can be large. It takes the place of [`Resource::restore`].
+    pub read_in_pieces: Option<ReadInPieces<R>>,
 }
 
 impl<R: Resource> Hooks<R> {
@@ -83,5 +90,9 @@ impl<R: Resource> Hooks<R> {
         opened_unused: None,
         session_closes: None,
         queue_gauges: |_, _| None,
+        read_in_pieces: None,
     };
+
+    /// Decodes the state while it is read.
+    pub const IN_PIECES: Option<ReadInPieces<R>> = Some(super::pieces::read_in_pieces::<R>);
 }

@@ -10,6 +10,7 @@ pub(crate) mod hooks;
 pub mod operation;
 pub mod ordered;
 pub mod parts;
+pub(crate) mod pieces;
 pub(crate) mod required;
 pub(crate) mod resource;
 pub(crate) mod size;

@@ -39,12 +39,24 @@ pub trait Operation: Serialize + DeserializeOwned {
 pub trait Apply<O: Operation> {
     /// Applies the command.
     fn apply(&mut self, cx: &mut CommandContext<'_>, command: O) -> O::Reply;
+
+    /// Does the same with the encoded command, and borrows its fields. With `None`, it has done nothing.
+    #[doc(hidden)]
+    fn apply_encoded(&mut self, _cx: &mut CommandContext<'_>, _command: &[u8]) -> Option<Reply> {
+        None
+    }
 }
 
 /// A state that answers a query.
 pub trait Answer<O: Operation> {
     /// Answers the query from the current state.
     fn answer(&self, cx: &QueryContext, query: O) -> O::Reply;
+
+    /// Does the same with the encoded query, and borrows its fields.
+    #[doc(hidden)]
+    fn answer_encoded(&self, _query: &[u8]) -> Option<Reply> {
+        None
+    }
 }
 
 /// All operations of a resource with the state `S`. [`operations!`](crate::operations) implements this trait.
@@ -144,6 +156,9 @@ pub fn apply<L: Operations<S>, S: Apply<O>, O: Operation>(
     cx: &mut CommandContext<'_>,
     body: &Bytes,
 ) -> Reply {
+    if let Some(reply) = <S as Apply<O>>::apply_encoded(state, cx, body) {
+        return reply;
+    }
     match Codec::<L, S>::decode_request(body, Bounds::STORED) {
         Ok(command) => Reply::encoded::<L, S>(&state.apply(cx, command), cx.allows_oversize),
         Err(_) => Reply::refused(OperationStatus::Malformed),
@@ -158,6 +173,9 @@ pub fn answer<L: Operations<S>, S: Answer<O>, O: Operation>(
     cx: &QueryContext,
     body: &Bytes,
 ) -> Reply {
+    if let Some(reply) = <S as Answer<O>>::answer_encoded(state, body) {
+        return reply;
+    }
     match Codec::<L, S>::decode_request(body, Bounds::REQUEST) {
         Ok(query) => Reply::encoded::<L, S>(&state.answer(cx, query), true),
         Err(_) => Reply::refused(OperationStatus::Malformed),

@@ -5,8 +5,7 @@
 
 use std::io::{self, BufWriter, Write};
 
-use atomix_protocol::codec::{self, take_part};
-use atomix_session::RestoreError;
+use atomix_protocol::codec;
 use bytes::Bytes;
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
@@ -15,6 +14,9 @@ use serde::de::DeserializeOwned;
 use super::resource::{CodecOf, Resource};
 use crate::encoding::compact::{self, Bounds};
 use crate::encoding::{self, EncodingError, stack};
+
+pub(super) const UNDECODABLE: &str = "does not decode";
+pub(super) const NOT_AS_WRITTEN: &str = "does not have the form in which it is written";
 
 /// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
 /// same bytes both times.
@@ -32,17 +34,6 @@ pub(crate) fn write_part(
     body(out)
 }
 
-/// Takes the next part, which must have this name. Returns its version and its body.
-pub(crate) fn read_part(name: &str, bytes: &mut Bytes) -> Result<(u16, Bytes), RestoreError> {
-    let part = take_part(bytes).map_err(|error| RestoreError(format!("part: {error}")))?;
-    let ((found, version), body) = codec::take_from_bytes::<(String, u16)>(&part)
-        .map_err(|error| RestoreError(format!("header of a part: {error}")))?;
-    if found != name {
-        return Err(RestoreError(format!("found part {found:?} instead of {name:?}")));
-    }
-    Ok((version, body))
-}
-
 /// Writes a value in its postcard form.
 pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write) -> io::Result<()> {
     let mut sink = Sink { out: BufWriter::new(out), failed: None };
@@ -55,11 +46,11 @@ pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write)
 /// Reads a value that takes up all of `bytes`. The value must encode to exactly these bytes again, so bytes
 /// that no replica writes are refused.
 pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, &'static str> {
-    let value: T = compact::decode(bytes, Bounds::STORED).map_err(|_| "does not decode")?;
+    let value: T = compact::decode(bytes, Bounds::STORED).map_err(|_| UNDECODABLE)?;
     let mut rest = Comparison(bytes);
     match write_value(&value, &mut rest) {
         Ok(()) if rest.0.is_empty() => Ok(value),
-        _ => Err("does not have the form in which it is written"),
+        _ => Err(NOT_AS_WRITTEN),
     }
 }
 
@@ -156,18 +147,6 @@ mod tests {
     fn golden_bytes_of_a_part() {
         let bytes = part("ab", 3, &[7, 8, 9]);
         assert_eq!(bytes[..], [7, 0, 0, 0, 0, 0, 0, 0, 2, b'a', b'b', 3, 7, 8, 9]);
-        let mut rest = bytes;
-        let (version, body) = read_part("ab", &mut rest).unwrap();
-        assert_eq!((version, &body[..], rest.len()), (3, &[7, 8, 9][..], 0));
-    }
-
-    #[test]
-    fn a_truncated_or_misnamed_part_is_refused() {
-        let whole = part("ab", 3, &[]);
-        for end in 0..whole.len() {
-            assert!(read_part("ab", &mut whole.slice(..end)).is_err(), "cut at {end}");
-        }
-        assert!(read_part("b", &mut whole.clone()).is_err());
     }
 
     #[test]

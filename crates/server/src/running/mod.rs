@@ -1,23 +1,24 @@
 //! Where the event loop and the calls of resources run: on threads of the server, or on the program's runtime.
 
 mod shared_runtime;
+mod sockets;
 mod threads;
 
 use std::future::Future;
 use std::time::Duration;
 
 use atomix_host::{Host, System};
-use atomix_transport::Transport;
+use atomix_transport::{Links, Transport};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tracing::instrument::WithSubscriber;
 use tracing::{error, info};
 
 use self::threads::Threads;
-use crate::ServerError;
 use crate::driver::Driver;
 use crate::report::Report;
 use crate::worker::panic_message;
+use crate::{ServerError, ServerOptions};
 
 /// The place of a server that is starting.
 pub(crate) enum Place {
@@ -27,11 +28,11 @@ pub(crate) enum Place {
 
 impl Place {
     /// Starts the threads of a server, unless its transport, its host or a paused clock rules them out.
-    pub(crate) fn choose(host: &dyn Host, transport: &dyn Transport) -> Result<Self, ServerError> {
+    pub(crate) fn choose(options: &ServerOptions, transport: &dyn Transport) -> Result<Self, ServerError> {
         if !transport.suits_any_runtime() || is_clock_paused() {
             return Ok(Place::SharedRuntime);
         }
-        Ok(Threads::start(host)?.map_or(Place::SharedRuntime, Place::Threads))
+        Ok(Threads::start(options)?.map_or(Place::SharedRuntime, Place::Threads))
     }
 
     pub(crate) fn has_threads(&self) -> bool {
@@ -46,13 +47,21 @@ impl Place {
         }
     }
 
-    /// Runs a future on that runtime.
-    pub(crate) async fn execute<T: Send + 'static>(
+    /// Lets further threads work on the sockets, if the server has threads of its own.
+    pub(crate) fn share_sockets(&self, links: &mut Links) {
+        if let Place::Threads(threads) = self {
+            threads.sockets.attach(links);
+        }
+    }
+
+    /// Runs a future on the runtime to which accepted connections belong.
+    pub(crate) async fn open_listener<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, ServerError>> + Send + 'static,
     ) -> Result<T, ServerError> {
         let Place::Threads(threads) = self else { return work.await };
-        let done = threads.runtime.spawn(work.with_current_subscriber()).await;
+        let runtime = threads.sockets.serving.as_ref().unwrap_or(&threads.runtime);
+        let done = runtime.spawn(work.with_current_subscriber()).await;
         done.unwrap_or_else(|error| Err(reason_of(error)))
     }
 

@@ -17,12 +17,13 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, oneshot};
-use tracing::dispatcher;
+use tracing::{Dispatch, dispatcher};
 
 use super::announce_end;
-use crate::ServerError;
+use super::sockets::Sockets;
 use crate::driver::Driver;
 use crate::worker::{no_thread, panic_message};
+use crate::{ServerError, ServerOptions};
 
 /// Longest interval between two looks of the standby thread. With short heartbeats it is a quarter of one.
 const LOOK: Duration = Duration::from_millis(10);
@@ -34,6 +35,7 @@ const IDLE_LOOKS: u32 = 100;
 /// The threads, before they have a driver. They end if this is dropped.
 pub(crate) struct Threads {
     pub(super) runtime: Handle,
+    pub(super) sockets: Arc<Sockets>,
     start: oneshot::Sender<(Driver, Duration)>,
 }
 
@@ -53,13 +55,15 @@ struct Shared {
 struct Running {
     driver: Driver,
     runtime: Runtime,
+    sockets: Arc<Sockets>,
 }
 
 type Guard<'a> = MutexGuard<'a, Option<Running>>;
 
 impl Threads {
     /// Returns `None` if the host has no threads.
-    pub(super) fn start(host: &dyn Host) -> Result<Option<Self>, ServerError> {
+    pub(super) fn start(options: &ServerOptions) -> Result<Option<Self>, ServerError> {
+        let host = &*options.host;
         let shared = Arc::new(Shared::default());
         // Each message wakes the standby thread, and tells it how often to look.
         let (wake, woken) = bounded(1);
@@ -68,6 +72,8 @@ impl Threads {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(None),
             started => started.map_err(no_thread)?,
         }
+        let sockets = Sockets::new(options)?;
+        let of_main = sockets.clone();
         let runtime = Builder::new_current_thread().enable_all().thread_name("atomix-blocking").build();
         let runtime =
             runtime.map_err(|error| ServerError::System(format!("can't start a runtime: {error}")))?;
@@ -78,7 +84,9 @@ impl Threads {
         let main = move || {
             let Ok(runtime) = given.recv() else { return };
             match runtime.block_on(started) {
-                Ok((driver, look)) => shared.serve(Running { driver, runtime }, &wake, look),
+                Ok((driver, look)) => {
+                    shared.serve(Running { driver, runtime, sockets: of_main }, &wake, look)
+                }
                 Err(_) => runtime.shutdown_background(),
             }
         };
@@ -87,7 +95,7 @@ impl Threads {
             return Err(no_thread(error));
         }
         _ = give.send(runtime);
-        Ok(Some(Threads { runtime: handle, start }))
+        Ok(Some(Threads { runtime: handle, sockets, start }))
     }
 
     pub(super) fn run(self, driver: Driver, heartbeat: Duration) {
@@ -95,12 +103,17 @@ impl Threads {
     }
 }
 
+/// Returns the subscriber of the caller. Without one, a thread follows the global subscriber, which the program
+/// may install later.
+pub(super) fn subscriber() -> Option<Dispatch> {
+    dispatcher::get_default(|current| {
+        Some(current).filter(|current| !current.is::<tracing::subscriber::NoSubscriber>()).cloned()
+    })
+}
+
 /// Starts a thread that logs to the subscriber of the caller.
 fn spawn(host: &dyn Host, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    // Without one, the thread follows the global subscriber, which the program may install later.
-    let subscriber = dispatcher::get_default(|current| {
-        Some(current).filter(|current| !current.is::<tracing::subscriber::NoSubscriber>()).cloned()
-    });
+    let subscriber = subscriber();
     let work = move || {
         let _default = subscriber.as_ref().map(dispatcher::set_default);
         work();
@@ -138,7 +151,7 @@ impl Shared {
                 guard = self.reclaim();
                 running(&mut guard)?.driver.finish_call(returned);
             }
-            let Running { driver, runtime } = running(&mut guard)?;
+            let Running { driver, runtime, .. } = running(&mut guard)?;
             driver.end_turn()?;
             runtime.block_on(driver.wait())?;
         }
@@ -187,7 +200,7 @@ impl Shared {
 
     /// Runs the turns until the call returns. Returns `false` if the loop has ended instead.
     fn take_over(&self, mut guard: Guard<'_>) -> bool {
-        let Some(Running { driver, runtime }) = &mut *guard else { return false };
+        let Some(Running { driver, runtime, .. }) = &mut *guard else { return false };
         // The main thread has left its turns, and is about to close the driver.
         if !driver.engine.is_lent() {
             return true;
@@ -215,7 +228,7 @@ fn running<'a>(guard: &'a mut Guard<'_>) -> Result<&'a mut Running, ServerError>
 
 /// Closes the driver and the runtime, unless the other thread has.
 fn end(mut guard: Guard<'_>, reason: &ServerError) {
-    let Some(Running { driver, runtime }) = guard.take() else { return };
+    let Some(Running { driver, runtime, sockets }) = guard.take() else { return };
     drop(guard);
     let report = driver.report.clone();
     // After a panic the engine may not even have a status.
@@ -226,5 +239,6 @@ fn end(mut guard: Guard<'_>, reason: &ServerError) {
     }
     // That frees the address at which the server has listened. A name lookup is not worth waiting for.
     runtime.shutdown_background();
+    sockets.stop();
     announce_end(&report, reason);
 }

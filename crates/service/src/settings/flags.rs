@@ -99,6 +99,10 @@ pub struct Flags {
     /// Shortest pause between two comparisons of all members' copies of the data, or 0s for none [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub compare_interval: Option<Duration>,
+    /// Threads for the sockets and TLS of accepted connections, or 0 to leave them to the consensus thread
+    /// [default: half of the cores, up to 8, and 0 below 4 cores]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8))]
+    pub socket_threads: Option<u8>,
     /// Take a snapshot when the log since the last snapshot is longer than this, and longer than that
     /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]

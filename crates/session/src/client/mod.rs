@@ -3,6 +3,7 @@
 //! `core` makes all decisions of one session, and `shared` puts it behind a lock. Resource handles see only
 //! the trait in `session`. `recovery` joins the successive sessions of a client into one.
 
+mod ascending;
 pub(crate) mod completion;
 pub mod core;
 pub(crate) mod locals;

@@ -17,6 +17,7 @@ use atomix_protocol::{ClusterId, Index, InstanceId, LocalTime, Sequence, Session
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::client::ascending::Ascending;
 use crate::client::completion::Completion;
 use crate::client::core::{Core, Input, Output};
 use crate::client::marks;
@@ -52,8 +53,8 @@ pub struct SharedCore {
 /// Invariant: the completers are those of the commands and queries that the core has accepted and not ended.
 struct Inner {
     core: Core,
-    commands: BTreeMap<Sequence, Completer>,
-    queries: BTreeMap<u64, Completer>,
+    commands: Ascending<Sequence, Completer>,
+    queries: Ascending<u64, Completer>,
     sinks: Sinks,
     /// The last number of a sink.
     last_sink: u64,
@@ -98,8 +99,8 @@ impl SharedCore {
         let command_bytes = core.command_bytes();
         let inner = Inner {
             core,
-            commands: BTreeMap::new(),
-            queries: BTreeMap::new(),
+            commands: Ascending::default(),
+            queries: Ascending::default(),
             sinks: Sinks::new(),
             last_sink: 0,
             driver_stopped: false,
@@ -148,17 +149,18 @@ impl SharedCore {
         // may call the session.
         let mut panicked = Vec::new();
         let mut inner = self.lock();
-        let mut rest = Vec::new();
+        let sends = outputs.iter().filter(|output| matches!(output, Output::Send(..))).count();
+        let mut rest = Vec::with_capacity(sends);
         let mut outputs = outputs.into_iter().peekable();
         while let Some(output) = outputs.next() {
             match output {
                 Output::Completed(sequence, result) => {
-                    if let Some(completer) = inner.commands.remove(&sequence) {
+                    if let Some(completer) = inner.commands.remove(sequence) {
                         let _ = completer.send(result);
                     }
                 }
                 Output::Answered(query, result) => {
-                    if let Some(completer) = inner.queries.remove(&query) {
+                    if let Some(completer) = inner.queries.remove(query) {
                         let _ = completer.send(result);
                     }
                 }
@@ -295,7 +297,7 @@ impl SharedCore {
         let now = self.clock.now();
         let mut inner = self.lock();
         if inner.core.cancel_queued(now, query) {
-            inner.queries.remove(&query);
+            inner.queries.remove(query);
             drop(inner);
             // The next query or result may have waited only for this one.
             self.wake.notify_one();

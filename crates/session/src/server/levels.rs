@@ -1,7 +1,8 @@
 //! Committed levels: the operations of each resource kind that all members with state are known to support.
 
+use std::sync::Arc;
+
 use atomix_protocol::feature::Feature;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 /// Pseudo kind by which servers announce that they can keep the list of recent leaderships. Replicas keep it
@@ -22,25 +23,48 @@ pub const TRANSACTIONS: &str = Feature::Transactions.name();
 /// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind
 /// must not be created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Levels(OrdMap<String, u16>);
+pub struct Levels(Arc<Vec<Level>>);
+
+/// Invariant: the list is in the order of the names, and so in that of their prefixes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Level {
+    prefix: u64,
+    kind: String,
+    level: u16,
+}
+
+/// Returns the first bytes of a name as a number. Each request looks for a level, and numbers compare much faster
+/// than text.
+fn prefix(kind: &str) -> u64 {
+    let bytes = kind.as_bytes();
+    let short = || bytes.iter().rev().fold(0, |prefix, byte| prefix >> 8 | u64::from(*byte) << 56);
+    bytes.first_chunk().map_or_else(short, |first| u64::from_be_bytes(*first))
+}
 
 impl Levels {
     /// Returns the level of a kind.
     #[must_use]
     pub fn of(&self, kind: &str) -> u16 {
-        self.0.get(kind).copied().unwrap_or(0)
+        let prefix = prefix(kind);
+        let candidates = &self.0[self.0.partition_point(|known| known.prefix < prefix)..];
+        let mut candidates = candidates.iter().take_while(|known| known.prefix == prefix);
+        candidates.find(|known| known.kind == kind).map_or(0, |known| known.level)
     }
 
     /// Raises the level of a kind. A lower level than the current one is ignored.
     pub fn raise(&mut self, kind: String, level: u16) {
         if self.of(&kind) < level {
-            self.0.insert(kind, level);
+            let levels = Arc::make_mut(&mut self.0);
+            match levels.binary_search_by(|known| known.kind.cmp(&kind)) {
+                Ok(place) => levels[place].level = level,
+                Err(place) => levels.insert(place, Level { prefix: prefix(&kind), kind, level }),
+            }
         }
     }
 
     /// Returns every kind that has a level, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u16)> + '_ {
-        self.0.iter().map(|(kind, level)| (kind.as_str(), *level))
+        self.0.iter().map(|known| (known.kind.as_str(), known.level))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
@@ -95,6 +95,19 @@ pub trait StateMachine: Send {
     /// If the bytes are not a snapshot that this binary can read. The state is then unspecified, and the
     /// replica stops.
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError>;
+
+    /// Does the same as [`StateMachine::restore`] while it reads the snapshot. Implement it so that a start needs no
+    /// memory for the snapshot beside the state. The default reads the whole snapshot first.
+    ///
+    /// Damaged bytes may make a read fail only at the end. The server then drops this state machine.
+    ///
+    /// # Errors
+    /// As [`StateMachine::restore`], and if a read fails.
+    fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
+        let mut whole = Vec::new();
+        snapshot.read_to_end(&mut whole).map_err(|error| RestoreError(error.to_string()))?;
+        self.restore(whole.into())
+    }
 
     /// Returns an empty state machine with the same kinds. Another thread restores a snapshot into it while
     /// this one still serves, and it then takes this one's place.

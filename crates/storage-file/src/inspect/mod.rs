@@ -89,7 +89,7 @@ impl Inspection {
         if lowest.is_some_and(|lowest| lowest < survey.lasting) {
             // The manifest does not know this truncation, so the result depends on the entries themselves.
             // Read them all into memory, as a starting server does.
-            survey = Survey::of(&mut *disk, &mut |_| ())?;
+            survey = Survey::of(&mut *disk, &mut |_, _| (), &mut |_| ())?;
             (holds, _) = records::summary(&mut *disk, &survey)?;
         }
         Ok(Inspection { disk, survey, holds })

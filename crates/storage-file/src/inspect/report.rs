@@ -11,7 +11,7 @@ use super::records::{self, Holds};
 use crate::format::{Decoded, Mark};
 use crate::manifest::Copy;
 use crate::recovery::{Finding, Segment, Survey, Verdict};
-use crate::{Disk, names, snapshot};
+use crate::{Disk, names, verifying};
 
 /// The report about a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -251,7 +251,7 @@ fn copy(copy: &Copy) -> ManifestCopy {
 fn snapshots(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<SnapshotFile>, StorageError> {
     let mut snapshots = Vec::new();
     for (last, bytes) in survey.listing.snapshots.iter().copied() {
-        let state = match snapshot::verify(disk, last, bytes)? {
+        let state = match verifying::verify(disk, last, bytes, &mut |_, _| ())? {
             Decoded::Valid(_) => SnapshotState::Whole,
             Decoded::Invalid => SnapshotState::Damaged,
             Decoded::Foreign => SnapshotState::Foreign,

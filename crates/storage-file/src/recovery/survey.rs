@@ -15,6 +15,7 @@ use crate::format::{Decoded, MARK_BYTES, Mark};
 use crate::manifest::{Copies, Manifest};
 use crate::names::{self, Listing};
 use crate::snapshot::Snapshots;
+use crate::verifying::Consumer;
 use crate::window::Read;
 
 /// An id behind every possible entry.
@@ -49,8 +50,12 @@ impl Survey {
     ///
     /// # Errors
     /// If the device refused, or a file looks like a server's file but is not one.
-    pub(crate) fn of(disk: &mut dyn Disk, entry: &mut dyn FnMut(Entry)) -> Result<Survey, StorageError> {
-        Survey::read(disk, Some(entry))
+    pub(crate) fn of(
+        disk: &mut dyn Disk,
+        snapshot: &mut Consumer<'_>,
+        entry: &mut dyn FnMut(Entry),
+    ) -> Result<Survey, StorageError> {
+        Survey::read(disk, snapshot, Some(entry))
     }
 
     /// Like [`Survey::of`], but without entries, so that memory use does not grow with the log. The result is
@@ -59,15 +64,19 @@ impl Survey {
     /// # Errors
     /// Those of [`Survey::of`].
     pub(crate) fn without_entries(disk: &mut dyn Disk) -> Result<Survey, StorageError> {
-        Survey::read(disk, None)
+        Survey::read(disk, &mut |_, _| (), None)
     }
 
-    fn read(disk: &mut dyn Disk, entry: Option<&mut dyn FnMut(Entry)>) -> Result<Survey, StorageError> {
+    fn read(
+        disk: &mut dyn Disk,
+        snapshot: &mut Consumer<'_>,
+        entry: Option<&mut dyn FnMut(Entry)>,
+    ) -> Result<Survey, StorageError> {
         let listing = Listing::of(disk.list().map_err(failed("list", "the data directory"))?)?;
         let copies = Copies::read(disk, &listing)?;
         let manifest = copies.newest().map(|(_, manifest)| manifest.clone()).unwrap_or_default();
         let mark = read_mark(disk, &listing)?;
-        let snapshots = Snapshots::recover(disk, &listing.snapshots)?;
+        let snapshots = Snapshots::recover(disk, &listing.snapshots, snapshot)?;
         let usable = snapshots.usable();
         let mut read = |segment, offset, buffer: &mut [u8]| {
             let name = names::segment(segment);

@@ -35,6 +35,8 @@ fn table(stage: Stage, size: u32, kind: &'static str) -> Scene {
     scene.command(10, "Fenced<Write>", me, (fence, &write)).gives((FIRST, FIRST, true));
     scene.command(14, "WriteKeeping", me, &write).gives((FIRST, true));
     scene.command(20, "Fenced<WriteKeeping>", me, (fence, &write)).gives((FIRST, FIRST, true));
+    scene.command(22, "Set", me, (&it, value(0), HOUR)).gives(FIRST);
+    scene.command(23, "Fenced<Set>", me, (fence, &it, value(0), HOUR)).gives((FIRST, FIRST));
     scene.command(2, "Clear", me, ());
     scene.command(11, "Fenced<Clear>", me, fence).gives(FIRST);
     scene.command(3, "RemoveRange", me, &span).gives(100_u8);
@@ -52,6 +54,7 @@ fn table(stage: Stage, size: u32, kind: &'static str) -> Scene {
     scene.query(9, "Range", (&span, false, u64::MAX)).gives(100_u8);
     scene.query(9, "Range of all, backwards", ("", NONE, true, u64::MAX));
     scene.query(19, "GetToUpdate", &it).gives(SOME);
+    scene.query(24, "KnowsSet", ());
     scene.endings(Some(13), *watcher);
     scene
 }

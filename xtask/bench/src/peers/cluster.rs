@@ -30,6 +30,8 @@ pub(crate) struct Cluster<'a> {
     folder: TempDir,
     /// Time just before the first member was started.
     pub(crate) started: Instant,
+    /// Whether the members have written enough for a warm log.
+    pub(crate) is_aged: bool,
 }
 
 impl<'a> Cluster<'a> {
@@ -62,8 +64,15 @@ impl<'a> Cluster<'a> {
                 network.forward(port)?;
             }
         }
-        let mut cluster =
-            Cluster { system, ports, children: Vec::new(), network, folder, started: Instant::now() };
+        let mut cluster = Cluster {
+            system,
+            ports,
+            children: Vec::new(),
+            network,
+            folder,
+            started: Instant::now(),
+            is_aged: false,
+        };
         cluster.restart()?;
         Ok(cluster)
     }

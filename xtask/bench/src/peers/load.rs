@@ -153,6 +153,16 @@ impl ClosedLoop {
         self.run(clients, write).await
     }
 
+    /// Overwrites random keys, without getting their previous values.
+    pub(crate) async fn sets<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measurement> {
+        let value = value(VALUE_BYTES);
+        let write = move |client: Arc<C>, random: usize| {
+            let value = value.clone();
+            async move { client.set(&key(random % KEYS), &value).await }
+        };
+        self.run(clients, write).await
+    }
+
     /// Compares the values of two random keys, and overwrites both. All writes store the same value, so each
     /// condition must hold.
     pub(crate) async fn transactions<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measurement> {

@@ -1,6 +1,8 @@
 //! What `/proc` reports about this machine and its processes.
 
+use std::collections::BTreeMap;
 use std::fs::{self, read_to_string};
+use std::path::PathBuf;
 
 use harness::task::Result;
 
@@ -68,4 +70,25 @@ pub(crate) fn describe() -> Result<String> {
     let gib = mib(counter("/proc/meminfo", "MemTotal")? << 10) / 1024.0;
     let kernel = read_to_string("/proc/sys/kernel/osrelease")?;
     Ok(format!("{cores} cores ({model}), {gib:.0} GiB, Linux {}", kernel.trim()))
+}
+
+/// Processor time of each thread of a process, in nanoseconds.
+pub(crate) struct ThreadTimes(BTreeMap<PathBuf, f64>);
+
+impl ThreadTimes {
+    pub(crate) fn now(pid: u32) -> Result<Self> {
+        let threads = fs::read_dir(format!("/proc/{pid}/task"))?.flatten().map(|thread| thread.path());
+        // A thread may end at any moment.
+        let time = |thread: PathBuf| {
+            let nanos = sum(&read_to_string(thread.join("schedstat")).ok()?, &[0]).ok()?;
+            Some((thread, nanos))
+        };
+        Ok(ThreadTimes(threads.filter_map(time).collect()))
+    }
+
+    /// Returns the percentage of the time since `before` that the busiest thread has taken.
+    pub(crate) fn busiest_percent(&self, before: &Self) -> f64 {
+        let times = self.0.iter().map(|(thread, nanos)| nanos - before.0.get(thread).unwrap_or(&0.0));
+        100.0 * times.clone().fold(0.0, f64::max) / times.sum::<f64>()
+    }
 }

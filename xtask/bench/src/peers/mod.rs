@@ -1,6 +1,5 @@
-//! Measures Atomix beside etcd, ZooKeeper and the floor, how its cost per write scales, and its instructions.
+//! Measures Atomix beside etcd, ZooKeeper and the floor, and how its cost per write scales.
 
-mod callgrind;
 mod chart;
 mod client;
 mod cluster;
@@ -8,12 +7,12 @@ pub(crate) mod comparison;
 mod crowd;
 pub(crate) mod floor;
 pub(crate) mod http;
-pub(crate) mod instructions;
 mod large;
 mod load;
 mod machine;
 mod outage;
 pub(crate) mod scaling;
+mod security;
 pub(crate) mod slow;
 mod system;
 

@@ -37,8 +37,12 @@ pub struct MapState {
 
 impl Resource for MapState {
     const KIND: &'static str = "map";
-    const HOOKS: Hooks<Self> =
-        Hooks { keys_read: footprint::keys_read, keys_written: footprint::keys_written, ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        keys_read: footprint::keys_read,
+        keys_written: footprint::keys_written,
+        read_in_pieces: Hooks::IN_PIECES,
+        ..Hooks::NONE
+    };
     type Operations = MapOperations;
     type Configuration = ();
     type Event = MapEvent;

@@ -88,8 +88,15 @@ impl MapBackend {
         write: Write,
         keeps_deadline: bool,
     ) -> PendingWrite {
-        let key = write.key.clone();
-        PendingWrite { key, encoding: self.encoding(), reply: self.write(fence, write, keeps_deadline) }
+        let (key, reply) = match self {
+            // A clone of the key would cost an allocation.
+            MapBackend::Table(table) if fence.is_none() && !keeps_deadline => {
+                let call = table.command(&write);
+                (write.key, unfenced(call, |written| written))
+            }
+            _ => (write.key.clone(), self.write(fence, write, keeps_deadline)),
+        };
+        PendingWrite { key, encoding: self.encoding(), reply }
     }
 
     fn write(&self, fence: Option<FencingToken>, write: Write, keeps_deadline: bool) -> WriteFuture<Written> {
@@ -111,10 +118,10 @@ impl MapBackend {
         }
     }
 
-    pub(super) fn get(&self, key: Bytes, consistency: Consistency) -> Call<Option<Entry>> {
+    pub(super) fn get(&self, get: &table::Get, consistency: Consistency) -> Call<Option<Entry>> {
         match self {
-            MapBackend::Table(table) => table.query(&table::Get { key }, consistency),
-            MapBackend::Legacy(map) => map.query(&op::Get { key }, consistency),
+            MapBackend::Table(table) => table.query(get, consistency),
+            MapBackend::Legacy(map) => map.query(&op::Get { key: get.key.clone() }, consistency),
         }
     }
 
@@ -209,6 +216,16 @@ impl MapBackend {
     }
 }
 
+fn unfenced<R: DeserializeOwned + 'static, T>(
+    call: Call<R>,
+    written: impl FnOnce(R) -> Result<T, MapRefusal> + Send + 'static,
+) -> WriteFuture<T> {
+    Box::pin(async move {
+        let (index, reply) = call.await?;
+        Ok((index, written(reply).map_err(MapError::Refused)?))
+    })
+}
+
 /// Submits a write immediately.
 pub(crate) fn sent<R, O, T>(
     handle: &Handle<R>,
@@ -222,13 +239,7 @@ where
     O: Fenceable<Reply: 'static>,
 {
     match fence {
-        None => {
-            let call = handle.command::<O>(&operation);
-            Box::pin(async move {
-                let (index, reply) = call.await?;
-                Ok((index, written(reply).map_err(MapError::Refused)?))
-            })
-        }
+        None => unfenced(handle.command::<O>(&operation), written),
         Some(token) => {
             let call = handle.command_fenced(&token, operation);
             Box::pin(async move {

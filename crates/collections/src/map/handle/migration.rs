@@ -122,7 +122,7 @@ where
         match change {
             DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
                 let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
-                Ok(self.new.set(&key, &value, When::Always)?)
+                Ok(self.new.submit_write(&key, &value, When::Always)?)
             }
             DiffItem::Remove(key, entry) => {
                 let key: K = read_key(self.old.encoding(), key, entry)?;

@@ -10,6 +10,7 @@ pub(super) mod migration;
 mod opening;
 pub(super) mod range;
 pub(super) mod read;
+mod set;
 mod ttl;
 pub(super) mod versioned;
 pub(super) mod view;
@@ -34,6 +35,7 @@ use serde::de::DeserializeOwned;
 use self::backend::{MapBackend, PendingWrite};
 use self::dispatch::SessionWatches;
 use self::range::{KeyRange, Read};
+use self::set::SetSupport;
 use super::Version;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
@@ -76,6 +78,7 @@ pub struct DistributedMap<K, V> {
     /// How long entries live that this handle writes.
     lifetime: Lifetime,
     updates: Arc<Updates>,
+    set_support: Arc<SetSupport>,
     watching: Arc<PerSession<SessionWatches>>,
     types: PhantomData<fn() -> (K, V)>,
 }
@@ -168,7 +171,7 @@ assert_eq!(map.get("a").await?, Some(2));
         self.backend.path()
     }
 
-    /// Sets a key. Returns its previous value.
+    /// Sets a key. Returns its previous value. If you don't need that, [`DistributedMap::set`] costs less.
     ///
     /// A program that has changed its types can replace any entry with this. So a previous value that does
     /// not decode is returned as `None`. [`DistributedMap::get_and_put`] tells it from an absent key.
@@ -191,7 +194,7 @@ assert_eq!(map.put("a", &2).await?, Some(1));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let put = self.set(key, value, When::Always);
+        let put = self.submit_write(key, value, When::Always);
         async move {
             // The key was written. So it is no error if only another release of the program can read the
             // previous value.
@@ -226,7 +229,7 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let put = self.set(key, value, When::Always);
+        let put = self.submit_write(key, value, When::Always);
         async move { put?.before().await }
     }
 
@@ -253,7 +256,7 @@ assert_eq!(map.get("a").await?, Some(1));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let put = self.set(key, value, When::Absent);
+        let put = self.submit_write(key, value, When::Absent);
         async move {
             put?.before().await.map_err(|error| match error {
                 MapError::Unreadable(entry) => MapError::Occupied(entry),
@@ -284,7 +287,7 @@ assert_eq!(map.replace("a", &2).await?, Some(1));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let replace = self.set(key, value, When::Present);
+        let replace = self.submit_write(key, value, When::Present);
         async move { replace?.before().await }
     }
 
@@ -313,7 +316,7 @@ assert_eq!(map.get("a").await?, Some(2));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let replace = self.set(key, value, When::Version(version.index()));
+        let replace = self.submit_write(key, value, When::Version(version.index()));
         async move {
             let (index, written) = replace?.reply.await?;
             Ok(written.done.then_some(index.into()))
@@ -403,7 +406,12 @@ assert!(map.is_empty().await?);
     }
 
     /// Encodes key and value, and submits the write immediately.
-    pub(crate) fn set<Q, W>(&self, key: &Q, value: &W, when: When) -> Result<PendingWrite, ResourceError>
+    pub(crate) fn submit_write<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+        when: When,
+    ) -> Result<PendingWrite, ResourceError>
     where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
@@ -485,6 +493,7 @@ impl<K, V> From<MapBackend> for DistributedMap<K, V> {
         DistributedMap {
             watching: Arc::default(),
             updates: backend.updates(),
+            set_support: Arc::default(),
             backend,
             consistency: Consistency::default(),
             queue: limits::STREAM_EVENTS,
@@ -501,6 +510,7 @@ impl<K, V> Clone for DistributedMap<K, V> {
             backend: self.backend.clone(),
             watching: self.watching.clone(),
             updates: self.updates.clone(),
+            set_support: self.set_support.clone(),
             ..*self
         }
     }

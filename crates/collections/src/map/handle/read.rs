@@ -13,7 +13,7 @@ use super::range::{Entries, KeyRange, Prefix, Read};
 use super::{DistributedMap, Versioned, example};
 use crate::map::error::{MapError, read_entry, unreadable};
 use crate::map::table::Span;
-use crate::map::table::op::Entry;
+use crate::map::table::op::{Entry, Get};
 
 /// Reads, with the consistency of the handle.
 impl<K, V> DistributedMap<K, V>
@@ -202,11 +202,11 @@ assert_eq!(map.starting_with("eu/").all().await?, [("eu/paris".to_owned(), 1)]);
 
     fn entry<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<ReadFuture<V>, ResourceError> {
         let encoding = self.backend.encoding();
-        let key = encoding.key(key)?;
-        let get = self.backend.get(key.clone(), self.consistency);
+        let query = Get { key: encoding.key(key)? };
+        let get = self.backend.get(&query, self.consistency);
         Ok(Box::pin(async move {
             let Some(entry) = get.await?.1 else { return Ok(None) };
-            let value = read_entry(encoding, &key, &entry)?;
+            let value = read_entry(encoding, &query.key, &entry)?;
             Ok(Some(Versioned { value, version: entry.version.into() }))
         }))
     }

@@ -21,7 +21,7 @@ pub async fn write_versioned(
     when: When,
 ) -> Result<Option<(Version, bool)>, MapError> {
     let write = match value {
-        Some(value) => map.set(key, value, when)?,
+        Some(value) => map.submit_write(key, value, when)?,
         None => map.unset(key, when)?,
     };
     let (index, written) = write.reply.await?;

@@ -44,6 +44,8 @@ operations! {
         17: TakeTurn(request: TurnRequest) -> Turn [without_data],
         /// Ends a [`TakeTurn`] made by the same instance.
         18: EndTurn(turn: Sequence) -> () [frees],
+        /// As a [`Write`] without a condition, but the reply lacks the previous entry.
+        22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal>,
     }
     queries {
         /// Returns what a key holds.
@@ -57,6 +59,8 @@ operations! {
         9: Range(span: Span, is_backwards: bool, limit: u64) -> Page [in_transactions],
         /// Returns what a key holds, and whether a caller has the turn to update it.
         19: GetToUpdate(key: Bytes) -> (Option<Entry>, bool),
+        /// Does nothing. An answer shows that all servers know [`Set`].
+        24: KnowsSet() -> (),
     }
     fenced {
         10: Write,
@@ -64,6 +68,7 @@ operations! {
         12: RemoveRange,
         20: WriteKeeping,
         21: Renew,
+        23: Set,
     }
     close { 13 }
 }

@@ -49,6 +49,10 @@ fn released_operations_never_change() {
     let keeping =
         WriteKeeping { key: key.clone(), value: Some(key.clone()), when: When::Present, keep_ms: Some(300) };
     golden(keeping, b"\x01k\x01\x01k\x02\x01\xac\x02");
+    golden(
+        (Set { key: key.clone(), value: key.clone(), keep_ms: Some(300) }, KnowsSet {}),
+        b"\x01k\x01k\x01\xac\x02",
+    );
     golden(Renew { key: key.clone(), keep_ms: Some(300) }, b"\x01k\x01\xac\x02");
     golden((TimeLeft { key: key.clone() }, GetToUpdate { key }), b"\x01k\x01k");
     let remaining = Ttl::Remaining(Duration::from_millis(1_001));

@@ -8,6 +8,7 @@ mod model;
 mod own_writes;
 mod ranges;
 mod recovery;
+mod set;
 mod slow;
 mod streams;
 mod ttl;

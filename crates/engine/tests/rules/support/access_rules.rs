@@ -157,7 +157,7 @@ impl World {
     pub(crate) fn go_on(&mut self, link: LinkId, frames: &[Frame]) -> Vec<Frame> {
         let leader = self.leader().expect("a leader");
         for frame in frames {
-            self.step(leader, Input::Frame(link, frame.encode(GroupId::DEFAULT)));
+            self.step(leader, Input::Frames(link, vec![frame.encode(GroupId::DEFAULT)]));
         }
         self.run(Duration::from_millis(10));
         let heard = self.heard.extract_if(.., |(server, to, _)| (*server, *to) == (leader, link));

@@ -49,7 +49,9 @@ impl ClientRig {
 
     /// Restarts the process, which becomes another leader.
     pub(crate) fn restart(&mut self) {
-        self.server = SingleServer::with(self.disk.recover(), vec![address(1)], self.change);
+        let snapshot = self.disk.snapshot.as_ref().map(|(_, bytes)| &bytes[..]);
+        self.server =
+            SingleServer::with_snapshot(self.disk.recover(), snapshot, vec![address(1)], self.change);
         self.lead();
     }
 

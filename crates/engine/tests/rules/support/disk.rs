@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix_engine::{Input, Output, Reading, Recovered, SpaceTask};
+use atomix_engine::{Input, Output, Reading, Recovered, RecoveredLog, SpaceTask};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, WriteBatch};
 use atomix_raft::ChunkOutcome;
@@ -37,14 +37,22 @@ pub(crate) struct Disk {
 impl Disk {
     pub(crate) fn recover(&self) -> Recovered {
         let after = self.snapshot.as_ref().map_or(EntryId::ZERO, |(meta, _)| meta.last);
+        // All entries but the last stay on the disk, as those of a long log do.
+        let mut log = RecoveredLog::new(0);
+        self.entries
+            .iter()
+            .filter(|entry| entry.id.index > after.index)
+            .for_each(|entry| log.push(entry.clone()));
+        let (older, entries) = log.finish();
         Recovered {
             identity: self.identity,
             hard_state: self.hard_state,
             configuration: self.configuration.clone(),
             repair_until: self.repair_until,
             damage: self.damage.clone(),
-            snapshot: self.snapshot.clone(),
-            entries: self.entries.iter().filter(|entry| entry.id.index > after.index).cloned().collect(),
+            snapshot: self.snapshot.as_ref().map(|(meta, _)| meta.clone()),
+            older,
+            entries,
             may_be_a_copy: false,
         }
     }
@@ -142,7 +150,7 @@ impl Disk {
             }
             Output::Restore(meta, restoring) => {
                 let (_, bytes) = self.snapshot.as_ref().expect("published");
-                vec![Input::Restored(meta.last, restoring.read(bytes))]
+                vec![Input::Restored(meta.last, restoring.read(&mut &bytes[..], meta.size))]
             }
             Output::ReadBackup { link, last, offset, bytes } => {
                 vec![Input::BackupRead { link, offset, data: self.read(last, offset, bytes) }]

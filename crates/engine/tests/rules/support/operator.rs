@@ -32,7 +32,7 @@ impl World {
     }
 
     pub(crate) fn say(&mut self, desk: Desk, frame: &Frame) {
-        self.step(desk.server, Input::Frame(desk.link, frame.encode(GroupId::DEFAULT)));
+        self.step(desk.server, Input::Frames(desk.link, vec![frame.encode(GroupId::DEFAULT)]));
     }
 
     pub(crate) fn order(&mut self, desk: Desk, ticket: u64, action: ManageAction) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input, Options, Output, Recovered};
+use atomix_engine::{Engine, Input, Options, Output, Recovered, StateLoader};
 use atomix_protocol::client::{ClientRequest, ClientResponse, OpenSession};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::election::Resignation;
@@ -80,13 +80,27 @@ impl SingleServer {
     }
 
     pub(crate) fn with(recovered: Recovered, list: Vec<Address>, change: impl FnOnce(&mut Options)) -> Self {
+        SingleServer::with_snapshot(recovered, None, list, change)
+    }
+
+    pub(crate) fn with_snapshot(
+        recovered: Recovered,
+        snapshot: Option<&[u8]>,
+        list: Vec<Address>,
+        change: impl FnOnce(&mut Options),
+    ) -> Self {
         let mut options = Options::new(address(1), list);
         options.boot_nonce = BootNonce(1);
         options.fresh_cluster = CLUSTER;
         options.fresh_incarnation = incarnation(1);
         change(&mut options);
         let now = LocalTime::from_millis(1);
-        let engine = Engine::new(options, recovered, Box::new(Journal::default()), now).expect("no snapshot");
+        let loader = StateLoader::new(Box::new(Journal::default()));
+        let state = match snapshot {
+            Some(bytes) => loader.read(&mut &bytes[..], bytes.len() as u64),
+            None => loader.empty(),
+        };
+        let engine = Engine::new(options, recovered, state, now).expect("a sound snapshot");
         let mut rig = SingleServer { engine, now, outputs: Vec::new() };
         rig.drain();
         rig
@@ -118,11 +132,11 @@ impl SingleServer {
     }
 
     pub(crate) fn hear(&mut self, link: LinkId, frame: &Frame) {
-        self.step(Input::Frame(link, frame.encode(GroupId::DEFAULT)));
+        self.step(Input::Frames(link, vec![frame.encode(GroupId::DEFAULT)]));
     }
 
     pub(crate) fn hear_bytes(&mut self, link: LinkId, bytes: &[u8]) {
-        self.step(Input::Frame(link, Bytes::copy_from_slice(bytes)));
+        self.step(Input::Frames(link, vec![Bytes::copy_from_slice(bytes)]));
     }
 
     /// An accepted link whose other end has sent this handshake.

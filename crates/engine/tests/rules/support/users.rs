@@ -22,8 +22,11 @@ impl World {
     }
 
     pub(crate) fn ask(&mut self, client: usize, consistency: Consistency) -> u64 {
-        let number =
-            self.clients[client].core.query(self.now, Bytes::new(), consistency, None).expect("room");
+        self.send_query(client, Bytes::new(), consistency)
+    }
+
+    pub(crate) fn send_query(&mut self, client: usize, query: Bytes, consistency: Consistency) -> u64 {
+        let number = self.clients[client].core.query(self.now, query, consistency, None).expect("room");
         self.drain(CLIENTS + client);
         number
     }

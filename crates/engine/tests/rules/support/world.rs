@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix_engine::{
-    AutopilotOptions, Engine, Input, Notice, Options, Origin, Output, Recovered, Returned, StopReason,
+    AutopilotOptions, Engine, Input, Notice, Options, Origin, Output, Recovered, Returned, StateLoader,
+    StopReason,
 };
 use atomix_protocol::GroupId;
 use atomix_protocol::access::AccessToken;
@@ -176,7 +177,11 @@ impl World {
         let recovered: Recovered = server.disk.recover();
         let machine =
             self.machine.map_or_else(|| Box::new(Journal::of_kinds(server.kinds)) as _, |new| new());
-        let engine = Engine::new(options, recovered, machine, self.now).expect("a sound snapshot");
+        let state = match &server.disk.snapshot {
+            Some((meta, bytes)) => StateLoader::new(machine).read(&mut &bytes[..], meta.size),
+            None => StateLoader::new(machine).empty(),
+        };
+        let engine = Engine::new(options, recovered, state, self.now).expect("a sound snapshot");
         server.engine = Some(engine);
         self.drain(index);
     }
@@ -428,7 +433,7 @@ impl World {
             self.clients[node - CLIENTS].core.step(self.now, ClientInput::Frame(link, frame));
             self.drain(node);
         } else {
-            self.step(node, Input::Frame(link, frame));
+            self.step(node, Input::Frames(link, vec![frame]));
         }
     }
 

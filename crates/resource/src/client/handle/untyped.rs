@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use atomix_protocol::client::Consistency;
-use atomix_protocol::envelope::{self, Envelope, Sharing};
+use atomix_protocol::codec::Head;
+use atomix_protocol::envelope::{self, Sharing};
 use atomix_protocol::{InstanceId, Sequence};
 use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session};
 use bytes::Bytes;
@@ -360,13 +361,15 @@ impl Encoded {
         if instance == self.instance {
             return self.bytes;
         }
-        [&head(instance, self.number), &self.bytes[head(self.instance, self.number).len()..]].concat().into()
+        [&head(instance, self.number)[..], &self.bytes[head(self.instance, self.number).len()..]]
+            .concat()
+            .into()
     }
 }
 
 /// Returns the bytes that precede an operation's own.
-fn head(instance: InstanceId, number: u16) -> Bytes {
-    Envelope::Operation(envelope::Operation { instance, number }, Bytes::new()).encode()
+fn head(instance: InstanceId, number: u16) -> Head {
+    envelope::Operation { instance, number }.head()
 }
 
 fn submit(

@@ -8,6 +8,7 @@ mod reader;
 mod writer;
 
 use atomix_protocol::limits;
+use bytes::Bytes;
 use postcard::Error;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -113,7 +114,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(
     value: &T,
     most: usize,
     bounds: Bounds,
-) -> Result<Vec<u8>> {
+) -> Result<Bytes> {
     encode_with(head, most, bounds, &|writer| value.serialize(writer))
 }
 
@@ -123,7 +124,7 @@ fn encode_with(
     most: usize,
     bounds: Bounds,
     write: &dyn Fn(&mut Writer<'_>) -> postcard::Result<()>,
-) -> Result<Vec<u8>> {
+) -> Result<Bytes> {
     stack::with_room(bounds.stack, |room| {
         let mut writer = Writer::new(head, most, Budget::new(bounds, room));
         let written = write(&mut writer);

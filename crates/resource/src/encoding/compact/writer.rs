@@ -2,12 +2,13 @@
 
 use std::fmt::Display;
 
+use bytes::Bytes;
 use postcard::ser_flavors::Flavor;
 use postcard::{Error, Result};
 use serde::ser::{self, Serialize, Serializer};
 
 use super::Budget;
-use crate::encoding::EncodingError;
+use crate::encoding::{EncodingError, scratch};
 
 pub(super) struct Writer<'a> {
     postcard: postcard::Serializer<Buffer>,
@@ -41,7 +42,11 @@ impl Flavor for Buffer {
             // Short fields usually follow a long one. Without room for them, the buffer would double again.
             self.bytes.reserve(bytes.len() + 32);
         }
-        self.bytes.extend_from_slice(bytes);
+        match bytes {
+            // Most numbers have one byte, which is not worth a call of `memcpy`.
+            [byte] => self.bytes.push(*byte),
+            _ => self.bytes.extend_from_slice(bytes),
+        }
         Ok(())
     }
 
@@ -52,14 +57,15 @@ impl Flavor for Buffer {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(head: &[u8], most: usize, budget: Budget<'a>) -> Self {
-        let mut bytes = Vec::with_capacity(128);
+        let mut bytes = scratch::take();
         bytes.extend_from_slice(head);
         Writer { postcard: postcard::Serializer { output: Buffer { bytes, most, refused: None } }, budget }
     }
 
-    pub(super) fn finish(self) -> std::result::Result<Vec<u8>, EncodingError> {
+    pub(super) fn finish(self) -> std::result::Result<Bytes, EncodingError> {
         let Buffer { bytes, most, refused } = self.postcard.output;
-        refused.map_or(Ok(bytes), |length| Err(EncodingError::too_large(length, most)))
+        refused
+            .map_or_else(|| Ok(scratch::finish(bytes)), |length| Err(EncodingError::too_large(length, most)))
     }
 
     fn length(&self) -> usize {

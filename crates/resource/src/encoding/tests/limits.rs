@@ -94,7 +94,7 @@ fn a_type_that_wraps_itself_refuses_a_number() {
 fn a_self_describing_state_has_any_depth() {
     on_large_stack(|| {
         let state = (0..50_000).fold(Nest(Vec::new()), |inner, _| Nest(vec![inner]));
-        let bytes = encode_state(&state).unwrap().into();
+        let bytes = encode_state(&state).unwrap();
         assert_eq!(encode_state(&decode_all::<Nest>(&bytes).unwrap()).unwrap(), bytes);
     });
 }

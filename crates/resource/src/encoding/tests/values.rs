@@ -213,3 +213,24 @@ fn a_tool_writes_only_text_as_postcard() {
     assert_eq!(postcard::to_allocvec(&Any::Text("a".into())), postcard::to_allocvec("a"));
     assert!(postcard::to_allocvec(&Any::Unsigned(1)).is_err(), "it would be read as some text");
 }
+
+/// The encoder does not read these types back.
+#[test]
+fn the_simplest_types_come_back_unchanged_at_their_extremes() {
+    check(());
+    [false, true].into_iter().for_each(check);
+    [0, u32::MAX].into_iter().for_each(check);
+    [0, u64::MAX].into_iter().for_each(check);
+    [i32::MIN, -1, i32::MAX].into_iter().for_each(check);
+    [i64::MIN, -1, i64::MAX].into_iter().for_each(check);
+    for text in ["", "7", "\0", "\0\u{1}é\u{10ffff}"] {
+        check(text.to_owned());
+        check([text.as_bytes(), &[0xff, 0]].concat());
+        check(bytes::Bytes::from(text));
+        assert_eq!(encode_readable_value::<String, str>(text), encode_value(&text.to_owned()));
+        assert_eq!(
+            encode_readable_value::<Vec<u8>, [u8]>(text.as_bytes()),
+            encode_value(&text.as_bytes().to_vec())
+        );
+    }
+}

@@ -87,6 +87,14 @@ impl Core {
         self.waiting_bytes == 0 || in_flight < limits::REQUEST_BYTES_IN_FLIGHT
     }
 
+    /// Puts a new command into flight, if there is room. Earlier queries leave before it.
+    pub(super) fn admit_command(&mut self, now: LocalTime) {
+        if self.queries.has_pending() {
+            self.send_calls(now);
+        }
+        self.admit_calls(now);
+    }
+
     /// Puts waiting commands and queries into flight, as far as there is room.
     pub(super) fn admit_calls(&mut self, now: LocalTime) {
         let before = self.window.last_admitted();
@@ -97,7 +105,7 @@ impl Core {
         }
         let last = self.window.last_admitted();
         if last > before {
-            self.send_commands(now, before.next(), last);
+            self.unsent.get_or_insert(before.next());
         }
         while self.has_room_for_query() && self.queries.admit_next(now, last) {
             // The cluster makes progress, so a pending close waits longer.

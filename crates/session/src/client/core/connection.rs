@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason};
+use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason, UPGRADES};
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay};
@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::handshake::{self, HandshakeOutcome};
 use super::link::{Link, LinkStage};
-use super::{Core, Input, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE, Resend};
+use super::{Core, Input, Output, Resend};
 use crate::client::session::SessionEnd;
 
 /// Pause before the read link is dialled again. It doubles up to the longest pause.
@@ -169,8 +169,13 @@ impl Core {
             (HandshakeOutcome::Accepted { cluster, compares }, _) => {
                 link.cluster = cluster;
                 let id = link.id;
-                if let (Frame::Hello(hello), LinkRole::Main) = (frame, role) {
-                    self.introduce(id, hello);
+                match (frame, role) {
+                    (Frame::Hello(hello), LinkRole::Main) => self.introduce(id, hello),
+                    (Frame::Hello(hello), LinkRole::Reader) => {
+                        link.server = hello.server;
+                        link.has_read_index = hello.feature_level >= UPGRADES;
+                    }
+                    _ => {}
                 }
                 if compares {
                     let seen = Seen { index: self.seen, leadership: self.leadership };
@@ -256,60 +261,6 @@ impl Core {
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
     }
 
-    /// Sends the unanswered commands from `from` through `through`, in order.
-    pub(super) fn send_commands(&mut self, now: LocalTime, from: Sequence, through: Sequence) {
-        let Some(link) = self.bound_link() else { return };
-        let Some(session) = self.session else { return };
-        let through = self.sole_command().map_or(through, |sole| sole.min(through));
-        let entries = self.window.send(from, through, session, self.events.acknowledged());
-        if !entries.is_empty() {
-            // Each command carries the acknowledgement of events.
-            self.events.acknowledging();
-        }
-        for entry in entries {
-            self.request(now, link, ClientRequest::Command(entry));
-        }
-    }
-
-    /// Schedules the commands from `from` on to be sent again. The pause grows while the lowest unanswered
-    /// sequence stays the same.
-    pub(super) fn resend_later(&mut self, now: LocalTime, from: Sequence) {
-        if let Some((_, earliest)) = &mut self.resend.due {
-            *earliest = from.min(*earliest);
-            return;
-        }
-        let lowest = self.window.lowest_unanswered();
-        let stuck = self.resend.stuck_at.replace(lowest) == Some(lowest);
-        self.resend.tries = if stuck { self.resend.tries.saturating_add(1) } else { 0 };
-        let pause = (RESEND_PAUSE * (1 << self.resend.tries.min(8))).min(LONGEST_RESEND_PAUSE);
-        self.resend.due = Some((now + pause, from));
-    }
-
-    pub(super) fn resend_commands(&mut self, now: LocalTime) {
-        if let Some((_, from)) = self.resend.due.take_if(|(at, _)| *at <= now) {
-            self.send_commands(now, from, self.window.last_submitted());
-        }
-    }
-
-    pub(super) fn send_queries(&mut self, now: LocalTime) {
-        let (main, reader) = self.bound();
-        let seen = self.seen;
-        for (role, bound) in [(LinkRole::Reader, reader), (LinkRole::Main, main)] {
-            if !bound {
-                continue;
-            }
-            let Some(link) = self.link_mut(role).map(|link| link.id) else { continue };
-            let accepts = |leader_only: bool| match role {
-                LinkRole::Reader => !leader_only,
-                // Without a read link, the leader answers all queries.
-                LinkRole::Main => leader_only || !reader,
-            };
-            for (header, body) in self.queries.send(now, link, seen, accepts) {
-                self.request(now, link, ClientRequest::Query(header, body));
-            }
-        }
-    }
-
     /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
     /// it.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
@@ -349,12 +300,16 @@ impl Core {
 
     /// Sends a request that the server must answer.
     pub(super) fn request(&mut self, now: LocalTime, link: LinkId, request: ClientRequest) {
+        self.note_request(now, link);
+        self.send(link, &Frame::Request(request));
+    }
+
+    pub(super) fn note_request(&mut self, now: LocalTime, link: LinkId) {
         if let Some(role) = self.role_of(link)
             && let Some(link) = self.link_mut(role)
         {
             link.asked(now);
         }
-        self.send(link, &Frame::Request(request));
     }
 
     pub(super) fn send(&mut self, link: LinkId, frame: &Frame) {
@@ -402,6 +357,7 @@ impl Core {
         if let Some(link) = self.reader.take() {
             self.queries.link_lost(now, link.id);
         }
+        self.avoid_reader(now);
         let pause = (READER_PAUSE * (1 << self.reader_failures.min(8))).min(LONGEST_READER_PAUSE);
         self.reader_failures = self.reader_failures.saturating_add(1);
         self.reader_at = Some(now + pause);
@@ -412,7 +368,7 @@ impl Core {
             return;
         };
         let id = link.id;
-        let awaits = self.queries.awaits_answer(id) || (role == LinkRole::Main && self.awaits_leader());
+        let awaits = (role == LinkRole::Main && self.awaits_leader()) || self.queries.awaits_answer(id);
         if let Some(link) = self.link_mut(role) {
             link.heard(now, awaits);
         }

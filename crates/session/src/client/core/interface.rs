@@ -36,7 +36,7 @@ pub struct Options {
     pub command_bytes: usize,
     /// Bound on clock drift (ρ).
     pub clock_drift: f64,
-    /// Server for sequential and causal reads. `None`: the leader.
+    /// Server for reads. `None`: the leader.
     pub read_from: Option<Address>,
     /// The cluster, if the client has had a session before. Servers of other clusters are refused.
     pub cluster: Option<ClusterId>,

@@ -32,6 +32,8 @@ pub(super) struct Link {
     pub(super) server: Option<ServerId>,
     /// Whether that server understands a request for a relay.
     pub(super) offers_relay: bool,
+    /// Whether that server can answer linearizable reads as a follower.
+    pub(super) has_read_index: bool,
     /// Whether a server of the cluster has answered at the dialled address.
     pub(super) has_answered: bool,
     /// Number of relays that the client has asked for on this link.

@@ -3,12 +3,13 @@
 //! The core is a state machine without I/O. Its driver opens links and moves frames; the core makes all
 //! decisions.
 //!
-//! The main link leads to the leader. It carries commands, keep-alives, linearizable queries and events. An
+//! The main link leads to the leader. It carries commands, keep-alives, queries and events. An
 //! optional read link leads to a server of the user's choice and carries only queries.
 
 pub(crate) mod admission;
 mod closings;
 mod connection;
+mod ending;
 mod events;
 mod expulsion;
 mod handshake;
@@ -22,6 +23,7 @@ mod relay;
 mod responses;
 mod results;
 mod router;
+mod sending;
 #[cfg(test)]
 mod tests;
 mod time_limits;
@@ -30,13 +32,14 @@ mod window;
 use std::time::Duration;
 
 use atomix_protocol::access::Denial;
-use atomix_protocol::client::{ClientRequest, Consistency, Leadership};
+use atomix_protocol::client::{Consistency, Leadership};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use self::closings::Closings;
+use self::ending::Closing;
 use self::events::Sequencer;
 pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
@@ -44,6 +47,7 @@ use self::link::Link;
 use self::queries::{Queries, Question};
 use self::relay::Scouts;
 use self::router::Router;
+use self::sending::ReaderUse;
 use self::window::Window;
 use crate::client::outcome::NotDone;
 use crate::client::session::{SessionEnd, SessionState};
@@ -66,6 +70,7 @@ pub struct Core {
     /// When to dial the read link next.
     reader_at: Option<LocalTime>,
     reader_failures: u32,
+    reader_use: ReaderUse,
     scouts: Scouts,
     /// The last link id used.
     last_link: u64,
@@ -83,6 +88,8 @@ pub struct Core {
     /// Cluster of the session.
     cluster: Option<ClusterId>,
     window: Window,
+    /// The first command that has gone into flight since the last turn.
+    unsent: Option<Sequence>,
     resend: Resend,
     closings: Closings,
     queries: Queries,
@@ -124,16 +131,6 @@ struct Resend {
     answered_gap: Option<Sequence>,
 }
 
-#[derive(Debug)]
-struct Closing {
-    /// When to stop waiting for the cluster.
-    give_up: LocalTime,
-    /// Whether the request to close was sent on this link.
-    asked: bool,
-    /// Whether the program is exiting, so that the client does not wait for pending replies.
-    at_once: bool,
-}
-
 /// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the
 /// longest pause.
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
@@ -152,6 +149,7 @@ impl Core {
             reader: None,
             reader_at: Some(now),
             reader_failures: 0,
+            reader_use: ReaderUse::default(),
             scouts: Scouts::default(),
             last_link: 0,
             unresponsive_links: 0,
@@ -161,6 +159,7 @@ impl Core {
             timeout: options.session_timeout,
             cluster: options.cluster,
             window: Window::new(),
+            unsent: None,
             resend: Resend::default(),
             closings: Closings::default(),
             queries: Queries::default(),
@@ -201,7 +200,7 @@ impl Core {
         let goes_into_flight = self.window.queued_bytes() == 0 && self.has_room_for_command(false);
         self.check_call(&command, goes_into_flight)?;
         let sequence = self.window.submit(command, deadline);
-        self.advance(now);
+        self.admit_command(now);
         Ok(sequence)
     }
 
@@ -221,7 +220,7 @@ impl Core {
         self.check_call(&command, true)?;
         let sequence = self.window.submit(command, deadline);
         self.window.reserve(sequence);
-        self.advance(now);
+        self.admit_command(now);
         Ok(sequence)
     }
 
@@ -259,11 +258,17 @@ impl Core {
             Consistency::Sequential | Consistency::Linearizable => follows,
         };
         // A follower may learn of a commit a heartbeat later. The results behind the query would wait as long.
-        let leader_only = consistency == Consistency::Linearizable || after_sequence > completed;
+        let is_behind_command = after_sequence > completed;
+        let suits_reader = match consistency {
+            // Only the leader can answer some of the queries that name no instance.
+            Consistency::Linearizable => instance.is_some() && self.reads_at_follower(now),
+            Consistency::Sequential | Consistency::Causal => !self.reader_use.is_only_linearizable,
+        };
+        let leader_only = is_behind_command || !suits_reader;
         let question =
             Question { body: query, instance, consistency, follows, after_sequence, deadline, leader_only };
         let number = self.queries.submit(question);
-        self.advance(now);
+        self.admit_calls(now);
         Ok(number)
     }
 
@@ -278,31 +283,6 @@ impl Core {
         self.advance(now);
     }
 
-    /// Closes the session after all commands are answered, and all queries have had their turn. If the
-    /// cluster makes no progress for a session timeout, the client stops waiting, and the leader will expire
-    /// the session.
-    pub fn close(&mut self, now: LocalTime) {
-        if self.state.is_final() || self.closing.is_some() {
-            return;
-        }
-        self.closing = Some(Closing { give_up: now + self.timeout, asked: false, at_once: false });
-        // The cluster can't have a session to close.
-        if self.session.is_none() && !self.open_sent {
-            self.finish(SessionEnd::Closed);
-        }
-        self.advance(now);
-    }
-
-    /// Closes the session when the program exits. The core sends all submitted commands and then the request
-    /// to close. It gets no further input.
-    pub fn close_at_once(&mut self, now: LocalTime) {
-        self.close(now);
-        if let Some(closing) = &mut self.closing {
-            closing.at_once = true;
-        }
-        self.advance(now);
-    }
-
     /// Processes one input. Outputs are collected until [`Core::drain`].
     pub fn step(&mut self, now: LocalTime, input: Input) {
         if self.state.is_final() {
@@ -312,7 +292,11 @@ impl Core {
             Input::Tick => {}
             Input::Dialed(link) => self.on_dialed(now, link),
             Input::Closed(link) => self.on_closed(now, link),
-            Input::Frame(link, bytes) => self.on_frame(now, link, &bytes),
+            Input::Frame(link, bytes) => {
+                self.on_frame(now, link, &bytes);
+                // Frames come in batches. What they have made due can wait for the end of the turn.
+                return self.report_state(now);
+            }
         }
         self.advance(now);
     }
@@ -432,8 +416,7 @@ impl Core {
         self.dial_links(now);
         self.pass_deadlines(now);
         self.admit_calls(now);
-        self.resend_commands(now);
-        self.send_queries(now);
+        self.send_calls(now);
         let is_due = |at: Option<LocalTime>| at.is_some_and(|at| at <= now);
         if is_due(self.contacts.next_at()) || is_due(self.next_probe()) {
             self.keep_alive(now);
@@ -458,41 +441,5 @@ impl Core {
             self.state = state;
             self.outputs.push(Output::State(state));
         }
-    }
-
-    fn go_on_closing(&mut self, now: LocalTime) {
-        let Some(closing) = &mut self.closing else {
-            return;
-        };
-        let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0;
-        let should_ask = !closing.asked && (closing.at_once || is_idle);
-        if closing.give_up <= now {
-            self.finish(SessionEnd::Closed);
-        } else if should_ask
-            && let Some(link) = &self.link
-            && link.is_bound()
-        {
-            closing.asked = true;
-            // From here on the cluster may end the session and grant its locks to other clients before this
-            // client learns of it.
-            self.contacts.revoke();
-            // Reported also if the session is suspended already: tasks that wait for the end of the validity
-            // must look at it again.
-            self.state = SessionState::Suspended;
-            self.outputs.push(Output::State(SessionState::Suspended));
-            let link = link.id;
-            self.request(now, link, ClientRequest::Close);
-        }
-    }
-
-    /// Ends the session, and every command and query with it.
-    fn finish(&mut self, end: SessionEnd) {
-        self.abandon_calls();
-        for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.scouts.link.take()) {
-            self.outputs.push(Output::Close(link.id));
-        }
-        self.end = Some(end);
-        self.state = end.state();
-        self.outputs.push(Output::State(self.state));
     }
 }

@@ -50,6 +50,9 @@ impl Core {
                 if let Some(number) = self.queries.sent_on(id, ticket) {
                     self.queries.retry(now, number, redirected && role == LinkRole::Reader);
                 }
+                if role == LinkRole::Reader {
+                    self.avoid_reader(now);
+                }
             }
             (response, LinkRole::Reader, _) => self.on_reader_response(now, response),
             (ClientResponse::Opened(opened), _, false) => self.on_opened(now, &opened),

@@ -121,9 +121,8 @@ impl Core {
 
     fn report_commands(&mut self, now: LocalTime, stream: Stream, through: Sequence) {
         let lowest = self.window.lowest_unanswered();
-        for ending in self.window.report(stream, through) {
-            self.report_command(ending);
-        }
+        self.window
+            .report(stream, through, |ending| complete(&mut self.outputs, &mut self.delivered, ending));
         // The cluster makes progress, so a pending close waits longer.
         if let Some(closing) = &mut self.closing
             && self.window.lowest_unanswered() > lowest
@@ -132,11 +131,8 @@ impl Core {
         }
     }
 
-    fn report_command(&mut self, (sequence, result): Ending) {
-        if let Ok(outcome) = &result {
-            self.delivered = self.delivered.max(outcome.index);
-        }
-        self.outputs.push(Output::Completed(sequence, result));
+    fn report_command(&mut self, ending: Ending) {
+        complete(&mut self.outputs, &mut self.delivered, ending);
     }
 
     /// Reports the result of a query, if it has one. Returns whether it did. An answer that is older than
@@ -146,12 +142,22 @@ impl Core {
         if let Ok(Outcome { index, .. }) = *result {
             if index < self.delivered {
                 self.queries.retry_at_leader(now, number);
+                self.avoid_reader(now);
                 return false;
             }
             self.seen = self.seen.max(index);
             self.delivered = self.delivered.max(index);
         }
-        self.outputs.extend(self.queries.remove(number).map(|result| Output::Answered(number, result)));
+        if let Some(result) = self.queries.remove(number) {
+            self.outputs.push(Output::Answered(number, result));
+        }
         true
     }
+}
+
+fn complete(outputs: &mut Vec<Output>, delivered: &mut Index, (sequence, result): Ending) {
+    if let Ok(outcome) = &result {
+        *delivered = outcome.index.max(*delivered);
+    }
+    outputs.push(Output::Completed(sequence, result));
 }

@@ -19,6 +19,14 @@ impl Table {
     /// # Panics
     /// If the entry does not follow the last one applied. Then consensus or its caller has an error.
     pub fn apply(&mut self, entry: &Entry, machine: &mut dyn StateMachine) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.apply_into(entry, machine, &mut effects);
+        effects
+    }
+
+    /// As [`Table::apply`], but adds the effects to a list that the caller uses again.
+    #[doc(hidden)]
+    pub fn apply_into(&mut self, entry: &Entry, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
         assert_eq!(
             entry.id.index,
             self.state.index.next(),
@@ -35,16 +43,14 @@ impl Table {
             self.state.leaderships.note(entry);
         }
         self.state.note_for_operators(entry);
-        let mut effects = Vec::new();
         if entry.kind == EntryKind::Session
             && let Ok(decoded) = SessionEntry::decode(&entry.payload)
         {
-            self.apply_decoded(entry.id.term, decoded, machine, &mut effects);
+            self.apply_decoded(entry.id.term, decoded, machine, effects);
         }
-        self.expel(&mut effects);
+        self.expel(effects);
         // Timers and clean-ups may have published events that no command has taken along.
-        self.fill_outboxes(false, &mut effects);
-        effects
+        self.fill_outboxes(false, effects);
     }
 
     /// Returns what the last applied entry has done on behalf of operators.
@@ -104,6 +110,9 @@ impl Table {
     /// Fires only timers that were pending before. Otherwise timers that set further due ones could stop the
     /// log for ever.
     fn fire_timers(&mut self, machine: &mut dyn StateMachine) {
+        if self.state.timers.next_deadline().is_none_or(|deadline| deadline > self.state.time) {
+            return;
+        }
         for timer in self.state.timers.due(self.state.time) {
             // An earlier timer may have cancelled this one.
             if self.state.timers.cancel(timer) {
@@ -149,6 +158,7 @@ impl Table {
         let record = Record::new(open, predecessor);
         effects.push(Effect::Opened { session, client, attempt, timeout: record.timeout(), new: true });
         self.state.by_client.insert(client, session);
+        self.state.count_session(&record.principal);
         self.state.sessions.insert(session, record);
     }
 
@@ -162,10 +172,16 @@ impl Table {
         effects: &mut Vec<Effect>,
     ) {
         let session = header.session;
-        self.state.acknowledge(session, header.acknowledged_event, header.lowest_unanswered);
         let Some(record) = self.state.sessions.get(&session) else {
             effects.push(unknown(session));
             return;
+        };
+        // The commands that a client has sent together acknowledge the same.
+        let record = if record.has_acknowledged(header.acknowledged_event, header.lowest_unanswered) {
+            record
+        } else {
+            self.state.acknowledge(session, header.acknowledged_event, header.lowest_unanswered);
+            &self.state.sessions[&session]
         };
         match record.order_of(header.sequence, self.limits.window) {
             SequenceOrder::Consumed => {

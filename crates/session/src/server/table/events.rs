@@ -63,10 +63,11 @@ impl Table {
     /// Puts the events of this entry into the outboxes. Each session gets them as one event, in order of
     /// publishing, with each distinct body once. Returns whether any session got one.
     pub(super) fn fill_outboxes(&mut self, atomic: bool, effects: &mut Vec<Effect>) -> bool {
-        let published = mem::take(&mut self.published);
-        if published.events.is_empty() {
+        if self.published.events.is_empty() {
+            (self.published.atomic, self.published.holds_reply) = (false, false);
             return false;
         }
+        let published = mem::take(&mut self.published);
         let fan_out = FanOut::new(published.events, |session| self.state.takes_events(session));
         let largest = largest_size(self.state.levels.of(EVENT_ROOM) > 0);
         let index = self.state.index;

@@ -9,6 +9,7 @@ mod events;
 mod fan_out;
 mod leaderships;
 mod outbox;
+mod parts;
 mod record;
 mod snapshot;
 mod stored_event;
@@ -62,6 +63,8 @@ struct State {
     sessions: OrdMap<SessionId, record::Record>,
     /// The open sessions by client. A client has at most one.
     by_client: OrdMap<ClientId, SessionId>,
+    /// Number of open sessions of each principal. Derived from `sessions`.
+    by_principal: OrdMap<String, usize>,
     /// Ended sessions whose clean-up is not complete, by the index that ended them. None of them is open.
     cleaning: OrdMap<Index, SessionId>,
     /// Committed levels of the resource kinds, which never decrease.
@@ -261,10 +264,10 @@ impl Table {
         self.state.session_of(client).map(|(_, record)| record.principal.as_str())
     }
 
-    /// Counts the open sessions that were opened under a name. It looks at all sessions.
+    /// Counts the open sessions that were opened under a name.
     #[must_use]
     pub fn count_of(&self, principal: &str) -> usize {
-        self.state.sessions.values().filter(|record| record.principal == principal).count()
+        self.state.by_principal.get(principal).copied().unwrap_or(0)
     }
 
     /// Returns the open sessions in ascending order, with their timeouts.
@@ -323,10 +326,17 @@ impl Table {
 }
 
 impl State {
+    fn count_session(&mut self, principal: &str) {
+        *self.by_principal.entry(principal.into()).or_default() += 1;
+    }
+
     /// Removes a session and everything kept for it.
     fn remove(&mut self, session: SessionId) -> Option<()> {
         let mut record = self.sessions.remove(&session)?;
         self.by_client.remove(&record.client);
+        if let Some((principal, count @ 2..)) = self.by_principal.remove_with_key(&record.principal) {
+            self.by_principal.insert(principal, count - 1);
+        }
         let (_, atomic) = record.outbox.trim(record.outbox.last());
         self.stop_awaiting(session, &atomic);
         let record::Record { principal, description, .. } = record;

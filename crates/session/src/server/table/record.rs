@@ -118,6 +118,11 @@ impl Record {
         }
     }
 
+    /// Returns whether an acknowledgement would drop nothing.
+    pub(super) fn has_acknowledged(&self, event: Index, lowest_unanswered: Sequence) -> bool {
+        event <= self.outbox.trimmed() && lowest_unanswered <= self.lowest_unanswered
+    }
+
     /// Drops the replies that the client has. An impossible value is reduced to the greatest possible one.
     /// Returns whether there were any.
     pub(super) fn trim(&mut self, lowest_unanswered: Sequence) -> bool {

@@ -4,7 +4,7 @@
 //!
 //! | part | version | bytes |
 //! |---|---|---|
-//! | `sessions` | 2, or 3 with the [`mark`] | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
+//! | `sessions` | 2, or 3 with the [mark](atomix_protocol::mark) | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
 //! | `leaderships` | 1 | a list of [`Leadership`]s in ascending order; postcard. Left out if it is empty |
 //! | `clients` | 1 | the times of entries, and the descriptions of clients by session; postcard. Left out before the level `(clients)` |
 //! | `machine` | 1 | the state machine's snapshot, up to the trailer |
@@ -16,18 +16,19 @@
 //! again after it was read.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use atomix_protocol::client::Leadership;
 use atomix_protocol::feature::Feature;
-use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, mark};
+use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::leaderships::Leaderships;
 use super::outbox::Outbox;
+use super::parts::{LastPart, Parts, begin_part, check_trailer, truncated, write_optional_part};
 use super::record::{KeptReply, Record};
 use super::stored_event::{Content, Draft, StoredEvent, largest_size};
 use super::{State, Table};
@@ -92,7 +93,7 @@ struct EventImage {
 type Bodies = BTreeMap<(Index, u32), (Bytes, bool)>;
 
 /// Sessions that were read from a snapshot and are not in use yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Restored(State);
 
 impl Restored {
@@ -106,18 +107,43 @@ impl Restored {
         Ok(restored)
     }
 
+    /// As [`Restored::read`], for a snapshot of `size` bytes that need not be in memory.
+    #[doc(hidden)]
+    pub fn read_from(
+        snapshot: &mut dyn Read,
+        size: u64,
+        machine: &mut dyn StateMachine,
+    ) -> Result<Self, RestoreError> {
+        let mut input = snapshot.take(size);
+        let restored = Self::read_sessions(&mut input)?;
+        let mut part = LastPart::new(input)?;
+        machine.restore_from(&mut part)?;
+        part.finish().map(|()| restored)
+    }
+
     /// Returns the sessions of a snapshot, and the state machine's part unread.
     ///
     /// # Errors
     /// If the bytes are not a valid snapshot.
     #[doc(hidden)]
     pub fn split(snapshot: &Bytes) -> Result<(Self, Bytes), RestoreError> {
-        let mut rest = snapshot.clone();
-        let first = if mark::is_in_snapshot(snapshot) { MARKED_SESSIONS } else { SESSIONS };
-        let sessions = take_part(&mut rest, first)?;
-        let leaderships = take_optional_part(&mut rest, LEADERSHIPS)?;
-        let clients = take_optional_part(&mut rest, CLIENTS)?;
-        let of_machine = last_part(rest)?;
+        let mut rest = &snapshot[..];
+        let restored = Self::read_sessions(&mut rest)?;
+        let (of_machine, trailer) = rest.split_last_chunk().ok_or_else(truncated)?;
+        check_trailer(*trailer, of_machine.len() as u64)?;
+        Ok((restored, snapshot.slice_ref(of_machine)))
+    }
+
+    /// Reads up to the bytes of the state machine.
+    fn read_sessions(input: &mut dyn Read) -> Result<Self, RestoreError> {
+        let mut parts = Parts::new(input)?;
+        let first = if parts.is_next(MARKED_SESSIONS) { MARKED_SESSIONS } else { SESSIONS };
+        let sessions = parts.take(first)?;
+        let leaderships = parts.take_optional(LEADERSHIPS)?;
+        let clients = parts.take_optional(CLIENTS)?;
+        if parts.length_of(MACHINE)? != TO_THE_TRAILER {
+            return Err(malformed("the last part has a length"));
+        }
 
         let mut state = State::read(sessions)?;
         // The reverse is valid: an earlier release may have applied the mark, and then written this snapshot.
@@ -133,7 +159,7 @@ impl Restored {
         if let Some(bytes) = clients {
             state.read_clients(&bytes).ok_or_else(|| malformed("the list of clients is malformed"))?;
         }
-        Ok((Restored(state), of_machine))
+        Ok(Restored(state))
     }
 }
 
@@ -195,70 +221,6 @@ impl SnapshotSource for Source {
         let length = counted.count;
         out.write_all(&length.to_le_bytes())
     }
-}
-
-fn begin_part(out: &mut dyn Write, (name, version): (&str, u16), length: u64) -> io::Result<()> {
-    out.write_all(&[u8::try_from(name.len()).expect("names of parts are short")])?;
-    out.write_all(name.as_bytes())?;
-    out.write_all(&version.to_le_bytes())?;
-    out.write_all(&length.to_le_bytes())
-}
-
-/// Writes a part unless it is empty, so that servers that do not know the part can read the rest.
-fn write_optional_part(out: &mut dyn Write, part: (&str, u16), bytes: &[u8]) -> io::Result<()> {
-    if bytes.is_empty() {
-        return Ok(());
-    }
-    begin_part(out, part, bytes.len() as u64)?;
-    out.write_all(bytes)
-}
-
-fn take_optional_part(rest: &mut Bytes, part: (&str, u16)) -> Result<Option<Bytes>, RestoreError> {
-    let (name, _) = part;
-    let is_there = rest.get(1..).is_some_and(|rest| rest.starts_with(name.as_bytes()));
-    is_there.then(|| take_part(rest, part)).transpose()
-}
-
-/// Returns the state machine's part, whose length follows it.
-fn last_part(mut rest: Bytes) -> Result<Bytes, RestoreError> {
-    if take_part_header(&mut rest, MACHINE)? != TO_THE_TRAILER {
-        return Err(malformed("the last part has a length"));
-    }
-    let length = rest.len().checked_sub(8).ok_or_else(|| malformed("it is truncated"))?;
-    if rest.split_off(length) != (length as u64).to_le_bytes()[..] {
-        return Err(malformed("the trailer does not match the length of the last part"));
-    }
-    Ok(rest)
-}
-
-fn take_part(rest: &mut Bytes, part: (&str, u16)) -> Result<Bytes, RestoreError> {
-    let length = take_part_header(rest, part)?;
-    take(rest, usize::try_from(length).unwrap_or(usize::MAX))
-}
-
-fn take_part_header(rest: &mut Bytes, (name, version): (&str, u16)) -> Result<u64, RestoreError> {
-    let [length] = take_number::<1>(rest)?;
-    if take(rest, usize::from(length))? != name.as_bytes() {
-        return Err(RestoreError(format!("part `{name}` is missing")));
-    }
-    let found = u16::from_le_bytes(take_number(rest)?);
-    if found != version {
-        return Err(RestoreError(format!("part `{name}` has version {found}, not {version}")));
-    }
-    Ok(u64::from_le_bytes(take_number(rest)?))
-}
-
-fn take(rest: &mut Bytes, length: usize) -> Result<Bytes, RestoreError> {
-    if rest.len() < length {
-        return Err(malformed("it is truncated"));
-    }
-    Ok(rest.split_to(length))
-}
-
-fn take_number<const N: usize>(rest: &mut Bytes) -> Result<[u8; N], RestoreError> {
-    let mut number = [0; N];
-    number.copy_from_slice(&take(rest, N)?);
-    Ok(number)
 }
 
 fn take_value<T: DeserializeOwned>(rest: &mut Bytes, problem: &str) -> Result<T, RestoreError> {
@@ -342,6 +304,7 @@ impl State {
             return Err(malformed("a client has two sessions"));
         }
         let record = image.into_record(bodies)?;
+        self.count_session(&record.principal);
         let trimmed = record.outbox.trimmed();
         let has_future_event = record.outbox.last() > self.index;
         let has_event_before_opening = trimmed > Index::ZERO && trimmed.0 < session.0;

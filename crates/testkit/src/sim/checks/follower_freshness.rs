@@ -73,8 +73,12 @@ impl FollowerFreshness {
         let mut asked = Vec::new();
         // An invalid frame ends its connection, so the server ignores all later frames.
         let mut ended = BTreeSet::new();
-        for input in &server.inbox {
-            let Input::Common(EngineInput::Frame(link, frame)) = input else { continue };
+        let batches = server.inbox.iter().filter_map(|input| match input {
+            Input::Common(EngineInput::Frames(link, frames)) => Some((link, frames)),
+            _ => None,
+        });
+        for (link, frame) in batches.flat_map(|(link, frames)| frames.iter().map(move |frame| (link, frame)))
+        {
             match Frame::decode(frame) {
                 _ if ended.contains(link) || server.relays_on(*link) => {}
                 Err(_) if is_later_frame(frame) => {}

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use atomix_protocol::{Configuration, Index};
+use atomix_protocol::{Configuration, Entry, Index};
 use atomix_raft::{Raft, Role};
 
 use crate::sim::checks::{Check, Invariant};
@@ -54,7 +54,10 @@ impl MembershipSafety {
         let known = if goes_on { before.last.index } else { now.commit };
         let mut latest = None;
         for index in (known.0 + 1..=now.last.index.0).map(Index) {
-            let Some(configuration) = raft.entry(index).and_then(configuration_in) else { continue };
+            let Some(configuration) = entry_at(history, server, raft, index).and_then(configuration_in)
+            else {
+                continue;
+            };
             if now.role == Some(Role::Leader) && raft.entry_term(index) == Some(now.term) {
                 let previous = latest.as_ref().unwrap_or(&*before.configuration);
                 check_beginning(history, raft, previous, &configuration)?;
@@ -63,10 +66,17 @@ impl MembershipSafety {
         }
         match latest {
             Some(latest) => expect_in_use(history, raft, &latest, latest.index),
-            None if !same => check_earlier(history, raft, before, now),
+            None if !same => check_earlier(history, server, raft, before, now),
             None => Ok(()),
         }
     }
+}
+
+/// Returns an entry that a server has in memory, or that it has recovered and left on its disk.
+fn entry_at<'a>(history: &'a History, server: usize, raft: &'a Raft, index: Index) -> Option<&'a Entry> {
+    let is_recovered =
+        |entry: &&Entry| index > raft.applied_index() && raft.entry_term(index) == Some(entry.id.term);
+    raft.entry(index).or_else(|| history.logged(server, index).filter(is_recovered))
 }
 
 /// §4.1: before a leader begins a change, the last change must be committed, and an entry of its own term
@@ -89,13 +99,19 @@ fn check_beginning(history: &History, raft: &Raft, previous: &Configuration, nex
 
 /// The log has no new configuration, but another one is in use. It must be an earlier one or that of a
 /// snapshot.
-fn check_earlier(history: &mut History, raft: &Raft, before: &ServerView, now: &ServerView) -> Check {
+fn check_earlier(
+    history: &mut History,
+    server: usize,
+    raft: &Raft,
+    before: &ServerView,
+    now: &ServerView,
+) -> Check {
     let used = &*now.configuration;
     if before.role.is_some() && used.index < before.configuration.index {
         history.situations.push(Situation::ConfigurationRolledBack);
     }
     let committed = history.membership.at(now.commit).cloned().unwrap_or_default();
-    let logged = raft.entry(used.index).and_then(configuration_in);
+    let logged = entry_at(history, server, raft, used.index).and_then(configuration_in);
     expect_in_use(history, raft, logged.as_ref().unwrap_or(&committed), committed.index)
 }
 

@@ -8,7 +8,7 @@
 //! Each file is kept as its volatile image. Pending operations remember the bytes that they have replaced. So
 //! a sync only has to forget them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -208,9 +208,9 @@ impl Image {
     }
 
     pub(crate) fn drop_unnamed(&mut self) {
+        let named: BTreeSet<_> = self.names.values().chain(self.durable_names.values()).collect();
         self.files.retain(|inode, _| {
-            self.names.values().chain(self.durable_names.values()).any(|named| named == inode)
-                || self.pending.iter().any(|recorded| recorded.links(*inode))
+            named.contains(inode) || self.pending.iter().any(|recorded| recorded.links(*inode))
         });
     }
 

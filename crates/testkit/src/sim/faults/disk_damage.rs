@@ -208,6 +208,22 @@ impl World {
         self.history.is_repairing(server) && self.servers[server].decides_alone()
     }
 
+    /// Whether damage or a failed read has hit recovered entries that a server has left on its disk, and has not applied yet.
+    pub(crate) fn has_lost_older_entries(&self, server: Node) -> bool {
+        let is_unreadable = self.servers[server].raft().is_some_and(|raft| raft.unreadable_from().is_some());
+        is_unreadable && self.servers[server].damage.ever
+    }
+
+    /// The server ends, and its next process finds the damage.
+    pub(crate) fn restart_for_damage(&mut self, server: Node) {
+        self.trace
+            .change(self.now, || format!("server {} stops: its older entries are damaged", id_of(server)));
+        let random =
+            &mut Random::of(crate::sim::run::random::mix(self.servers[server].epoch.into(), server as u64));
+        self.crash(server, CrashKind::Process, false, random);
+        self.come_back(server, random.exponential(self.settings.longest_election() / 2), random);
+    }
+
     /// The server stops for good. Only an operator could help.
     pub(crate) fn stops_for_damage(&mut self, server: Node) {
         self.trace.change(self.now, || {

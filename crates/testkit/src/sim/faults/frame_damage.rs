@@ -7,6 +7,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::election::Resignation;
 use atomix_protocol::introduction::{Introduction, QueryCount};
+use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::relay::RelayFrame;
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -104,6 +105,8 @@ pub(crate) fn is_later_frame(frame: &Bytes) -> bool {
         || Resignation::decode(frame).is_some()
         || ChecksumRequest::decode(frame).is_some()
         || ChecksumReport::decode(frame).is_some()
+        || ReadIndexRequest::decode(frame).is_some()
+        || ReadIndexReply::decode(frame).is_some()
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use atomix_engine::{Engine, Input as EngineInput, ScrubPace, Stats as EngineStats};
+use atomix_engine::{
+    Engine, Input as EngineInput, RecoveredLog, ScrubPace, StateLoader, Stats as EngineStats,
+};
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::upgrade::Hold;
@@ -263,6 +265,10 @@ impl Server {
         options.fresh_cluster = ClusterId(self.boot.token());
         options.boot_nonce = BootNonce(self.boot.next());
         options.seed = self.boot.next();
+        // In every other process, all entries but the last stay on the disk, as those of a long log do.
+        let mut log = RecoveredLog::new(if self.epoch.is_multiple_of(2) { 0 } else { u64::MAX });
+        found.entries.into_iter().for_each(|entry| log.push(entry));
+        let (older, entries) = log.finish();
         let recovered = atomix_engine::Recovered {
             identity: found.recovered.identity,
             hard_state: found.recovered.hard_state,
@@ -270,12 +276,18 @@ impl Server {
             repair_until: found.recovered.abstention,
             damage: found.recovered.damage.clone(),
             may_be_a_copy: std::mem::take(&mut self.restored),
-            snapshot: found.recovered.snapshot.zip(found.snapshot),
-            entries: found.entries,
+            snapshot: found.recovered.snapshot,
+            older,
+            entries,
         };
         let register = settings.program.as_ref().map(|program| program.register);
         let registry = self.version.registry(register).as_of(Feature::Mark.name(), marks.into());
-        Engine::new(options, recovered, Box::new(registry), now).map_err(|error| error.to_string())
+        let loader = StateLoader::new(Box::new(registry));
+        let state = match &found.snapshot {
+            Some(bytes) => loader.read(&mut &bytes[..], bytes.len() as u64),
+            None => loader.empty(),
+        };
+        Engine::new(options, recovered, state, now).map_err(|error| error.to_string())
     }
 
     fn new_raft_only(&mut self, now: LocalTime, settings: &Settings, found: DiskContent) -> Option<RaftOnly> {

@@ -34,7 +34,7 @@ impl World {
             Delivery::Frame(link, frame) => {
                 self.add_to_hash(frame.len() as u64);
                 self.check_told_foreign(server, &frame)?;
-                EngineInput::Frame(link, frame)
+                EngineInput::Frames(link, vec![frame])
             }
             Delivery::Accepted(connection) => {
                 let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
@@ -175,6 +175,9 @@ impl World {
             }
             Output::Stop(StopReason::Damaged(_)) if self.decides_alone_in_vain(server) => {
                 self.stops_for_damage(server)
+            }
+            Output::Stop(StopReason::Restore(_)) if self.has_lost_older_entries(server) => {
+                self.restart_for_damage(server)
             }
             Output::Stop(reason) => {
                 // A leader may stop in the very step in which it commits, and no other server knows of that.

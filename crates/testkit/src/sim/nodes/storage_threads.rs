@@ -303,7 +303,9 @@ impl Threads {
         };
         Ok(Some(match task {
             Output::LoadSnapshot(meta) => Input::SnapshotLoaded(meta.last, load(&meta)?),
-            Output::Restore(meta, restoring) => Input::Restored(meta.last, restoring.read(&load(&meta)?)),
+            Output::Restore(meta, restoring) => {
+                Input::Restored(meta.last, restoring.read(&mut &load(&meta)?[..], meta.size))
+            }
             Output::Fetch { to, from, through, bytes } => {
                 Input::Fetched { to, from, entries: self.reader.entries(from, through, bytes)? }
             }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use atomix_engine::{Engine, Output, Returned};
+use atomix_engine::{Engine, Input as EngineInput, Output, Returned};
 use atomix_protocol::LocalTime;
 
 use crate::sim::nodes::raft_only::ServerOutput;
@@ -54,6 +54,15 @@ fn take_inputs(engine: &mut Engine, now: LocalTime, asleep: Option<LocalTime>, i
     let taken = Cell::new(inbox.is_empty());
     let clock = || asleep.filter(|_| !taken.get()).unwrap_or(now);
     engine.take_inputs(&clock, &mut |_| match inbox.pop_front().inspect(|_| taken.set(true))? {
+        // A socket returns the frames that have arrived together.
+        Input::Common(EngineInput::Frames(link, mut frames)) => {
+            let is_of_link =
+                |next: &mut Input| matches!(next, Input::Common(EngineInput::Frames(of, _)) if *of == link);
+            while let Some(Input::Common(EngineInput::Frames(_, next))) = inbox.pop_front_if(is_of_link) {
+                frames.extend(next);
+            }
+            Some(vec![EngineInput::Frames(link, frames)])
+        }
         Input::Common(input) => Some(vec![input]),
         Input::Raft(_) => unreachable!("a whole server has its messages from its links"),
     });

@@ -53,6 +53,8 @@ situations! {
     RetryAfterRestart "retry answered from the table after a restart" FULL;
     /// A retry was answered from a table that had come from a snapshot.
     RetryAfterSnapshot "retry answered from the table after a snapshot" FULL;
+    /// A follower or a learner got a read index for a linearizable read.
+    ReadAtFollower "linearizable read at a follower" FULL;
     /// A server relayed a client to another one.
     ClientRelayed "client relayed" FULL;
     /// A session expired.

@@ -60,6 +60,7 @@ impl World {
                 RetryAfterSnapshot retries_after_snapshot;
                 DeposedWithRequests deposed_in_flight;
                 ClientRelayed relays;
+                ReadAtFollower follower_reads;
                 CopiesCompared comparisons;
                 CommandQueued commands_queued;
                 EventResent events_resent;

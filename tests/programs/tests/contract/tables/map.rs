@@ -30,6 +30,7 @@ pub(super) fn map() -> Table {
     rows!(table, |map, x| {
         DistributedMap {
             writes put: map.put(&x.key(), &x.value()).await?;
+            writes set: map.set(&x.key(), &x.value()).await?;
             writes put_for: map.put_for(&x.key(), &x.value(), x.time()).await?;
             writes put_if_absent: map.put_if_absent(&x.new_key(), &x.value()).await?;
             writes replace: map.replace(&x.key(), &x.value()).await?;

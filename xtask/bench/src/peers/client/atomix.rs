@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::{
-    DistributedLock, DistributedMap, DistributedTopic, Index, LockGuard, MapStream, Messages, Transaction,
-    TransactionError,
+    AtomixBuilder, DistributedLock, DistributedMap, DistributedTopic, Index, LockGuard, MapStream, Messages,
+    Status, Transaction, TransactionError,
 };
 use atomix_client::Backup;
 use atomix_transport_tcp::TcpTransport;
@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 
 use super::{Client, Holder, Operator, Progress};
 use crate::peers::large::WAIT;
+use crate::peers::security;
 
-pub(crate) struct Atomix {
+pub(crate) struct Atomix<const IS_SECURE: bool = false> {
     session: atomix::Atomix,
     map: DistributedMap<String, Bytes>,
     lock: OnceCell<DistributedLock>,
@@ -29,29 +30,58 @@ pub(crate) enum Watch {
     Topic(Box<Messages<Bytes>>),
 }
 
-impl Atomix {
+fn builder(is_secure: bool) -> AtomixBuilder {
+    let builder = atomix::Atomix::builder();
+    if is_secure { builder.transport(security::TRANSPORT.clone()) } else { builder }
+}
+
+impl<const IS_SECURE: bool> Atomix<IS_SECURE> {
+    /// Connects a client that sends its reads to this member.
+    pub(crate) async fn reading_at(address: &str) -> Result<Self> {
+        Self::open(builder(IS_SECURE).read_from(address), address).await
+    }
+
+    async fn open(builder: AtomixBuilder, address: &str) -> Result<Self> {
+        let session = builder.connect([address]).await?;
+        Ok(Atomix { map: session.map("/pb").await?, session, lock: OnceCell::new(), topic: OnceCell::new() })
+    }
+
+    pub(crate) async fn status(address: &str) -> Result<Status> {
+        if IS_SECURE {
+            return Ok(atomix::cluster_status_over(security::TRANSPORT.clone(), address).await?);
+        }
+        Ok(atomix::cluster_status(address).await?)
+    }
+
     /// Returns the only topic that this client uses.
     async fn topic(&self, path: &str) -> Result<&DistributedTopic<Bytes>> {
         Ok(self.topic.get_or_try_init(|| async { self.session.get(path).await }).await?)
     }
 }
 
-impl Client for Atomix {
+impl<const IS_SECURE: bool> Client for Atomix<IS_SECURE> {
     type Watch = Watch;
 
     async fn connect(address: &str) -> Result<Self> {
-        let session = atomix::Atomix::connect([address]).await?;
-        Ok(Atomix { map: session.map("/pb").await?, session, lock: OnceCell::new(), topic: OnceCell::new() })
+        Self::open(builder(IS_SECURE), address).await
+    }
+
+    async fn prepare(address: &str) -> Result<()> {
+        if IS_SECURE { security::add_rules(address).await } else { Ok(()) }
     }
 
     async fn is_leader(address: &str) -> Result<bool> {
-        let status = atomix::cluster_status(address).await?;
+        let status = Self::status(address).await?;
         Ok(status.server.is_some() && status.leader == status.server)
     }
 
     async fn put(&self, key: &str, value: &Bytes) -> Result<()> {
         self.map.put(key, value).await?;
         Ok(())
+    }
+
+    async fn set(&self, key: &str, value: &Bytes) -> Result<()> {
+        Ok(self.map.set(key, value).await?)
     }
 
     async fn get(&self, key: &str) -> Result<usize> {
@@ -98,11 +128,11 @@ impl Client for Atomix {
     }
 }
 
-impl Operator for Atomix {
-    type Holder = AtomixHolder;
+impl<const IS_SECURE: bool> Operator for Atomix<IS_SECURE> {
+    type Holder = AtomixHolder<IS_SECURE>;
 
     async fn progress(address: &str) -> Result<Progress> {
-        let status = atomix::cluster_status(address).await?;
+        let status = Self::status(address).await?;
         Ok(Progress {
             term: status.term.0,
             commit: status.commit_index.0,
@@ -134,7 +164,7 @@ impl Operator for Atomix {
     }
 }
 
-pub(crate) struct AtomixHolder {
+pub(crate) struct AtomixHolder<const IS_SECURE: bool> {
     name: String,
     map: DistributedMap<String, Bytes>,
     lock: DistributedLock,
@@ -143,9 +173,9 @@ pub(crate) struct AtomixHolder {
     _session: atomix::Atomix,
 }
 
-impl Holder for AtomixHolder {
+impl<const IS_SECURE: bool> Holder for AtomixHolder<IS_SECURE> {
     async fn join(members: Vec<String>, name: String, session_timeout: Option<Duration>) -> Result<Self> {
-        let mut builder = atomix::Atomix::builder();
+        let mut builder = builder(IS_SECURE);
         if let Some(timeout) = session_timeout {
             builder = builder.session_timeout(timeout);
         }

@@ -22,6 +22,11 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
     /// Asks a member whether it is the leader.
     fn is_leader(address: &str) -> impl Future<Output = Result<bool>> + Send;
 
+    /// Sets up a new cluster, which has a leader.
+    fn prepare(_address: &str) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
     /// Writes a key that may be new.
     fn insert(&self, key: &str, value: &Bytes) -> impl Future<Output = Result<()>> + Send {
         self.put(key, value)
@@ -29,6 +34,11 @@ pub(crate) trait Client: Sized + Send + Sync + 'static {
 
     /// Overwrites a key.
     fn put(&self, key: &str, value: &Bytes) -> impl Future<Output = Result<()>> + Send;
+
+    /// Overwrites a key, without getting its previous value. Only Atomix's `put` returns one.
+    fn set(&self, key: &str, value: &Bytes) -> impl Future<Output = Result<()>> + Send {
+        self.put(key, value)
+    }
 
     /// Reads a key linearizably. Returns the length of its value.
     fn get(&self, key: &str) -> impl Future<Output = Result<usize>> + Send;

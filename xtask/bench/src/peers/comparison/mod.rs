@@ -1,5 +1,6 @@
 //! The comparison. The systems take turns in each round, so that drift of the machine affects all alike.
 
+mod members;
 mod operations;
 mod report;
 mod round;
@@ -26,11 +27,14 @@ pub(crate) struct Options {
     #[arg(long, default_value = "3", value_parser = text::seconds)]
     seconds: Duration,
     /// Systems to measure
-    #[arg(long, value_delimiter = ',', default_value = "atomix,etcd,zookeeper,floor")]
+    #[arg(long, value_delimiter = ',', default_value = "atomix,secure,etcd,zookeeper,hiqlite,floor")]
     systems: Vec<Kind>,
     /// Rows to measure, separated by commas [default: all]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Row>,
+    /// Writes with which Atomix warms up its log, after the row `young`
+    #[arg(long, default_value_t = 700_000, value_name = "WRITES")]
+    warm_writes: u64,
     /// Rounds of the row `million`, each with one fill and three cold starts
     #[arg(long, default_value_t = 1, value_name = "ROUNDS")]
     million_rounds: u32,
@@ -56,6 +60,9 @@ pub(crate) struct Options {
     /// Class path of ZooKeeper; the default is Debian's
     #[arg(long, value_name = "PATH", default_value = "/usr/share/java/zookeeper.jar")]
     zookeeper: PathBuf,
+    /// The program of `xtask/hiqlite`
+    #[arg(long, value_name = "PATH", default_value = "hiqlite-member")]
+    hiqlite: PathBuf,
     /// Folder on a disk for the members' temporary files
     #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]
     data: PathBuf,
@@ -76,9 +83,12 @@ impl Options {
                 .collect(),
         };
         let server = System::atomix(self.atomix.last())?.program;
+        systems.push(System::new(Kind::Secure, "TLS, rules", &server));
+        systems.push(System::new(Kind::Threads, "threads", &server));
         systems.push(System::new(Kind::Gateway, "gateway", &server));
         systems.push(System::new(Kind::Etcd, "etcd", &self.etcd));
         systems.push(System::new(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
+        systems.push(System::new(Kind::Hiqlite, "hiqlite", &self.hiqlite));
         systems.push(System::new(Kind::Floor, "floor", &std::env::current_exe()?));
         systems.retain(|system| self.systems.contains(&system.kind));
         Ok(systems)
@@ -103,8 +113,12 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         for Column { system, samples } in &mut columns {
             let mut round = Round { options, system, number, samples };
             match system.kind {
-                Kind::Atomix => round.run_with_operations::<client::atomix::Atomix>().await,
-                Kind::Floor => round.run::<client::floor::Floor>().await,
+                Kind::Atomix | Kind::Threads => {
+                    round.run_with_operations::<client::atomix::Atomix>().await;
+                    round.run_at_members().await;
+                }
+                Kind::Secure => round.run_with_operations::<client::atomix::Atomix<true>>().await,
+                Kind::Hiqlite | Kind::Floor => round.run::<client::floor::Floor>().await,
                 #[cfg(feature = "others")]
                 Kind::Etcd => round.run_with_operations::<client::etcd::Etcd>().await,
                 #[cfg(feature = "others")]

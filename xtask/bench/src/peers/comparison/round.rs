@@ -14,13 +14,14 @@ use crate::measure::text::figure;
 use crate::peers::client::Client;
 use crate::peers::cluster::Cluster;
 use crate::peers::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
+use crate::peers::machine::ThreadTimes;
 use crate::peers::outage::{failover, ready};
 use crate::peers::slow;
 use crate::peers::system::{Kind, System};
 
 const WATCHERS: Audience = Audience::Watchers(1_000);
 const SUBSCRIBERS: Audience = Audience::Subscribers { subscribers: 1_000, connections: 50 };
-const WARM_UP: Duration = Duration::from_secs(1);
+pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 /// Writes before the first load, while the JVM compiles ZooKeeper. Loads of less than 2.5 s get less.
 const JVM_WARM_UP: Duration = Duration::from_secs(10);
 /// Most starts or failovers in a round.
@@ -43,7 +44,7 @@ impl<'a> Round<'a> {
         for &row in Row::value_variants() {
             let measured = match row {
                 _ if !self.wants(row) => continue,
-                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd => continue,
+                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd | Row::Members => continue,
                 Row::Kill | Row::Freeze | Row::Start | Row::Million => {
                     // These rows start clusters of their own.
                     drop(shared.take());
@@ -67,11 +68,16 @@ impl<'a> Round<'a> {
     pub(super) fn wants(&self, row: Row) -> bool {
         let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
         let offered = match self.system.kind {
+            Kind::Atomix => true,
+            Kind::Secure | Kind::Threads => row.is_plain_write() || matches!(row, Row::Read | Row::Crowd),
+            _ if matches!(row, Row::Set256 | Row::Members) => false,
+            // The reads of its cache are not linearizable.
+            Kind::Hiqlite => row.is_plain_write(),
             Kind::Floor => row.has_floor(),
             // Its `multi` can't compare values.
             Kind::ZooKeeper => row != Row::Txn,
             Kind::Gateway => !matches!(row, Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd),
-            Kind::Atomix | Kind::Etcd => true,
+            Kind::Etcd => true,
         };
         offered && self.number <= rounds && self.options.wants(row)
     }
@@ -85,19 +91,21 @@ impl<'a> Round<'a> {
 
     pub(super) async fn fresh<C: Client>(&self, members: usize) -> Result<Cluster<'a>> {
         let mut cluster = Cluster::start(self.system, members, &self.options.data)?;
-        ready::<C>(&mut cluster).await?;
+        let leader = ready::<C>(&mut cluster).await?;
+        C::prepare(&cluster.addresses()[leader]).await?;
         Ok(cluster)
     }
 
     /// Returns how many of three members accept clients.
     fn serving(&self) -> usize {
-        if self.system.kind == Kind::Floor { 1 } else { 3 }
+        if matches!(self.system.kind, Kind::Floor | Kind::Hiqlite) { 1 } else { 3 }
     }
 
     pub(super) async fn filled<C: Client>(&self, is_slow: bool) -> Result<Cluster<'a>> {
         let start = if is_slow { Cluster::start_slow } else { Cluster::start };
         let mut cluster = start(self.system, 3, &self.options.data)?;
-        ready::<C>(&mut cluster).await?;
+        let leader = ready::<C>(&mut cluster).await?;
+        C::prepare(&cluster.addresses()[leader]).await?;
         fill::<C>(&cluster.addresses()[..self.serving()], 0..KEYS, VALUE_BYTES, 128).await?;
         Ok(cluster)
     }
@@ -114,10 +122,21 @@ impl<'a> Round<'a> {
         Ok(cluster)
     }
 
+    /// Writes until Atomix reuses the files of its log. Before that, it also fills new files with zeros.
+    async fn age<C: Client>(&self, leader: &str) -> Result<()> {
+        let clients = connect::<C>(&[leader.into()], 32).await?;
+        let load = ClosedLoop { workers: 256, warm_up: Duration::ZERO, length: WARM_UP, servers: Vec::new() };
+        let mut written = 0;
+        while written < self.options.warm_writes {
+            written += load.writes(&clients, KEYS, VALUE_BYTES).await?.figures.count().max(1);
+        }
+        Ok(())
+    }
+
     /// Measures a load on the shared cluster. After a failure, the next load gets a fresh cluster.
     async fn load<C: Client>(&mut self, shared: &mut Option<Cluster<'a>>, row: Row) -> Result<()> {
         let workers = match row {
-            Row::Write256 | Row::Slow256 | Row::Read => 256,
+            Row::Young | Row::Write256 | Row::Set256 | Row::Slow256 | Row::Read => 256,
             Row::Write64 | Row::Read64 | Row::Txn => 64,
             Row::Lock => 8,
             _ => 1,
@@ -130,6 +149,10 @@ impl<'a> Round<'a> {
         };
         let leader = ready::<C>(&mut cluster).await?;
         let all = cluster.addresses();
+        if self.system.kind.is_native() && !row.is_slow() && row != Row::Young && !cluster.is_aged {
+            and_close(self.age::<C>(&all[leader])).await?;
+            cluster.is_aged = true;
+        }
         let length = self.options.seconds;
         let load = ClosedLoop { workers, warm_up: WARM_UP.min(length), length, servers: cluster.pids() };
         let at_leader = || connect::<C>(&all[leader..=leader], workers.div_ceil(8));
@@ -139,11 +162,13 @@ impl<'a> Round<'a> {
                 Row::Watch => load.fan_out::<C>(&all[..self.serving()], WATCHERS).await,
                 Row::Topic => load.fan_out::<C>(&all, SUBSCRIBERS).await,
                 Row::Txn => load.transactions(&at_leader().await?).await,
+                Row::Set256 => load.sets(&at_leader().await?).await,
                 Row::Read64 | Row::Read => load.reads(&at_leader().await?).await,
                 _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
             }
         };
         let syncs = cluster.delayed_syncs()?;
+        let threads = ThreadTimes::now(load.servers[leader])?;
         let measured = and_close(measure).await;
         let measured = cluster.check().and(measured)?;
         let value = if row.is_rate() { measured.figures.rate() } else { measured.figures.milliseconds(0.5) };
@@ -158,6 +183,11 @@ impl<'a> Round<'a> {
         if row == Row::Write256 {
             self.record(Row::ServersTime, Some(measured.cost.servers_micros), "µs");
             self.record(Row::MachineTime, Some(measured.cost.busy_micros), "µs");
+            self.record(
+                Row::BusiestThread,
+                Some(ThreadTimes::now(load.servers[leader])?.busiest_percent(&threads)),
+                "%",
+            );
         }
         *shared = Some(cluster);
         Ok(())

@@ -8,9 +8,11 @@ pub(super) const MILLION: usize = 1_000_000;
 // A round measures the rows in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Row {
+    Young,
     Write1,
     Write64,
     Write256,
+    Set256,
     Txn,
     Read64,
     Read,
@@ -27,11 +29,18 @@ pub(super) enum Row {
     Snapshot,
     CatchUp,
     Crowd,
+    Members,
     // The rest are further figures of the rows above.
     #[value(skip)]
     ServersTime,
     #[value(skip)]
     MachineTime,
+    #[value(skip)]
+    BusiestThread,
+    #[value(skip)]
+    AtThreeMembers,
+    #[value(skip)]
+    AtFiveMembers,
     #[value(skip)]
     ColdStart,
     #[value(skip)]
@@ -43,10 +52,17 @@ impl Row {
         let keys = options.million_keys;
         let paced = format!("5,000 writes/s, state of {} MiB", integer(options.state_mib));
         let crowd = format!("{} clients with a lock and a watch", integer(options.crowd_clients.into()));
+        let spread = "leader's processor time per linearizable read, five members, clients";
         let title = match self {
             Row::Write1 => "write, 1 outstanding, p50 ms",
             Row::Write64 => "writes, 64 outstanding, /s",
             Row::Write256 => "writes, 256 outstanding, /s",
+            Row::Young => "writes, 256 outstanding, in a young log, /s",
+            Row::Set256 => "writes without the previous value, 256 outstanding, /s",
+            Row::BusiestThread => "busiest thread's share of the leader's processor time, 256 outstanding, %",
+            Row::Members => &format!("{spread} at the leader, µs"),
+            Row::AtThreeMembers => &format!("{spread} at three members, µs"),
+            Row::AtFiveMembers => &format!("{spread} at five members, µs"),
             Row::ServersTime => "processor time per write, 256 outstanding, all servers, µs",
             Row::MachineTime => "processor time per write, 256 outstanding, whole machine, µs",
             Row::Txn => "transactions of two conditions and two writes, 64 outstanding, /s",
@@ -75,13 +91,26 @@ impl Row {
     pub(super) fn is_rate(self) -> bool {
         matches!(
             self,
-            Row::Write64 | Row::Write256 | Row::Slow256 | Row::Txn | Row::Read64 | Row::Read | Row::Lock
+            Row::Young
+                | Row::Write64
+                | Row::Write256
+                | Row::Set256
+                | Row::Slow256
+                | Row::Txn
+                | Row::Read64
+                | Row::Read
+                | Row::Lock
         )
     }
 
     /// Whether the floor can run this load. It only writes, reads and watches.
     pub(super) fn has_floor(self) -> bool {
-        matches!(self, Row::Write1 | Row::Write64 | Row::Write256 | Row::Read | Row::Watch) || self.is_slow()
+        self.is_plain_write() || matches!(self, Row::Read | Row::Watch) || self.is_slow()
+    }
+
+    /// Whether the load is one of writes, on a cluster without delays.
+    pub(super) fn is_plain_write(self) -> bool {
+        matches!(self, Row::Young | Row::Write1 | Row::Write64 | Row::Write256)
     }
 
     /// Whether the cluster has delay on its connections, and slow syncs.
@@ -92,7 +121,8 @@ impl Row {
     /// Returns the rows that this row's measurement fills too.
     pub(super) fn further(self) -> &'static [Row] {
         match self {
-            Row::Write256 => &[Row::ServersTime, Row::MachineTime],
+            Row::Write256 => &[Row::ServersTime, Row::MachineTime, Row::BusiestThread],
+            Row::Members => &[Row::AtThreeMembers, Row::AtFiveMembers],
             Row::Million => &[Row::ColdStart],
             Row::Crowd => &[Row::CrowdKill],
             _ => &[],

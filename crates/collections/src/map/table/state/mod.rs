@@ -5,6 +5,7 @@ mod entries;
 pub(super) mod page;
 mod publishing;
 mod tree;
+mod writes;
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
@@ -17,8 +18,8 @@ use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, ClusterTime, CommandContext, Content, Context, Deletion, Fact,
-    Hooks, Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl,
-    decode_as,
+    Hooks, Participants, QueryContext, Reply, Resource, SessionId, SizeChange, Slice, StateSize, TimerId,
+    Ttl, decode_as,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -28,8 +29,8 @@ use self::page::page;
 use self::publishing::Watches;
 use super::footprint;
 use super::op::{
-    Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, Len, Range, RemoveRange, Renew, Scope,
-    TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
+    Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, KnowsSet, Len, Range, RemoveRange, Renew, Scope,
+    Set, TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
 };
 use super::span::Span;
 use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
@@ -94,6 +95,7 @@ impl<K: TableKind> Resource for Table<K> {
         keys_written: footprint::keys_written,
         reply_for_receipt: Self::reply_for_receipt,
         has_written: Some(Self::has_written),
+        read_in_pieces: Hooks::IN_PIECES,
         ..Hooks::NONE
     };
     type Operations = TableOperations;
@@ -153,7 +155,13 @@ impl<K: TableKind> Table<K> {
         let keeps_deadline = keeping.is_some();
         let keeping =
             keeping.map(|WriteKeeping { key, value, when, keep_ms }| Write { key, value, when, keep_ms });
-        let Write { key, value, when, keep_ms } = keeping.or_else(|| decode_as(command, body))?;
+        let set = decode_as::<Set>(command, body).map(|Set { key, value, keep_ms }| Write {
+            key,
+            value: Some(value),
+            when: When::Always,
+            keep_ms,
+        });
+        let Write { key, value, when, keep_ms } = keeping.or(set).or_else(|| decode_as(command, body))?;
         let held = self.entries.get(&key);
         let had_deadline = self.expiry.remaining(&key, ClusterTime::ZERO).is_some();
         let has_deadline = if keeps_deadline && held.is_some() { had_deadline } else { keep_ms.is_some() };
@@ -163,7 +171,8 @@ impl<K: TableKind> Table<K> {
         let after = value.map_or(0, |value| bytes(&value, has_deadline));
         let before = held.as_ref().map_or(0, |held| bytes(&held.value, had_deadline));
         // A write whose condition fails frees nothing.
-        let before = if when.holds(held.as_ref()) { before } else { before.min(after) };
+        let before =
+            if when.holds(held.as_ref().map(|held| held.version)) { before } else { before.min(after) };
         Some(SizeChange { key, before, after })
     }
 
@@ -192,67 +201,8 @@ impl<K: TableKind> TakesTurns for Table<K> {
     type End = EndTurn;
 }
 
-fn check(key: &Bytes) -> Result<(), MapRefusal> {
+fn check(key: &[u8]) -> Result<(), MapRefusal> {
     if key.len() > KEY_BYTES { Err(MapRefusal::KeyTooLong) } else { Ok(()) }
-}
-
-impl When {
-    fn holds(self, held: Option<&Entry>) -> bool {
-        match self {
-            When::Always => true,
-            When::Absent => held.is_none(),
-            When::Present => held.is_some(),
-            When::Version(version) => held.is_some_and(|held| held.version == version),
-        }
-    }
-}
-
-impl<K: TableKind> Table<K> {
-    fn write(
-        &mut self,
-        cx: &mut Context<'_>,
-        write: Write,
-        keeps_deadline: bool,
-    ) -> Result<Written, MapRefusal> {
-        let Write { key, value, when, keep_ms } = write;
-        check(&key)?;
-        // Most writes have no condition. For them, the key is looked up only once.
-        if when != When::Always {
-            let held = self.entries.get(&key);
-            if !when.holds(held.as_ref()) {
-                return Ok(Written { done: false, before: held });
-            }
-        }
-        let now = value.map(|value| Entry { value, version: cx.index() });
-        match keep_ms.filter(|_| now.is_some()) {
-            _ if keeps_deadline => {}
-            Some(keep) => self.expiry.set(cx, key.clone(), Duration::from_millis(keep)),
-            None if self.expiry.is_empty() => {}
-            None => {
-                self.expiry.clear(cx, &key);
-            }
-        }
-        let before = match &now {
-            Some(entry) => self.entries.insert(&key, entry),
-            None => self.entries.remove(&key),
-        };
-        publishing::changed(&mut self.watchers, cx, key, before.as_ref(), now);
-        Ok(Written { done: true, before })
-    }
-}
-
-impl<K: TableKind> Apply<Write> for Table<K> {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, write: Write) -> Result<Written, MapRefusal> {
-        self.write(cx, write, false)
-    }
-}
-
-impl<K: TableKind> Apply<WriteKeeping> for Table<K> {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, write: WriteKeeping) -> Result<Written, MapRefusal> {
-        let WriteKeeping { key, value, when, keep_ms } = write;
-        let replaces = value.is_some() && self.entries.contains_key(&key);
-        self.write(cx, Write { key, value, when, keep_ms }, replaces)
-    }
 }
 
 impl<K: TableKind> Apply<Renew> for Table<K> {
@@ -348,6 +298,14 @@ impl<K: TableKind> Answer<Get> for Table<K> {
     fn answer(&self, _: &QueryContext, get: Get) -> Option<Entry> {
         self.entries.get(&get.key)
     }
+
+    fn answer_encoded(&self, get: &[u8]) -> Option<Reply> {
+        Some(Reply::ok(&self.entries.borrow(writes::borrowed(get)?)))
+    }
+}
+
+impl<K: TableKind> Answer<KnowsSet> for Table<K> {
+    fn answer(&self, _: &QueryContext, _: KnowsSet) {}
 }
 
 impl<K: TableKind> Answer<GetToUpdate> for Table<K> {

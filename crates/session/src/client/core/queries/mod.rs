@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::admission::waiting_size;
 use super::closings::ONE_BY_ONE;
+use crate::client::ascending::Ascending;
 use crate::client::outcome::{Outcome, SessionError};
 
 /// Pause before a query is sent for the third time. The first retry has no pause. Later pauses double up to
@@ -21,22 +22,22 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(320);
 pub(super) struct Queries {
     /// The last number given to a query or ticket.
     last: u64,
-    waiting: BTreeMap<u64, Query>,
+    waiting: Ascending<u64, Query>,
     /// Queries that wait for their turn. The others are in flight.
-    queued: BTreeSet<u64>,
+    queued: Ascending<u64>,
     /// Bytes that these queries count.
     queued_bytes: usize,
     bytes_in_flight: usize,
     /// The link and the query of each ticket. Each sending has a fresh ticket, so answers to an earlier one
     /// are recognised.
-    tickets: BTreeMap<u64, (LinkId, u64)>,
+    tickets: Ascending<u64, (LinkId, u64)>,
     /// Queries to send, and when.
-    pending: BTreeSet<(LocalTime, u64)>,
+    pending: Ascending<(LocalTime, u64)>,
     /// Answers that wait for an event, by that event and the query's number.
     held: BTreeSet<(Index, u64)>,
     /// The queries of each instance, in the order of the calls.
-    by_instance: BTreeSet<(InstanceId, u64)>,
-    deadlines: BTreeSet<(LocalTime, u64)>,
+    by_instance: BTreeMap<InstanceId, Ascending<u64>>,
+    deadlines: Ascending<(LocalTime, u64)>,
     /// Ticket of the last query that was sent one by one.
     sole_ticket: u64,
 }
@@ -97,36 +98,35 @@ impl Queries {
     pub(super) fn submit(&mut self, question: Question) -> u64 {
         let number = self.next();
         if let Some(deadline) = question.deadline {
-            self.deadlines.insert((deadline, number));
+            self.deadlines.insert((deadline, number), ());
         }
         if let Some(instance) = question.instance {
-            self.by_instance.insert((instance, number));
+            self.by_instance.entry(instance).or_default().insert(number, ());
         }
-        self.queued.insert(number);
+        self.queued.insert(number, ());
         self.queued_bytes += waiting_size(question.body.len());
         self.waiting.insert(number, Query { question, tries: 0, closings: 0, stage: QueryStage::Queued });
         number
     }
 
     pub(super) fn question(&self, number: u64) -> Option<&Question> {
-        self.waiting.get(&number).map(|query| &query.question)
+        self.waiting.get(number).map(|query| &query.question)
     }
 
     /// Returns the first query of an instance, and the last command that was submitted before it.
     pub(super) fn first_of(&self, instance: InstanceId) -> Option<(u64, Sequence)> {
-        let number = self.of_instance(instance, 0).next()?;
+        let number = self.by_instance.get(&instance)?.first()?;
         Some((number, self.question(number)?.follows))
     }
 
     /// Puts the first waiting query into flight, if the commands through `admitted` are all that it must see.
     /// Returns whether it did.
     pub(super) fn admit_next(&mut self, now: LocalTime, admitted: Sequence) -> bool {
-        let Some(number) = self.queued.first().copied() else { return false };
-        let Some(query) = self.waiting.get(&number).filter(|query| query.question.after_sequence <= admitted)
+        let Some(number) = self.queued.first() else { return false };
+        let Some(query) = self.waiting.get(number).filter(|query| query.question.after_sequence <= admitted)
         else {
             return false;
         };
-        self.queued.remove(&number);
         self.queued_bytes -= waiting_size(query.question.body.len());
         self.bytes_in_flight += query.question.body.len();
         self.reschedule(number, now);
@@ -134,7 +134,12 @@ impl Queries {
     }
 
     pub(super) fn is_queued(&self, number: u64) -> bool {
-        self.queued.contains(&number)
+        self.queued.get(number).is_some()
+    }
+
+    /// Returns whether a query is in flight that waits to be sent.
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -153,17 +158,18 @@ impl Queries {
         self.queued_bytes
     }
 
-    /// Takes the queries that are due and that `accepts` admits, and returns them as sent on `link`, in order
-    /// of submission. `accepts` gets whether only the leader may answer.
+    /// Takes the queries that are due and that `accepts` admits, and passes them to `send` for `link`, in
+    /// order of submission. `accepts` gets whether only the leader may answer.
     pub(super) fn send(
         &mut self,
         now: LocalTime,
         link: LinkId,
         after_index: Index,
         accepts: impl Fn(bool) -> bool,
-    ) -> Vec<(QueryHeader, Bytes)> {
+        mut send: impl FnMut(QueryHeader, &Bytes),
+    ) {
         let mut has_sole = self.has_sole();
-        let is_accepted = |(_, number): &(LocalTime, u64)| {
+        let is_accepted = |(_, number): (LocalTime, u64)| {
             let Some(query) = self.waiting.get(number) else { return false };
             if !accepts(query.question.leader_only) {
                 return false;
@@ -176,13 +182,11 @@ impl Queries {
             has_sole = true;
             may_go
         };
-        let mut ready: Vec<u64> =
-            self.pending.extract_if(..=(now, u64::MAX), is_accepted).map(|(_, number)| number).collect();
-        ready.sort_unstable();
-        let mut frames = Vec::new();
-        for number in ready {
+        let mut ready = self.pending.extract((now, u64::MAX), is_accepted);
+        ready.sort_unstable_by_key(|(_, number)| *number);
+        for (_, number) in ready {
             let ticket = self.next();
-            let Some(query) = self.waiting.get_mut(&number) else {
+            let Some(query) = self.waiting.get_mut(number) else {
                 continue;
             };
             query.stage = QueryStage::Sent(ticket);
@@ -193,9 +197,8 @@ impl Queries {
             let consistency = query.question.consistency;
             let after_sequence = query.question.after_sequence;
             let header = QueryHeader { ticket, consistency, after_index, after_sequence };
-            frames.push((header, query.question.body.clone()));
+            send(header, &query.question.body);
         }
-        frames
     }
 
     /// Keeps the result of a query until it is reported. `event` must be delivered first.
@@ -205,7 +208,7 @@ impl Queries {
 
     /// Returns the result of a query, if it is answered and needs no event after `delivered`.
     pub(super) fn result(&self, number: u64, delivered: Index) -> Option<&Result<Outcome, SessionError>> {
-        match &self.waiting.get(&number)?.stage {
+        match &self.waiting.get(number)?.stage {
             QueryStage::Answered(event, result) if *event <= delivered => Some(result),
             _ => None,
         }
@@ -228,7 +231,7 @@ impl Queries {
 
     /// Schedules a query again after a failed attempt.
     pub(super) fn retry(&mut self, now: LocalTime, number: u64, leader_only: bool) {
-        let Some(query) = self.waiting.get_mut(&number) else { return };
+        let Some(query) = self.waiting.get_mut(number) else { return };
         query.question.leader_only |= leader_only;
         let pause = query.next_pause();
         self.reschedule(number, now + pause);
@@ -240,14 +243,14 @@ impl Queries {
     /// All become linearizable: the leader answers those in order, and is never behind the client, as a
     /// follower may be each time.
     pub(super) fn retry_at_leader(&mut self, now: LocalTime, first: u64) {
-        let Some(query) = self.waiting.get_mut(&first) else { return };
+        let Some(query) = self.waiting.get_mut(first) else { return };
         let at = now + query.next_pause();
         let numbers: Vec<u64> = match query.question.instance {
             Some(instance) => self.of_instance(instance, first).collect(),
             None => vec![first],
         };
         for number in numbers {
-            let Some(query) = self.waiting.get_mut(&number) else { continue };
+            let Some(query) = self.waiting.get_mut(number) else { continue };
             if !matches!(query.stage, QueryStage::Queued) {
                 query.question.consistency = Consistency::Linearizable;
                 query.question.leader_only = true;
@@ -269,7 +272,7 @@ impl Queries {
     pub(super) fn count_closing(&mut self, link: LinkId, is_only_cause: bool, limit: u8) -> Option<u64> {
         let mut given_up = None;
         for number in self.sent_over(link).collect::<Vec<_>>() {
-            let Some(query) = self.waiting.get_mut(&number) else { continue };
+            let Some(query) = self.waiting.get_mut(number) else { continue };
             if query.closings < ONE_BY_ONE || is_only_cause {
                 query.closings += 1;
             }
@@ -282,7 +285,7 @@ impl Queries {
 
     /// Returns whether a query is in flight that was sent one by one.
     fn has_sole(&self) -> bool {
-        self.tickets.contains_key(&self.sole_ticket)
+        self.tickets.get(self.sole_ticket).is_some()
     }
 
     /// Returns whether a query was sent on `link` and has no answer yet.
@@ -293,14 +296,14 @@ impl Queries {
     /// Ends all queries, because the session has ended. Returns each with the command that it follows, in the
     /// order of the calls.
     pub(super) fn abandon(&mut self) -> Vec<(u64, Sequence)> {
-        let ended = self.waiting.iter().map(|(number, query)| (*number, query.question.follows)).collect();
+        let ended = self.waiting.iter().map(|(number, query)| (number, query.question.follows)).collect();
         *self = Queries { last: self.last, ..Queries::default() };
         ended
     }
 
     /// Returns the earliest deadline, and its query.
     pub(super) fn first_deadline(&self) -> Option<(LocalTime, u64)> {
-        self.deadlines.first().copied()
+        self.deadlines.first()
     }
 
     /// Returns when the next query is due among those that `accepts` admits.
@@ -309,31 +312,32 @@ impl Queries {
             accepts(query.question.leader_only) && (query.closings < ONE_BY_ONE || !self.has_sole())
         };
         let accepted = |number| self.waiting.get(number).is_some_and(may_go);
-        self.pending.iter().find(|(_, number)| accepted(number)).map(|(at, _)| *at)
+        self.pending.iter().find(|((_, number), ())| accepted(*number)).map(|((at, _), ())| at)
     }
 
     /// Returns the query that waits for the answer to a ticket on this link.
     pub(super) fn sent_on(&self, link: LinkId, ticket: u64) -> Option<u64> {
-        self.tickets.get(&ticket).filter(|(on, _)| *on == link).map(|(_, number)| *number)
+        self.tickets.get(ticket).filter(|(on, _)| *on == link).map(|(_, number)| *number)
     }
 
     /// Returns the queries that wait for an answer on this link.
     fn sent_over(&self, link: LinkId) -> impl Iterator<Item = u64> {
-        self.tickets.values().filter(move |(on, _)| *on == link).map(|(_, number)| *number)
+        self.tickets.iter().filter(move |(_, (on, _))| *on == link).map(|(_, (_, number))| *number)
     }
 
     /// Returns the queries of an instance from the number `first` on.
     fn of_instance(&self, instance: InstanceId, first: u64) -> impl Iterator<Item = u64> {
-        self.by_instance.range((instance, first)..=(instance, u64::MAX)).map(|(_, number)| *number)
+        let numbers = self.by_instance.get(&instance).into_iter().flat_map(Ascending::iter);
+        numbers.map(|(number, ())| number).filter(move |number| *number >= first)
     }
 
     fn reschedule(&mut self, number: u64, at: LocalTime) {
         self.set_stage(number, QueryStage::Pending(at));
-        self.pending.insert((at, number));
+        self.pending.insert((at, number), ());
     }
 
     fn set_stage(&mut self, number: u64, stage: QueryStage) {
-        if let Some(query) = self.waiting.get_mut(&number) {
+        if let Some(query) = self.waiting.get_mut(number) {
             let before = std::mem::replace(&mut query.stage, stage);
             self.leave_stage(number, &before);
         }
@@ -341,26 +345,31 @@ impl Queries {
 
     fn leave_stage(&mut self, number: u64, stage: &QueryStage) {
         match *stage {
-            QueryStage::Queued => self.queued.remove(&number),
-            QueryStage::Pending(at) => self.pending.remove(&(at, number)),
-            QueryStage::Sent(ticket) => self.tickets.remove(&ticket).is_some(),
+            QueryStage::Queued => self.queued.remove(number).is_some(),
+            QueryStage::Pending(at) => self.pending.remove((at, number)).is_some(),
+            QueryStage::Sent(ticket) => self.tickets.remove(ticket).is_some(),
             QueryStage::Answered(event, _) => self.held.remove(&(event, number)),
         };
     }
 
     /// Ends a query. Returns its result, if it was answered.
     pub(super) fn remove(&mut self, number: u64) -> Option<Result<Outcome, SessionError>> {
-        let Query { question, stage, .. } = self.waiting.remove(&number)?;
+        let Query { question, stage, .. } = self.waiting.remove(number)?;
         match stage {
             QueryStage::Queued => self.queued_bytes -= waiting_size(question.body.len()),
             _ => self.bytes_in_flight -= question.body.len(),
         }
         self.leave_stage(number, &stage);
         if let Some(deadline) = question.deadline {
-            self.deadlines.remove(&(deadline, number));
+            self.deadlines.remove((deadline, number));
         }
-        if let Some(instance) = question.instance {
-            self.by_instance.remove(&(instance, number));
+        if let Some(instance) = question.instance
+            && let Some(numbers) = self.by_instance.get_mut(&instance)
+        {
+            numbers.remove(number);
+            if numbers.is_empty() {
+                self.by_instance.remove(&instance);
+            }
         }
         let QueryStage::Answered(_, result) = stage else { return None };
         Some(result)

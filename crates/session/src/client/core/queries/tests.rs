@@ -9,7 +9,9 @@ fn at(millis: u64) -> LocalTime {
 }
 
 fn send(queries: &mut Queries, now: LocalTime, link: LinkId) -> Vec<u64> {
-    queries.send(now, link, Index(1), |_| true).into_iter().map(|(header, _)| header.ticket).collect()
+    let mut tickets = Vec::new();
+    queries.send(now, link, Index(1), |_| true, |header, _| tickets.push(header.ticket));
+    tickets
 }
 
 fn submit(queries: &mut Queries, deadline: Option<LocalTime>) -> u64 {
@@ -64,8 +66,8 @@ fn a_redirected_query_goes_to_the_leader_only() {
     let number = submit(&mut queries, None);
     send(&mut queries, at(0), LINK);
     queries.retry(at(0), number, true);
-    assert_eq!(queries.send(at(9), LINK, Index(1), |leader_only| !leader_only), []);
-    assert_eq!(queries.send(at(9), LINK, Index(1), |_| true).len(), 1);
+    queries.send(at(9), LINK, Index(1), |leader_only| !leader_only, |_, _| panic!("sent to a follower"));
+    assert_eq!(send(&mut queries, at(9), LINK).len(), 1);
 }
 
 #[test]

@@ -5,8 +5,8 @@ mod order;
 mod time_limits;
 
 use atomix_protocol::client::{
-    AnswerHeader, Attach, Attached, ClientResponse, EndReason, EventHeader, NotLogged, Opened, ReplyHeader,
-    ReplyOutcome,
+    AnswerHeader, Attach, Attached, ClientRequest, ClientResponse, EndReason, EventHeader, NotLogged, Opened,
+    ReplyHeader, ReplyOutcome,
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{Envelope, Operation};
@@ -111,7 +111,10 @@ impl Rig {
             event_index: Index(event_index),
             outcome: ReplyOutcome::Applied,
         };
+        // The command leaves in an earlier turn, and the reply has a turn of its own.
+        self.core.step(self.now, Input::Tick);
         self.respond(MAIN, ClientResponse::Reply(header, Bytes::new()));
+        self.core.step(self.now, Input::Tick);
     }
 
     fn answer(&mut self, link: LinkId, ticket: u64, index: u64, event_index: u64) {

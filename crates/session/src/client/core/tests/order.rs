@@ -79,16 +79,17 @@ fn s11_q2_answers_that_have_overtaken_an_earlier_read_never_go_back_in_time() {
     let mut rig = Rig::with_reader();
     let reads = [Linearizable, Sequential, Linearizable, Sequential].map(|kind| rig.ask(5, kind, None));
     let sent = rig.sent_queries();
-    rig.answer(READER, sent[1].1.ticket, 10, 0);
+    let [(READER, second), (READER, _), (MAIN, first), (MAIN, third)] = sent[..] else { panic!("{sent:?}") };
+    rig.answer(READER, second.ticket, 10, 0);
     assert_eq!(rig.reported(), [""; 0]);
-    rig.answer(MAIN, sent[0].1.ticket, 12, 0);
+    rig.answer(MAIN, first.ticket, 12, 0);
     // The three later reads are sent again together, so that one round trip ends them all.
     let again = rig.sent_queries();
     assert_eq!(
         Vec::from_iter(again.iter().map(|(link, query)| (*link, query.consistency))),
         [(MAIN, Linearizable); 3]
     );
-    rig.answer(MAIN, sent[2].1.ticket, 12, 0);
+    rig.answer(MAIN, third.ticket, 12, 0);
     for (_, query) in again {
         rig.answer(MAIN, query.ticket, 13, 0);
     }

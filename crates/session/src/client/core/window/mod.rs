@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use atomix_protocol::access::Limit;
 use atomix_protocol::client::NotLogged;
 use atomix_protocol::envelope::Envelope;
-use atomix_protocol::session::{CommandHeader, SessionEntry};
+use atomix_protocol::session::CommandHeader;
 use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
 use super::admission::waiting_size;
+use crate::client::ascending::Ascending;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 
 /// Result of a command.
@@ -41,7 +42,7 @@ pub(super) struct Window {
     /// Unreported answers that wait for an event.
     waiting: BTreeSet<(Index, Sequence)>,
     /// Deadlines of the commands whose results were not reported.
-    deadlines: BTreeSet<(LocalTime, Sequence)>,
+    deadlines: Ascending<(LocalTime, Sequence)>,
     /// Number of commands that were sent and are unanswered.
     unanswered: u64,
     retries: u64,
@@ -82,7 +83,7 @@ impl Window {
     pub(super) fn submit(&mut self, body: Bytes, deadline: Option<LocalTime>) -> Sequence {
         let sequence = self.last_submitted().next();
         if let Some(deadline) = deadline {
-            self.deadlines.insert((deadline, sequence));
+            self.deadlines.insert((deadline, sequence), ());
         }
         let stream = Envelope::instance(&body);
         // The commands of a stream form a list, so that a result waits only for those of its own stream.
@@ -179,7 +180,7 @@ impl Window {
 
     /// Returns the earliest deadline, and its command.
     pub(super) fn first_deadline(&self) -> Option<(LocalTime, Sequence)> {
-        self.deadlines.first().copied()
+        self.deadlines.first()
     }
 
     /// Returns the first and the last command of a stream with unreported results.
@@ -187,18 +188,19 @@ impl Window {
         self.streams.get(&stream).copied()
     }
 
-    /// Returns the log entries of the unanswered commands in flight from `from` through `through`, in order.
+    /// Passes the unanswered commands in flight from `from` through `through` to `send`, in order. A skip has no
+    /// body.
     pub(super) fn send(
         &mut self,
         from: Sequence,
         through: Sequence,
         session: SessionId,
         acknowledged_event: Index,
-    ) -> Vec<Bytes> {
+        mut send: impl FnMut(CommandHeader, Option<&[u8]>),
+    ) {
         let lowest_unanswered = self.lowest;
         let end = self.place(through.next()).min(self.commands.len() - self.queued);
         let first = self.place(from).min(end);
-        let mut entries = Vec::new();
         for (sequence, command) in (self.lowest.0 + first as u64..).zip(self.commands.range_mut(first..end)) {
             if command.answer.is_some() {
                 continue;
@@ -211,12 +213,8 @@ impl Window {
             }
             let sequence = Sequence(sequence);
             let header = CommandHeader { session, sequence, lowest_unanswered, acknowledged_event };
-            entries.push(match command.refused {
-                None => SessionEntry::Command(header, command.body.clone()).encode(),
-                Some(_) => SessionEntry::Skip(header).encode(),
-            });
+            send(header, command.refused.is_none().then_some(&command.body));
         }
-        entries
     }
 
     /// Takes the answer to a command, which is not reported before the events up to `event` have been
@@ -291,7 +289,8 @@ impl Window {
     ///
     /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
     pub(super) fn time_out(&mut self) -> Option<(Ending, Stream)> {
-        let (_, sequence) = self.deadlines.pop_first()?;
+        let (deadline, sequence) = self.deadlines.first()?;
+        self.deadlines.remove((deadline, sequence));
         let events = self.events;
         let is_queued = sequence > self.last_admitted();
         let command = self.command_mut(sequence)?;
@@ -329,7 +328,7 @@ impl Window {
         }
         self.streams.clear();
         self.waiting.clear();
-        self.deadlines.clear();
+        self.deadlines = Ascending::default();
         self.unanswered = 0;
         self.queued = 0;
         self.queued_bytes = 0;
@@ -339,22 +338,28 @@ impl Window {
 
     /// Takes the results of a stream up to the command `through`: none before an earlier one, and none before
     /// its event.
-    pub(super) fn report(&mut self, stream: Stream, through: Sequence) -> Vec<Ending> {
-        let mut endings = Vec::new();
+    pub(super) fn report(&mut self, stream: Stream, through: Sequence, mut report: impl FnMut(Ending)) {
         let events = self.events;
         let mut next = self.unreported(stream).map(|(first, _)| first);
+        if next.is_none() {
+            return self.drop_ended();
+        }
         while let Some(sequence) = next
             && let Some(command) = self.command_mut(sequence)
         {
             if !command.reported {
-                let is_due = |answer: &&Answer| answer.event <= events && sequence <= through;
-                let Some(answer) = command.answer.as_ref().filter(is_due) else { break };
-                endings.push((sequence, answer.result.clone()));
+                let is_due = |answer: &&mut Answer| answer.event <= events && sequence <= through;
+                let Some(answer) = command.answer.as_mut().filter(is_due) else { break };
+                // No code reads the result of a reported command.
+                report((
+                    sequence,
+                    std::mem::replace(&mut answer.result, Err(SessionError::NotDone(NotDone::Busy))),
+                ));
                 command.reported = true;
             }
             next = command.next;
             if let Some(deadline) = command.deadline {
-                self.deadlines.remove(&(deadline, sequence));
+                self.deadlines.remove((deadline, sequence));
             }
         }
         match next {
@@ -362,7 +367,6 @@ impl Window {
             None => _ = self.streams.remove(&stream),
         }
         self.drop_ended();
-        endings
     }
 
     /// Drops the first commands that are answered and reported.
@@ -370,7 +374,7 @@ impl Window {
         while self.commands.pop_front_if(|command| command.reported && command.answer.is_some()).is_some() {
             self.lowest = self.lowest.next();
         }
-        if self.commands.len() < KEPT_CAPACITY / 2 {
+        if self.commands.capacity() > KEPT_CAPACITY && self.commands.len() < KEPT_CAPACITY / 2 {
             self.commands.shrink_to(KEPT_CAPACITY);
         }
     }

@@ -2,6 +2,8 @@
 
 use atomix_protocol::envelope::Operation;
 
+use atomix_protocol::session::SessionEntry;
+
 use super::*;
 
 const SESSION: SessionId = SessionId(7);
@@ -24,7 +26,12 @@ fn send_all(window: &mut Window) -> Vec<Bytes> {
     while window.is_next_reserved().is_some() {
         window.admit_next();
     }
-    window.send(Sequence::ZERO, window.last_submitted(), SESSION, Index(3))
+    let mut entries = Vec::new();
+    window.send(Sequence::ZERO, window.last_submitted(), SESSION, Index(3), |header, body| {
+        let command = |body| SessionEntry::Command(header, Bytes::copy_from_slice(body));
+        entries.push(body.map_or(SessionEntry::Skip(header), command).encode());
+    });
+    entries
 }
 
 /// Creates a window with one sent command for each of `instances`.
@@ -42,7 +49,11 @@ fn sequences(endings: &[Ending]) -> Vec<u64> {
 }
 
 fn report(window: &mut Window, streams: impl IntoIterator<Item = Stream>) -> Vec<Ending> {
-    streams.into_iter().flat_map(|stream| window.report(stream, Sequence(u64::MAX))).collect()
+    let mut endings = Vec::new();
+    for stream in streams {
+        window.report(stream, Sequence(u64::MAX), |ending| endings.push(ending));
+    }
+    endings
 }
 
 fn answered(

@@ -37,7 +37,13 @@ impl User {
         let guard = self.board.borrow().held.last().copied().filter(|_| self.random.chance(0.5));
         let map = guard.map_or_else(|| map.clone(), |guard| map.fenced(&guard));
         match self.random.below(19) {
-            0..=4 => drop(map.put(key, value).await),
+            0..=3 => drop(map.put(key, value).await),
+            // From its third call on, a handle uses the operation without a result, if the servers know it.
+            4 => {
+                for step in 0..3 {
+                    let _ = map.set(key, &(value ^ step)).await;
+                }
+            }
             5 => drop(map.put_if_absent(key, value).await),
             6 => drop(map.replace(key, value).await),
             7 => drop(map.remove(key).await),

@@ -3,7 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
 use std::fmt;
 
 use atomix_resource::Index;
@@ -84,21 +83,34 @@ impl Entries {
         self.tree.get(key).map(|record| self.entry(key, record))
     }
 
-    /// Sets a key. A large entry shares its buffers with the caller. They must not be parts of a command,
-    /// which would then stay in memory; decoding has copied them.
-    pub(super) fn insert(&mut self, key: &Bytes, entry: &Entry) -> Option<Entry> {
+    /// As [`Entries::get`], without a copy.
+    pub(super) fn borrow(&self, key: &[u8]) -> Option<BorrowedEntry<'_>> {
+        self.tree
+            .get(key)
+            .map(|record| unpack(record).unwrap_or_else(|| BorrowedEntry::from(&self.large[key])))
+    }
+
+    /// Sets a key, and returns what `read` makes of its previous entry.
+    pub(super) fn insert<T>(
+        &mut self,
+        key: &[u8],
+        entry: BorrowedEntry<'_>,
+        read: impl Fn(Option<BorrowedEntry<'_>>) -> T,
+    ) -> T {
         let version = entry.version.0.to_le_bytes();
-        let is_large = entry.value.len() > PACKED_BYTES;
-        let record: [&[u8]; 2] = if is_large { [&[], &[]] } else { [&version, &entry.value] };
-        let mut before = None;
+        let is_large = entry.value.0.len() > PACKED_BYTES;
+        let record: [&[u8]; 2] = if is_large { [&[], &[]] } else { [&version, entry.value.0] };
+        let mut result = None;
         self.tree.insert(key, record, &mut |replaced| {
-            before = unpack(replaced).map(Entry::from).or_else(|| self.large.remove(key));
+            let large = if replaced.is_empty() { self.large.remove(key) } else { None };
+            let before = unpack(replaced).or(large.as_ref().map(BorrowedEntry::from));
+            result = Some(read(before.inspect(|before| self.totals.subtract(key, before.value.0))));
         });
         if is_large {
-            self.large.insert(key.clone(), entry.clone());
+            self.large.insert(Bytes::copy_from_slice(key), entry.into());
         }
-        self.totals.add(key, &entry.value);
-        before.inspect(|before| self.totals.subtract(key, &before.value))
+        self.totals.add(key, entry.value.0);
+        result.unwrap_or_else(|| read(None))
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
@@ -129,10 +141,8 @@ impl Entries {
     fn borrowed(&self) -> impl Iterator<Item = (Slice<'_>, BorrowedEntry<'_>)> {
         let mut large = self.large.values();
         self.tree.range(&[], None, false).map(move |(key, record)| {
-            let entry = unpack(record).unwrap_or_else(|| {
-                let Entry { value, version } = large.next().expect("each empty record has a large entry");
-                BorrowedEntry { value: Slice(value), version: *version }
-            });
+            let entry = unpack(record).or_else(|| large.next().map(BorrowedEntry::from));
+            let entry = entry.expect("each empty record has a large entry");
             (Slice(key), entry)
         })
     }
@@ -188,29 +198,39 @@ impl<'de> Visitor<'de> for Ascending {
         let mut builder = TreeBuilder::default();
         let mut large = OrdMap::new();
         let mut totals = Totals::default();
-        while let Some((key, entry)) = map.next_entry::<Input<'de>, InputEntry<'de>>()? {
+        while let Some((key, entry)) = map.next_entry::<Bytes, Entry>()? {
             let version = entry.version.0.to_le_bytes();
-            let value = &*entry.value.0;
-            let is_large = value.len() > PACKED_BYTES;
-            if !builder.push(&key.0, if is_large { [&[], &[]] } else { [&version, value] }) {
+            let is_large = entry.value.len() > PACKED_BYTES;
+            if !builder.push(&key, if is_large { [&[], &[]] } else { [&version, &entry.value] }) {
                 return Err(A::Error::custom("keys do not ascend"));
             }
+            totals.add(&key, &entry.value);
             if is_large {
-                let entry = Entry { value: Bytes::copy_from_slice(value), version: entry.version };
-                large.insert(Bytes::copy_from_slice(&key.0), entry);
+                large.insert(key, entry);
             }
-            totals.add(&key.0, value);
         }
         Ok(Entries { tree: builder.finish(), large, totals })
     }
 }
 
 /// An [`Entry`] that is written without a copy.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename = "Entry")]
-struct BorrowedEntry<'a> {
+pub(super) struct BorrowedEntry<'a> {
     value: Slice<'a>,
-    version: Index,
+    pub(super) version: Index,
+}
+
+impl<'a> BorrowedEntry<'a> {
+    pub(super) fn new(value: &'a [u8], version: Index) -> Self {
+        BorrowedEntry { value: Slice(value), version }
+    }
+}
+
+impl<'a> From<&'a Entry> for BorrowedEntry<'a> {
+    fn from(entry: &'a Entry) -> Self {
+        BorrowedEntry::new(&entry.value, entry.version)
+    }
 }
 
 impl From<BorrowedEntry<'_>> for Entry {
@@ -220,7 +240,7 @@ impl From<BorrowedEntry<'_>> for Entry {
 }
 
 /// Is written as bytes, and not as a list of numbers.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Slice<'a>(&'a [u8]);
 
 impl Serialize for Slice<'_> {
@@ -228,17 +248,3 @@ impl Serialize for Slice<'_> {
         serializer.serialize_bytes(self.0)
     }
 }
-
-/// An [`Entry`] that is read without a copy.
-#[derive(Deserialize)]
-#[serde(rename = "Entry")]
-struct InputEntry<'a> {
-    #[serde(borrow)]
-    value: Input<'a>,
-    version: Index,
-}
-
-/// Bytes of the input. They are copied only if the deserializer can't lend them.
-#[derive(Deserialize)]
-#[serde(transparent)]
-struct Input<'a>(#[serde(borrow)] Cow<'a, [u8]>);

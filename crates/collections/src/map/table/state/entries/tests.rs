@@ -72,7 +72,8 @@ fn entries_and_their_clones_behave_like_a_plain_map() {
                 assert_eq!(entries.contains_key(&key), model.contains_key(&key));
                 if random.random_bool(share_of_inserts) {
                     let entry = entry(random, longest);
-                    assert_eq!(entries.insert(&key, &entry), model.insert(key, entry));
+                    let before = entries.insert(&key, (&entry).into(), |before| before.map(Entry::from));
+                    assert_eq!(before, model.insert(key, entry));
                 } else {
                     assert_eq!(entries.remove(&key), model.remove(&key));
                 }

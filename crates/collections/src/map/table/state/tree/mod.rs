@@ -41,17 +41,52 @@ struct Child {
 /// A short separator lies in its branch, so that a comparison follows no pointer.
 #[derive(Clone)]
 enum Separator {
-    /// The length, and the bytes with zeros behind them.
-    Short(u8, [u8; SHORT]),
+    Short(Padded),
     Long(Arc<[u8]>),
+}
+
+/// The first bytes of a key, with zeros behind them, and then its length, up to one more than [`SHORT`]. A
+/// short separator compares with a key as their padded forms do, and those compare as two numbers.
+#[derive(Clone, Copy)]
+struct Padded([u8; SHORT + 1]);
+
+impl Padded {
+    fn of(key: &[u8]) -> Self {
+        let mut bytes = [0; SHORT + 1];
+        let start = &key[..key.len().min(SHORT)];
+        bytes[..start.len()].copy_from_slice(start);
+        bytes[SHORT] = key.len().min(SHORT + 1) as u8;
+        Padded(bytes)
+    }
+
+    #[inline]
+    fn numbers(&self) -> (u128, u64) {
+        // The parts overlap by one byte, which does not change the order.
+        let (first, last) = self.0.first_chunk().zip(self.0.last_chunk()).expect("both parts fit");
+        (u128::from_be_bytes(*first), u64::from_be_bytes(*last))
+    }
+}
+
+/// A key that is being searched for.
+#[derive(Clone, Copy)]
+struct Sought<'a> {
+    key: &'a [u8],
+    padded: (u128, u64),
+}
+
+impl<'a> Sought<'a> {
+    fn new(key: &'a [u8]) -> Self {
+        Sought { key, padded: Padded::of(key).numbers() }
+    }
 }
 
 impl Tree {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let mut node = &*self.root;
+        let sought = &Sought::new(key);
         loop {
             match node {
-                Node::Branch(children) => node = &children[child_for(children, key)].node,
+                Node::Branch(children) => node = &children[child_for(children, sought)].node,
                 Node::Leaf(leaf) => return leaf.find(key).ok().map(|place| leaf.value(place)),
             }
         }
@@ -60,7 +95,7 @@ impl Tree {
     /// Sets a key. Passes its previous value to `replaced`, if it had one.
     pub(super) fn insert(&mut self, key: &[u8], value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         let root = Arc::make_mut(&mut self.root);
-        root.insert(key, value, replaced);
+        root.insert(&Sought::new(key), value, replaced);
         if root.is_overfull() {
             let mut children = vec![Child::new(Separator::NONE, mem::take(root))];
             split(&mut children, 0);
@@ -69,7 +104,7 @@ impl Tree {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        Arc::make_mut(&mut self.root).remove(key);
+        Arc::make_mut(&mut self.root).remove(&Sought::new(key));
         while let Node::Branch(children) = &*self.root
             && let [only] = &children[..]
         {
@@ -124,34 +159,37 @@ impl Node {
     }
 
     /// Sets a key. The caller splits this node if it is overfull afterwards.
-    fn insert(&mut self, key: &[u8], value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
+    fn insert(&mut self, sought: &Sought<'_>, value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         match self {
-            Node::Leaf(leaf) => match leaf.find(key) {
+            Node::Leaf(leaf) => match leaf.find(sought.key) {
                 Ok(place) => {
                     replaced(leaf.value(place));
                     leaf.replace(place, value);
                 }
-                Err(place) => leaf.insert(place, key, value),
+                Err(place) => leaf.insert(place, sought.key, value),
             },
             Node::Branch(children) => {
-                let place = child_for(children, key);
-                Arc::make_mut(&mut children[place].node).insert(key, value, replaced);
-                split(children, place);
+                let place = child_for(children, sought);
+                let child = Arc::make_mut(&mut children[place].node);
+                child.insert(sought, value, replaced);
+                if child.is_overfull() {
+                    split(children, place);
+                }
             }
         }
     }
 
-    fn remove(&mut self, key: &[u8]) {
+    fn remove(&mut self, sought: &Sought<'_>) {
         match self {
             Node::Leaf(leaf) => {
-                if let Ok(place) = leaf.find(key) {
+                if let Ok(place) = leaf.find(sought.key) {
                     leaf.remove(place);
                 }
             }
             Node::Branch(children) => {
-                let place = child_for(children, key);
+                let place = child_for(children, sought);
                 let child = Arc::make_mut(&mut children[place].node);
-                child.remove(key);
+                child.remove(sought);
                 if child.len() == 0 {
                     children.remove(place);
                 }
@@ -168,15 +206,20 @@ impl Node {
                 first..to.map_or(leaf.len(), place)
             }
             Node::Branch(children) => {
-                child_for(children, from)..to.map_or(children.len(), |to| child_for(children, to) + 1)
+                let place = |key| child_for(children, &Sought::new(key));
+                let first = if from.is_empty() { 0 } else { place(from) };
+                first..to.map_or(children.len(), |to| place(to) + 1)
             }
         }
     }
 }
 
 /// Returns the place of the child to which a key belongs.
-fn child_for(children: &[Child], key: &[u8]) -> usize {
-    children[1..].partition_point(|child| child.separator.bytes() <= key)
+fn child_for(children: &[Child], sought: &Sought<'_>) -> usize {
+    children[1..].partition_point(|child| match &child.separator {
+        Separator::Short(separator) => separator.numbers() <= sought.padded,
+        Separator::Long(separator) => **separator <= *sought.key,
+    })
 }
 
 /// Halves a child until no part of it is overfull.
@@ -211,23 +254,16 @@ impl Child {
 }
 
 impl Separator {
-    const NONE: Separator = Separator::Short(0, [0; SHORT]);
+    const NONE: Separator = Separator::Short(Padded([0; SHORT + 1]));
 
     /// Returns the shortest beginning of `later` that is above `earlier`.
     fn between(earlier: &[u8], later: &[u8]) -> Self {
         let common = iter::zip(earlier, later).take_while(|(a, b)| a == b).count();
         let separator = &later[..=common];
-        let mut bytes = [0; SHORT];
-        let Some(used) = bytes.get_mut(..separator.len()) else { return Separator::Long(separator.into()) };
-        used.copy_from_slice(separator);
-        Separator::Short(separator.len() as u8, bytes)
-    }
-
-    #[inline]
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Separator::Short(length, bytes) => &bytes[..usize::from(*length)],
-            Separator::Long(bytes) => bytes,
+        if separator.len() <= SHORT {
+            Separator::Short(Padded::of(separator))
+        } else {
+            Separator::Long(separator.into())
         }
     }
 }

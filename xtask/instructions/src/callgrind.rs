@@ -1,28 +1,34 @@
-//! A server that runs under Valgrind's tool callgrind, which counts its instructions.
+//! Processes that run under Valgrind's tool callgrind, which counts their instructions.
 
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::server::finish;
 use harness::task::{Context as _, Result};
 
-/// Returns Valgrind's version. If it is missing, the error says what to install.
-pub(crate) fn version() -> Result<String> {
-    let output = Command::new("valgrind").arg("--version").output();
-    let output = output.ok().filter(|output| output.status.success());
-    let output = output.ok_or("Valgrind is not installed: run `apt install valgrind`")?;
-    Ok(String::from_utf8_lossy(&output.stdout).trim().into())
+/// Returns the command that counts a program only while it is in a function.
+pub(crate) fn only(function: &str, program: &Path, folder: &Path) -> Command {
+    let mut command = toggled_by(&[function], folder);
+    command.arg(program);
+    command
 }
 
-/// Returns the command that runs a program under callgrind. Valgrind keeps its own files in `folder`.
-pub(crate) fn command(program: &Path, folder: &Path) -> Command {
+/// Returns the command that counts a program except while it is in one of these functions.
+pub(crate) fn without(functions: &[&str], program: &Path, folder: &Path) -> Command {
+    let mut command = toggled_by(functions, folder);
+    command.arg("--collect-atstart=yes").arg(program);
+    command
+}
+
+/// Valgrind keeps its own files in `folder`.
+fn toggled_by(functions: &[&str], folder: &Path) -> Command {
     let mut command = Command::new("valgrind");
     // Valgrind expands `%` in the name of its output.
     let output = folder.join("profile").display().to_string().replace('%', "%%");
     command.args(["--tool=callgrind", "--quiet", "--fair-sched=try"]);
-    command.arg(format!("--callgrind-out-file={output}")).arg(pipes(folder)).arg(program);
+    command.arg(format!("--callgrind-out-file={output}")).arg(pipes(folder));
+    command.args(functions.iter().map(|function| format!("--toggle-collect={function}")));
     command
 }
 
@@ -33,13 +39,13 @@ fn pipes(folder: &Path) -> OsString {
     flag
 }
 
-/// The counter of one server that [`command`] has started.
+/// The counter of one server.
 pub(crate) struct Counter {
     folder: PathBuf,
     profiles: usize,
 }
 
-/// What a server has executed since its previous profile.
+/// What a process has executed since its previous profile.
 pub(crate) struct Profile {
     /// Instructions of all threads. Those of the kernel do not count.
     pub(crate) instructions: u64,
@@ -48,6 +54,17 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
+    /// Returns the profile of a process that has ended.
+    pub(crate) fn of_ended(folder: &Path) -> Result<Self> {
+        Profile::read(&folder.join("profile"))
+    }
+
+    fn read(file: &Path) -> Result<Self> {
+        let profile = Profile::parse(&String::from_utf8_lossy(&fs::read(file).context(file.display())?))?;
+        ensure!(profile.instructions > 0, "callgrind has counted nothing: a function has another name now");
+        Ok(profile)
+    }
+
     fn parse(text: &str) -> Result<Self> {
         // This is the last line, so a profile that was cut short lacks it.
         let total = text.lines().rev().find_map(|line| line.strip_prefix("totals:"));
@@ -64,16 +81,14 @@ impl Counter {
     }
 
     /// Lets the server write a profile, and count from zero again.
-    pub(crate) async fn take(&mut self) -> Result<Profile> {
-        let mut vgdb = tokio::process::Command::new("vgdb");
+    pub(crate) fn take(&mut self) -> Result<Profile> {
+        let mut vgdb = Command::new("vgdb");
         // A server's timers wake it often enough, so `vgdb` needs no right to trace it.
         vgdb.arg(pipes(&self.folder)).args(["--max-invoke-ms=0", "--cmd-time-out=60", "dump"]);
-        let (code, _, errors) = finish(&mut vgdb).await?;
-        ensure!(code == Some(0), "vgdb has failed: {errors}");
+        let output = vgdb.output().context("vgdb")?;
+        ensure!(output.status.success(), "vgdb has failed: {}", String::from_utf8_lossy(&output.stderr));
         self.profiles += 1;
-        let file = self.folder.join(format!("profile.{}", self.profiles));
-        let text = fs::read(&file).context(file.display())?;
-        Profile::parse(&String::from_utf8_lossy(&text))
+        Profile::read(&self.folder.join(format!("profile.{}", self.profiles)))
     }
 }
 

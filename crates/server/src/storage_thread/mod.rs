@@ -8,17 +8,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_engine::{Input, Reading, Recovered, SpaceTask};
+use atomix_engine::{Input, Reading, SpaceTask};
 use atomix_host::Host;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Index, LocalTime, WriteBatch};
-use atomix_storage::{SnapshotWriter, Storage, StorageError, StorageReader, load};
+use atomix_storage::{Storage, StorageError};
 use metrics::Histogram;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tracing::debug;
 
 use crate::ServerError;
+use crate::opening::Opening;
 use crate::worker::{Done, Due, Worker};
 
 /// Interval between two checks for free space, and between two attempts of an operation that found none.
@@ -40,18 +41,11 @@ pub(crate) enum Job {
     /// Looks for missing files now. The sender is dropped after the report.
     FindDamage(oneshot::Sender<()>),
     /// Sets the data aside, and opens the empty storage.
-    SetAside(oneshot::Sender<Result<OpenStorage, StorageError>>),
+    SetAside(Opening),
     /// Tells a new engine whether there is room.
     ReportRoom,
     /// Sets the histogram of later writes. Its label is known only once the server listens.
     Measure(Histogram),
-}
-
-/// The recovered state, with the objects that write snapshots and read.
-pub(crate) struct OpenStorage {
-    pub(crate) recovered: Recovered,
-    pub(crate) writer: Box<dyn SnapshotWriter>,
-    pub(crate) reader: Box<dyn StorageReader>,
 }
 
 /// Starts the storage thread, which first recovers the stored state.
@@ -59,17 +53,13 @@ pub(crate) fn start(
     host: &Arc<dyn Host>,
     storage: Box<dyn Storage>,
     done: UnboundedSender<Done>,
-    opened: oneshot::Sender<Result<OpenStorage, StorageError>>,
+    opening: Opening,
 ) -> Result<Worker<Job>, ServerError> {
     let mut state = StorageLoop::new(host.clone(), storage, done.clone());
-    let mut opened = Some(opened);
+    let mut opening = Some(opening);
     Worker::spawn(host, "atomix-storage", done, move |job, _| {
-        if let Some(opened) = opened.take() {
-            let recovered = open(&mut *state.storage);
-            let failed = recovered.is_err();
-            if opened.send(recovered).is_err() || failed {
-                return Ok(None);
-            }
+        if opening.take().is_some_and(|opening| !opening.run(&mut *state.storage)) {
+            return Ok(None);
         }
         state.work(job)
     })
@@ -185,13 +175,18 @@ impl StorageLoop {
             }
             Job::FindDamage(_waiter) => self.find_damage(),
             Job::Measure(syncs) => self.syncs = syncs,
-            Job::SetAside(opened) => {
+            Job::SetAside(opening) => {
                 self.waiting.clear();
                 self.compactable = None;
-                let emptied = self.storage.set_aside().and_then(|()| open(&mut *self.storage));
-                let failure = emptied.as_ref().err().cloned();
-                _ = opened.send(emptied);
-                return failure.map_or(Ok(()), Err);
+                if let Err(error) = self.storage.set_aside() {
+                    opening.fail(error.clone());
+                    return Err(error);
+                }
+                if !opening.run(&mut *self.storage) {
+                    return Err(StorageError::Failed(
+                        "the storage does not open after its data was set aside".into(),
+                    ));
+                }
             }
             Job::ReportRoom => self.report(Input::Room(self.room)),
             Job::Publish(meta) => {
@@ -271,178 +266,5 @@ impl StorageLoop {
     }
 }
 
-fn open(storage: &mut dyn Storage) -> Result<OpenStorage, StorageError> {
-    let mut entries = Vec::new();
-    let found = storage.recover(&mut |entry| entries.push(entry))?;
-    let writer = storage.snapshot_writer()?;
-    let mut reader = storage.reader()?;
-    let read = |meta| load(&mut *reader, &meta).map(|bytes| (meta, bytes));
-    let snapshot = found.snapshot.map(read).transpose()?;
-    let recovered = Recovered {
-        identity: found.identity,
-        hard_state: found.hard_state,
-        configuration: found.configuration,
-        repair_until: found.abstention,
-        damage: found.damage,
-        may_be_a_copy: storage.may_be_a_copy(),
-        snapshot,
-        entries,
-    };
-    Ok(OpenStorage { recovered, writer, reader })
-}
-
 #[cfg(test)]
-mod tests {
-    use atomix_protocol::{ClusterTime, Configuration, Entry, EntryId, HardState, Term};
-    use atomix_storage::MemoryStorage;
-    use parking_lot::Mutex;
-    use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-
-    use super::*;
-
-    /// A storage in memory that has room only after `until` checks, or after a compaction.
-    struct Full {
-        storage: MemoryStorage,
-        looks: u32,
-        until: u32,
-        /// Whether publishing a snapshot needs room too.
-        snapshots: bool,
-        done: Arc<Mutex<Vec<&'static str>>>,
-    }
-
-    impl Full {
-        fn is_roomy(&self) -> bool {
-            self.looks >= self.until || self.done.lock().contains(&"compact")
-        }
-    }
-
-    impl Storage for Full {
-        fn recover(
-            &mut self,
-            entry: &mut dyn FnMut(Entry),
-        ) -> Result<atomix_storage::Recovered, StorageError> {
-            self.storage.recover(entry)
-        }
-
-        fn write(&mut self, _: &WriteBatch) -> Result<(), StorageError> {
-            let room = self.is_roomy();
-            self.done.lock().push(if room { "write" } else { "full" });
-            if room { Ok(()) } else { Err(StorageError::Full("of a test".into())) }
-        }
-
-        fn publish(&mut self, _: &SnapshotMeta) -> Result<(), StorageError> {
-            let room = !self.snapshots || self.is_roomy();
-            self.done.lock().push(if room { "publish" } else { "no publish" });
-            if room { Ok(()) } else { Err(StorageError::Full("of a test".into())) }
-        }
-
-        fn compact(&mut self, _: Index) -> Result<(), StorageError> {
-            self.done.lock().push("compact");
-            Ok(())
-        }
-
-        fn has_room(&mut self) -> Result<bool, StorageError> {
-            self.looks += 1;
-            Ok(self.is_roomy())
-        }
-
-        fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-            self.storage.snapshot_writer()
-        }
-
-        fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError> {
-            self.storage.reader()
-        }
-    }
-
-    /// A storage thread with its reports and the operations that it has carried out.
-    struct Run {
-        worker: Worker<Job>,
-        reported: UnboundedReceiver<Done>,
-        done: Arc<Mutex<Vec<&'static str>>>,
-    }
-
-    fn run(until: u32, jobs: Vec<Job>) -> Run {
-        run_with(false, until, jobs)
-    }
-
-    fn run_with(snapshots: bool, until: u32, jobs: Vec<Job>) -> Run {
-        let done = Arc::<Mutex<Vec<_>>>::default();
-        let storage = Full { storage: MemoryStorage::new(), looks: 0, until, snapshots, done: done.clone() };
-        let ((report, reported), (opened, opening)) = (unbounded_channel(), oneshot::channel());
-        let host: Arc<dyn Host> = Arc::new(atomix_host::System);
-        let worker = start(&host, Box::new(storage), report, opened).expect("a thread");
-        opening.blocking_recv().expect("it runs").expect("memory");
-        jobs.into_iter().for_each(|job| worker.give(job));
-        Run { worker, reported, done }
-    }
-
-    fn join(worker: Worker<Job>) {
-        tokio::runtime::Builder::new_current_thread().build().expect("a runtime").block_on(worker.join());
-    }
-
-    fn publish() -> Job {
-        Job::Publish(SnapshotMeta {
-            last: EntryId::new(Term(1), Index(1)),
-            time: ClusterTime::ZERO,
-            configuration: Configuration::default(),
-            size: 0,
-            checksum: 0,
-        })
-    }
-
-    #[test]
-    fn a_write_without_room_is_given_back_and_asked_for_again() {
-        let written = WriteBatch { hard_state: Some(HardState::default()), ..WriteBatch::default() };
-        let mut run = run(3, vec![Job::Write(7, written.clone())]);
-        let mut next = || run.reported.blocking_recv().expect("it runs").expect("not final");
-        assert!(matches!(next(), Input::Room(false)), "the first check comes at the start");
-        assert!(matches!(next(), Input::NotWritten(7, batch) if batch == written));
-        // After a refused write, each check is reported, so that the engine can repeat the write.
-        assert!(matches!(next(), Input::Room(false)));
-        run.worker.give(Job::Write(8, written));
-        assert!(matches!(next(), Input::Written(8)));
-        assert!(matches!(next(), Input::Room(true)));
-        let done = run.done.lock().clone();
-        assert_eq!(done, ["full", "write"]);
-        join(run.worker);
-    }
-
-    #[test]
-    fn what_comes_behind_a_write_without_room_does_not_wait_for_it() {
-        let jobs = vec![Job::Write(1, WriteBatch::default()), publish(), Job::Compact(Index(1)), publish()];
-        let mut run = run(u32::MAX, jobs);
-        let mut published = 0;
-        while published < 2 {
-            let reported = run.reported.blocking_recv().expect("it runs").expect("not final");
-            published += u32::from(matches!(reported, Input::Published(_)));
-        }
-        join(run.worker);
-        assert_eq!(*run.done.lock(), ["full", "publish", "compact", "publish"]);
-    }
-
-    #[test]
-    fn a_snapshot_without_room_is_published_when_compaction_has_made_some() {
-        let mut run = run_with(true, u32::MAX, vec![publish(), Job::Compact(Index(1))]);
-        let mut next = || run.reported.blocking_recv().expect("it runs").expect("not final");
-        assert!(matches!(next(), Input::Room(false)));
-        assert!(matches!(next(), Input::Published(_)));
-        join(run.worker);
-        assert_eq!(*run.done.lock(), ["no publish", "compact", "publish"]);
-    }
-
-    #[test]
-    fn a_thread_without_room_ends_when_its_sender_is_dropped() {
-        let mut run = run(u32::MAX, vec![Job::Write(1, WriteBatch::default())]);
-        let mut next = || run.reported.blocking_recv().expect("it runs").expect("not final");
-        assert!(matches!(next(), Input::Room(false)));
-        assert!(matches!(next(), Input::NotWritten(1, _)));
-        join(run.worker);
-        while let Some(reported) = run.reported.blocking_recv() {
-            assert!(
-                matches!(reported, Ok(Input::Room(false))),
-                "reported something else than the full disk: {reported:?}"
-            );
-        }
-    }
-}
+mod tests;

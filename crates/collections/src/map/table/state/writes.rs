@@ -1,0 +1,146 @@
+//! The commands that write one key. They borrow key and value from the log entry, and encode the previous value
+//! from its place in the table.
+
+use std::time::Duration;
+
+use atomix_resource::{Apply, CommandContext, Context, Index, Reply};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::entries::BorrowedEntry;
+use super::{Table, TableKind, check, publishing};
+use crate::map::table::op::{Entry, MapRefusal, Set, When, Write, WriteKeeping, Written};
+
+/// A [`Write`] or a [`WriteKeeping`], in the same encoding.
+#[derive(Clone, Copy, Deserialize)]
+struct BorrowedWrite<'a> {
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
+    when: When,
+    keep_ms: Option<u64>,
+}
+
+/// A [`Written`], in the same encoding.
+#[derive(Serialize)]
+struct BorrowedWritten<'a> {
+    done: bool,
+    before: Option<BorrowedEntry<'a>>,
+}
+
+type Outcome<'a> = Result<BorrowedWritten<'a>, MapRefusal>;
+
+/// Decodes an operation without a copy. `None` if it is malformed.
+pub(super) fn borrowed<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Option<T> {
+    let (operation, rest) = postcard::take_from_bytes(body).ok()?;
+    rest.is_empty().then_some(operation)
+}
+
+fn owned(outcome: Outcome<'_>) -> Result<Written, MapRefusal> {
+    outcome.map(|BorrowedWritten { done, before }| Written { done, before: before.map(Entry::from) })
+}
+
+impl When {
+    /// `held` is the version of the key's entry, if it has one.
+    pub(super) fn holds(self, held: Option<Index>) -> bool {
+        match self {
+            When::Always => true,
+            When::Absent => held.is_none(),
+            When::Present => held.is_some(),
+            When::Version(version) => held == Some(version),
+        }
+    }
+}
+
+impl<K: TableKind> Table<K> {
+    /// Writes a key, and returns what `reply` makes of the outcome. With `is_keeping`, an entry that is replaced
+    /// keeps its deadline.
+    fn write<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        BorrowedWrite { key, value, when, keep_ms }: BorrowedWrite<'_>,
+        is_keeping: bool,
+        reply: impl Fn(Outcome<'_>) -> T,
+    ) -> T {
+        if let Err(refusal) = check(key) {
+            return reply(Err(refusal));
+        }
+        // Most writes have no condition. For them, the key is looked up only once.
+        if when != When::Always {
+            let held = self.entries.borrow(key);
+            if !when.holds(held.map(|held| held.version)) {
+                return reply(Ok(BorrowedWritten { done: false, before: held }));
+            }
+        }
+        let now = value.map(|value| BorrowedEntry::new(value, cx.index()));
+        match keep_ms.filter(|_| now.is_some()) {
+            _ if is_keeping && now.is_some() && self.entries.contains_key(key) => {}
+            Some(keep) => self.expiry.set(cx, Bytes::copy_from_slice(key), Duration::from_millis(keep)),
+            None if self.expiry.is_empty() => {}
+            None => _ = self.expiry.clear(cx, &Bytes::copy_from_slice(key)),
+        }
+        let is_watched = !self.watchers.is_empty();
+        let read = |before: Option<BorrowedEntry<'_>>| {
+            (
+                reply(Ok(BorrowedWritten { done: true, before })),
+                before.filter(|_| is_watched).map(Entry::from),
+            )
+        };
+        let (reply, before) = match now {
+            Some(entry) => self.entries.insert(key, entry, read),
+            None => read(self.entries.remove(key).as_ref().map(BorrowedEntry::from)),
+        };
+        if is_watched {
+            let key = Bytes::copy_from_slice(key);
+            publishing::changed(&mut self.watchers, cx, key, before.as_ref(), now.map(Entry::from));
+        }
+        reply
+    }
+
+    fn set(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: &[u8],
+        value: &[u8],
+        keep_ms: Option<u64>,
+    ) -> Result<(), MapRefusal> {
+        let write = BorrowedWrite { key, value: Some(value), when: When::Always, keep_ms };
+        self.write(cx, write, false, |outcome| outcome.map(drop))
+    }
+}
+
+impl<K: TableKind> Apply<Write> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, write: Write) -> Result<Written, MapRefusal> {
+        let Write { ref key, ref value, when, keep_ms } = write;
+        self.write(cx, BorrowedWrite { key, value: value.as_deref(), when, keep_ms }, false, owned)
+    }
+
+    fn apply_encoded(&mut self, cx: &mut CommandContext<'_>, write: &[u8]) -> Option<Reply> {
+        Some(self.write(cx, borrowed(write)?, false, |outcome| Reply::ok(&outcome)))
+    }
+}
+
+impl<K: TableKind> Apply<WriteKeeping> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, write: WriteKeeping) -> Result<Written, MapRefusal> {
+        let WriteKeeping { ref key, ref value, when, keep_ms } = write;
+        self.write(cx, BorrowedWrite { key, value: value.as_deref(), when, keep_ms }, true, owned)
+    }
+
+    fn apply_encoded(&mut self, cx: &mut CommandContext<'_>, write: &[u8]) -> Option<Reply> {
+        Some(self.write(cx, borrowed(write)?, true, |outcome| Reply::ok(&outcome)))
+    }
+}
+
+impl<K: TableKind> Apply<Set> for Table<K> {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        Set { key, value, keep_ms }: Set,
+    ) -> Result<(), MapRefusal> {
+        self.set(cx, &key, &value, keep_ms)
+    }
+
+    fn apply_encoded(&mut self, cx: &mut CommandContext<'_>, set: &[u8]) -> Option<Reply> {
+        let (key, value, keep_ms) = borrowed(set)?;
+        Some(Reply::ok(&self.set(cx, key, value, keep_ms)))
+    }
+}

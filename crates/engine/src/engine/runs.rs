@@ -1,0 +1,88 @@
+//! Commands and queries. A *run* is a sequence of them that arrives on one link together. No entry is applied
+//! during a run, so the engine decides once what holds for all its requests.
+
+use atomix_protocol::LinkId;
+use atomix_protocol::client::{ClientRequest, ClientResponse, NotAnswered};
+use atomix_protocol::codec::is_call;
+use atomix_session::Action;
+use bytes::Bytes;
+
+use super::Engine;
+use crate::conditions::Conditions;
+use crate::reads::waiting::Read;
+use crate::{access, overview};
+
+pub(super) const NO_SESSION: &str = "no session is attached to this link";
+
+impl Engine {
+    pub(super) fn on_frames(&mut self, id: LinkId, frames: Vec<Bytes>) {
+        let mut frames = frames.into_iter();
+        while frames.len() > 0 && !self.node.stopped {
+            let is_client = self.node.links.client(id).is_some();
+            let calls = frames.as_slice().iter().take_while(|frame| is_client && is_call(frame)).count();
+            if calls > 0 {
+                // A run ends early only if its link is closed, which voids the other frames too.
+                self.on_run(id, frames.by_ref().take(calls));
+            } else if let Some(frame) = frames.next() {
+                self.on_frame(id, &frame);
+            }
+            self.follow_up();
+        }
+    }
+
+    /// Counts the commands and queries of a client, or another request if there are none. Returns whether the
+    /// client may send it. Otherwise its link is closed.
+    pub(super) fn admit(&mut self, id: LinkId, calls: usize, action: Action<'_>) -> bool {
+        let node = &mut self.node;
+        let Some(client) = node.links.client_mut(id) else { return false };
+        let session = client.session;
+        if let Some(count) = client.count(node.now, calls as u64) {
+            overview::report_queries(node, self.leader.as_mut(), count);
+        }
+        if let Err(denial) = access::authorize(node, id, action) {
+            access::deny(node, id, denial);
+            return false;
+        }
+        // Each request of an attached session counts as a contact, not only a keep-alive.
+        if let Some((leader, session)) = self.leader.as_mut().zip(session) {
+            leader.record_contact(node, session, None);
+        }
+        true
+    }
+
+    fn on_run(&mut self, id: LinkId, run: impl ExactSizeIterator<Item = Bytes>) {
+        if !self.admit(id, run.len(), Action::Connect) {
+            return;
+        }
+        let node = &mut self.node;
+        let Some(link) = node.links.link_mut(id) else { return };
+        link.unanswered = 0;
+        let Some(client) = node.links.client(id) else { return };
+        let (session, reader, detached) =
+            (client.session, client.session.or(client.reads_as), client.detached);
+        let mut conditions = Conditions::of(node, id);
+        for frame in run {
+            match ClientRequest::decode(frame) {
+                Ok(ClientRequest::Command(payload))
+                    if let Some((leader, session)) = self.leader.as_mut().zip(session) =>
+                {
+                    leader.command(node, &mut conditions, session, payload);
+                }
+                Ok(ClientRequest::Query(header, query)) if let Some(session) = reader => {
+                    self.reads.query(node, &conditions, Read { link: id, session, header, query });
+                }
+                // The client sent this before it learned that its session has left the link.
+                Ok(ClientRequest::Query(header, _)) if detached => {
+                    let reason = NotAnswered::Redirect(node.leader_address());
+                    node.respond(id, ClientResponse::NotAnswered { ticket: header.ticket, reason });
+                }
+                Ok(_) if detached => {}
+                Ok(_) => node.turn_away(id, NO_SESSION),
+                Err(error) => node.reject(id, format!("a frame that can't be read: {error}")),
+            }
+            if !node.links.closed.is_empty() && node.links.link(id).is_none() {
+                return;
+            }
+        }
+    }
+}

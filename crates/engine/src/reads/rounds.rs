@@ -1,0 +1,147 @@
+//! Confirms linearizable reads, all those of one turn together (Q1, Q6).
+//!
+//! A leader asks consensus. A follower asks the leader for a read index, and answers from its own state once it
+//! has applied that index. In both cases a round begins only after its reads have arrived.
+
+use core::mem;
+
+use atomix_protocol::handshake::UPGRADES;
+use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
+use atomix_protocol::{Index, LinkId};
+
+use super::Reads;
+use super::waiting::Round;
+use crate::leader::Leader;
+use crate::node::Node;
+use crate::output::Output;
+
+/// Maximum number of a follower's requests without a reply. Further reads gather for the next one, so the
+/// leader's cost does not grow with the follower's load.
+const MOST_REQUESTS: usize = 2;
+
+/// Returns the link on which this server can ask for a read index, if it can be expected to reach that index.
+pub(super) fn link_to_leader(node: &Node) -> Option<LinkId> {
+    let raft = node.raft.as_ref().filter(|raft| !raft.is_installing() && !raft.awaits_state())?;
+    let id = *node.peers.outgoing.get(&raft.leader()?)?;
+    (node.links.link(id)?.feature_level >= UPGRADES && !node.call_watch.hangs()).then_some(id)
+}
+
+impl Reads {
+    /// Begins the rounds for what has arrived since the last call.
+    pub(crate) fn begin_rounds(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+        let Some(leader) = leader else {
+            for (id, request) in self.index_requests.drain(..) {
+                reply(node, id, request.number, None);
+            }
+            return self.ask_leader(node);
+        };
+        if !self.waiting.open.is_empty() {
+            let round = Round { reads: mem::take(&mut self.waiting.open), ..Round::default() };
+            let needs_heartbeat = mem::take(&mut self.has_missed_lease);
+            self.ask_consensus(node, round, needs_heartbeat);
+        }
+        // A follower can't log the time, so its read index must include a fresh one.
+        if !self.index_requests.is_empty() && !leader.delays_reads(node) {
+            // Without a heartbeat, a follower would learn of the commit only with the next entry.
+            let commit = node.raft.as_ref().map_or(Index::ZERO, |raft| raft.commit_index());
+            let needs_heartbeat = self.index_requests.iter().any(|(_, request)| request.commit < commit);
+            let followers = self.index_requests.drain(..).map(|(id, request)| (id, request.number)).collect();
+            self.ask_consensus(node, Round { followers, ..Round::default() }, needs_heartbeat);
+        }
+    }
+
+    fn ask_consensus(&mut self, node: &mut Node, round: Round, needs_heartbeat: bool) {
+        let number = self.waiting.next_number();
+        let now = node.now;
+        let ask = if needs_heartbeat { atomix_raft::Raft::read_by_round } else { atomix_raft::Raft::read };
+        if node.raft.as_mut().is_some_and(|raft| ask(raft, now, number).is_ok()) {
+            self.waiting.rounds.insert(number, round);
+        } else {
+            self.fail_round(node, round);
+        }
+    }
+
+    fn ask_leader(&mut self, node: &mut Node) {
+        if self.waiting.open.is_empty() || self.waiting.rounds.len() >= MOST_REQUESTS {
+            return;
+        }
+        let round = Round {
+            reads: mem::take(&mut self.waiting.open),
+            asked_on: link_to_leader(node),
+            followers: Vec::new(),
+        };
+        let Some((id, raft)) = round.asked_on.zip(node.raft.as_ref()) else {
+            return self.fail_round(node, round);
+        };
+        let request = ReadIndexRequest { number: self.waiting.next_number(), commit: raft.commit_index() };
+        node.push(Output::Send(id, request.encode()));
+        self.waiting.rounds.insert(request.number, round);
+    }
+
+    /// Takes rounds that consensus has confirmed. With `lease`, only the lease allows their reads for now.
+    pub(crate) fn on_confirmed(&mut self, node: &mut Node, rounds: &[u64], index: Index, lease: bool) {
+        for number in rounds {
+            let Some(Round { reads, followers, .. }) = self.waiting.rounds.remove(number) else { continue };
+            node.stats.reads_confirmed += (reads.len() + followers.len()) as u64;
+            // The lease has held after these requests arrived, so a late reply does no harm.
+            for (id, number) in followers {
+                reply(node, id, number, Some(index));
+            }
+            for mut read in reads {
+                read.lease = lease;
+                self.await_index(node, read, index);
+            }
+        }
+    }
+
+    /// Takes rounds that consensus can't confirm, because this server no longer leads.
+    pub(crate) fn on_failed(&mut self, node: &mut Node, rounds: &[u64]) {
+        for number in rounds {
+            if let Some(round) = self.waiting.rounds.remove(number) {
+                self.fail_round(node, round);
+            }
+        }
+    }
+
+    pub(crate) fn on_index_request(&mut self, id: LinkId, request: ReadIndexRequest) {
+        self.index_requests.push((id, request));
+    }
+
+    /// Takes the leader's reply. It counts only on the link of its request, because an earlier process of this
+    /// server has used the same numbers.
+    pub(crate) fn on_index_reply(&mut self, node: &mut Node, id: LinkId, reply: ReadIndexReply) {
+        let asked = self
+            .waiting
+            .rounds
+            .extract_if(reply.number..=reply.number, |_, round| round.asked_on == Some(id));
+        let Some((_, round)) = asked.last() else { return };
+        let Some(index) = reply.index else { return self.fail_round(node, round) };
+        node.stats.follower_reads += round.reads.len() as u64;
+        for read in round.reads {
+            self.await_index(node, read, index);
+        }
+    }
+
+    /// Redirects the reads whose request was sent on a link that has closed, or on any link with `None`.
+    pub(crate) fn abandon_index_requests(&mut self, node: &mut Node, link: Option<LinkId>) {
+        let is_lost = |round: &Round| round.asked_on.is_some_and(|id| link.is_none_or(|link| link == id));
+        for (_, round) in Vec::from_iter(self.waiting.rounds.extract_if(.., |_, round| is_lost(round))) {
+            self.fail_round(node, round);
+        }
+    }
+
+    fn fail_round(&mut self, node: &mut Node, round: Round) {
+        for (id, number) in round.followers {
+            reply(node, id, number, None);
+        }
+        for read in round.reads {
+            self.redirect(node, read);
+        }
+    }
+}
+
+fn reply(node: &mut Node, id: LinkId, number: u64, index: Option<Index>) {
+    if node.links.link(id).is_some() {
+        node.push(Output::Send(id, ReadIndexReply { number, index }.encode()));
+    }
+}

@@ -1,0 +1,94 @@
+//! Recovers the stored state, on the storage thread. The snapshot is decoded while it is read, and only the newest
+//! entries stay in memory. So a start needs little more memory than the state itself.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use atomix_engine::{LoadedState, Recovered, RecoveredLog, StateLoader};
+use atomix_session::StateMachine;
+use atomix_storage::{SnapshotWriter, Storage, StorageError, StorageReader, stream};
+use tokio::sync::oneshot;
+
+use crate::ServerError;
+use crate::worker::panic_message;
+
+/// The recovered state, with the objects that write snapshots and read.
+pub(crate) struct OpenStorage {
+    pub(crate) recovered: Recovered,
+    pub(crate) state: LoadedState,
+    pub(crate) writer: Box<dyn SnapshotWriter>,
+    pub(crate) reader: Box<dyn StorageReader>,
+}
+
+/// The request to open a storage.
+pub(crate) struct Opening {
+    machine: Box<dyn StateMachine>,
+    log_memory_bytes: u64,
+    result: oneshot::Sender<Result<OpenStorage, ServerError>>,
+}
+
+impl Opening {
+    /// `machine` has applied nothing. The receiver fails if the storage panics.
+    pub(crate) fn new(
+        machine: Box<dyn StateMachine>,
+        log_memory_bytes: u64,
+    ) -> (Self, oneshot::Receiver<Result<OpenStorage, ServerError>>) {
+        let (result, opened) = oneshot::channel();
+        (Opening { machine, log_memory_bytes, result }, opened)
+    }
+
+    /// Returns whether the storage is open, and the server has got it.
+    pub(crate) fn run(self, storage: &mut dyn Storage) -> bool {
+        let opened = open(storage, self.machine, RecoveredLog::new(self.log_memory_bytes));
+        let is_open = opened.is_ok();
+        self.result.send(opened).is_ok() && is_open
+    }
+
+    pub(crate) fn fail(self, error: StorageError) {
+        _ = self.result.send(Err(ServerError::Storage(error)));
+    }
+}
+
+fn open(
+    storage: &mut dyn Storage,
+    machine: Box<dyn StateMachine>,
+    mut log: RecoveredLog,
+) -> Result<OpenStorage, ServerError> {
+    // The storage does not know yet whether these bytes are damaged, so they go into another state machine.
+    let mut early = None;
+    let found = storage.recover_streaming(
+        &mut |meta, bytes| {
+            early = None;
+            let read = || machine.fresh().map(|fresh| StateLoader::new(fresh).read(bytes, meta.size));
+            early = catch_unwind(AssertUnwindSafe(read)).ok().flatten().map(|state| (meta.clone(), state));
+        },
+        &mut |entry| log.push(entry),
+    );
+    let found = found.map_err(ServerError::Storage)?;
+    let writer = storage.snapshot_writer().map_err(ServerError::Storage)?;
+    let mut reader = storage.reader().map_err(ServerError::Storage)?;
+    let early = early.filter(|(meta, _)| Some(meta) == found.snapshot.as_ref());
+    let state = match (early, &found.snapshot) {
+        (Some((_, state)), _) => state,
+        (None, None) => StateLoader::new(machine).empty(),
+        (None, Some(meta)) => {
+            let read =
+                || stream(&mut *reader, meta, |bytes| StateLoader::new(machine).read(bytes, meta.size));
+            let read = catch_unwind(AssertUnwindSafe(read));
+            read.map_err(|panic| ServerError::Panicked(panic_message(&*panic)))?
+                .map_err(ServerError::Storage)?
+        }
+    };
+    let (older, entries) = log.finish();
+    let recovered = Recovered {
+        identity: found.identity,
+        hard_state: found.hard_state,
+        configuration: found.configuration,
+        repair_until: found.abstention,
+        damage: found.damage,
+        may_be_a_copy: storage.may_be_a_copy(),
+        snapshot: found.snapshot,
+        older,
+        entries,
+    };
+    Ok(OpenStorage { recovered, state, writer, reader })
+}

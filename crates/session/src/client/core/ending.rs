@@ -1,0 +1,82 @@
+//! Closes and ends the session.
+
+use atomix_protocol::LocalTime;
+use atomix_protocol::client::ClientRequest;
+
+use super::{Core, Output};
+use crate::client::session::{SessionEnd, SessionState};
+
+#[derive(Debug)]
+pub(super) struct Closing {
+    /// When to stop waiting for the cluster.
+    pub(super) give_up: LocalTime,
+    /// Whether the request to close was sent on this link.
+    pub(super) asked: bool,
+    /// Whether the program is exiting, so that the client does not wait for pending replies.
+    at_once: bool,
+}
+
+impl Core {
+    /// Closes the session after all commands are answered, and all queries have had their turn. If the
+    /// cluster makes no progress for a session timeout, the client stops waiting, and the leader will expire
+    /// the session.
+    pub fn close(&mut self, now: LocalTime) {
+        if self.state.is_final() || self.closing.is_some() {
+            return;
+        }
+        self.closing = Some(Closing { give_up: now + self.timeout, asked: false, at_once: false });
+        // The cluster can't have a session to close.
+        if self.session.is_none() && !self.open_sent {
+            self.finish(SessionEnd::Closed);
+        }
+        self.advance(now);
+    }
+
+    /// Closes the session when the program exits. The core sends all submitted commands and then the request
+    /// to close. It gets no further input.
+    pub fn close_at_once(&mut self, now: LocalTime) {
+        self.close(now);
+        if let Some(closing) = &mut self.closing {
+            closing.at_once = true;
+        }
+        self.advance(now);
+    }
+
+    pub(super) fn go_on_closing(&mut self, now: LocalTime) {
+        let Some(closing) = &mut self.closing else {
+            return;
+        };
+        // The leader delays the end for the queries that it has, but knows nothing of those at the read link.
+        let is_reading = self.reader.as_ref().is_some_and(|reader| self.queries.awaits_answer(reader.id));
+        let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0 && !is_reading;
+        let should_ask = !closing.asked && (closing.at_once || is_idle);
+        if closing.give_up <= now {
+            self.finish(SessionEnd::Closed);
+        } else if should_ask
+            && let Some(link) = &self.link
+            && link.is_bound()
+        {
+            closing.asked = true;
+            // From here on the cluster may end the session and grant its locks to other clients before this
+            // client learns of it.
+            self.contacts.revoke();
+            // Reported also if the session is suspended already: tasks that wait for the end of the validity
+            // must look at it again.
+            self.state = SessionState::Suspended;
+            self.outputs.push(Output::State(SessionState::Suspended));
+            let link = link.id;
+            self.request(now, link, ClientRequest::Close);
+        }
+    }
+
+    /// Ends the session, and every command and query with it.
+    pub(super) fn finish(&mut self, end: SessionEnd) {
+        self.abandon_calls();
+        for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.scouts.link.take()) {
+            self.outputs.push(Output::Close(link.id));
+        }
+        self.end = Some(end);
+        self.state = end.state();
+        self.outputs.push(Output::State(self.state));
+    }
+}

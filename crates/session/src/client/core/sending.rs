@@ -1,0 +1,127 @@
+//! Sends commands and queries, and chooses the link of a query.
+//!
+//! A call only goes into flight when it is submitted. The core encodes it with the other calls of the turn.
+
+use std::time::Duration;
+
+use atomix_protocol::client::ClientRequest;
+use atomix_protocol::codec::{Frame, FrameBuffer};
+use atomix_protocol::{LocalTime, Sequence};
+
+use super::connection::LinkRole;
+use super::{Core, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE};
+
+/// Time for which linearizable reads go to the leader, after the read link has cost one of them a second attempt.
+const READER_AVOIDED: Duration = Duration::from_secs(1);
+/// That time doubles after each further failure, up to this maximum.
+const LONGEST_AVOIDANCE: Duration = Duration::from_secs(30);
+
+/// Which reads the read link gets.
+#[derive(Debug, Default)]
+pub(super) struct ReaderUse {
+    pub(super) is_only_linearizable: bool,
+    /// End and length of the last time without linearizable reads.
+    avoided_until: LocalTime,
+    avoided_for: Duration,
+}
+
+impl Core {
+    /// Sends the calls that are in flight and wait to be sent.
+    pub(super) fn send_calls(&mut self, now: LocalTime) {
+        if let Some(first) = self.unsent.take() {
+            self.send_commands(now, first, self.window.last_admitted());
+        }
+        self.resend_commands(now);
+        if self.queries.has_pending() {
+            self.send_queries(now);
+        }
+    }
+
+    /// Returns whether a linearizable read should go to the server at the read link.
+    pub(super) fn reads_at_follower(&self, now: LocalTime) -> bool {
+        let leader = self.link.as_ref().and_then(|link| link.server);
+        let is_fit =
+            self.reader.as_ref().is_some_and(|it| it.is_bound() && it.has_read_index && it.server != leader);
+        is_fit && self.reader_use.avoided_until <= now
+    }
+
+    pub(super) fn avoid_reader(&mut self, now: LocalTime) {
+        let ReaderUse { avoided_until, avoided_for, .. } = &mut self.reader_use;
+        if now < *avoided_until {
+            return;
+        }
+        // Each try at a server that lags delays some reads, so the tries become rare.
+        let is_repeated = now < *avoided_until + *avoided_for;
+        *avoided_for = if is_repeated { LONGEST_AVOIDANCE.min(2 * *avoided_for) } else { READER_AVOIDED };
+        *avoided_until = now + *avoided_for;
+    }
+
+    /// Leaves sequential and causal reads to the leader, although there is a read link.
+    #[doc(hidden)]
+    pub fn read_only_linearizably_at_follower(&mut self) {
+        self.reader_use.is_only_linearizable = true;
+    }
+
+    /// Sends the unanswered commands from `from` through `through`, in order.
+    pub(super) fn send_commands(&mut self, now: LocalTime, from: Sequence, through: Sequence) {
+        let Some(link) = self.bound_link() else { return };
+        let Some(session) = self.session else { return };
+        let through = self.sole_command().map_or(through, |sole| sole.min(through));
+        self.unsent.take_if(|first| from <= *first && through >= self.window.last_admitted());
+        let before = self.outputs.len();
+        let mut buffer = FrameBuffer::default();
+        self.window.send(from, through, session, self.events.acknowledged(), |header, body| {
+            self.outputs.push(Output::Send(link, buffer.command(link, &header, body)));
+        });
+        if self.outputs.len() > before {
+            // Each command carries the acknowledgement of events.
+            self.events.acknowledging();
+            self.note_request(now, link);
+        }
+    }
+
+    /// Schedules the commands from `from` on to be sent again. The pause grows while the lowest unanswered
+    /// sequence stays the same.
+    pub(super) fn resend_later(&mut self, now: LocalTime, from: Sequence) {
+        if let Some((_, earliest)) = &mut self.resend.due {
+            *earliest = from.min(*earliest);
+            return;
+        }
+        let lowest = self.window.lowest_unanswered();
+        let stuck = self.resend.stuck_at.replace(lowest) == Some(lowest);
+        self.resend.tries = if stuck { self.resend.tries.saturating_add(1) } else { 0 };
+        let pause = (RESEND_PAUSE * (1 << self.resend.tries.min(8))).min(LONGEST_RESEND_PAUSE);
+        self.resend.due = Some((now + pause, from));
+    }
+
+    fn resend_commands(&mut self, now: LocalTime) {
+        if let Some((_, from)) = self.resend.due.take_if(|(at, _)| *at <= now) {
+            self.send_commands(now, from, self.window.last_submitted());
+        }
+    }
+
+    fn send_queries(&mut self, now: LocalTime) {
+        let (main, reader) = self.bound();
+        let seen = self.seen;
+        for (role, bound) in [(LinkRole::Reader, reader), (LinkRole::Main, main)] {
+            if !bound {
+                continue;
+            }
+            let Some(link) = self.link_mut(role).map(|link| link.id) else { continue };
+            let accepts = |leader_only: bool| match role {
+                LinkRole::Reader => !leader_only,
+                // Without a read link, the leader answers all queries.
+                LinkRole::Main => leader_only || !reader,
+            };
+            let before = self.outputs.len();
+            let mut buffer = FrameBuffer::default();
+            self.queries.send(now, link, seen, accepts, |header, body| {
+                let frame = Frame::Request(ClientRequest::Query(header, body.clone()));
+                self.outputs.push(Output::Send(link, buffer.encode(link, &frame)));
+            });
+            if self.outputs.len() > before {
+                self.note_request(now, link);
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Verifies the data of a snapshot in one pass, in which the server can read it too.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+
+use atomix_protocol::EntryId;
+use atomix_protocol::peer::SnapshotMeta;
+use atomix_storage::StorageError;
+
+use crate::disk::failed;
+use crate::format::Decoded;
+use crate::snapshot::{Pieces, data_at, describe};
+use crate::window::ReadFile;
+use crate::{Disk, names};
+
+/// Bytes of one read.
+const READ_BYTES: usize = 256 << 10;
+
+/// See [`Storage::recover_streaming`](atomix_storage::Storage::recover_streaming).
+pub(crate) type Consumer<'a> = dyn FnMut(&SnapshotMeta, &mut dyn Read) + 'a;
+
+/// Verifies a published snapshot, and returns its description and its pieces.
+///
+/// # Errors
+/// If the device refused.
+pub(crate) fn verify(
+    disk: &mut dyn Disk,
+    last: EntryId,
+    length: u64,
+    consume: &mut Consumer<'_>,
+) -> Result<Decoded<(SnapshotMeta, Pieces)>, StorageError> {
+    let name = names::snapshot(last);
+    let mut read =
+        |offset, buffer: &mut [u8]| disk.read_at(&name, offset, buffer).map_err(failed("read", &name));
+    let meta = match describe(&mut read, last, Some(length))? {
+        Decoded::Valid(meta) => meta,
+        Decoded::Foreign => return Ok(Decoded::Foreign),
+        Decoded::Invalid => return Ok(Decoded::Invalid),
+    };
+    let data = Data { read: &mut read, meta: &meta, pieces: Pieces::default(), is_valid: Ok(true) };
+    let mut data = BufReader::with_capacity(READ_BYTES, data);
+    consume(&meta, &mut data);
+    while let Ok(unread @ 1..) = data.fill_buf().map(<[u8]>::len) {
+        data.consume(unread);
+    }
+    let Data { pieces, is_valid, .. } = data.into_inner();
+    Ok(if is_valid? { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
+}
+
+struct Data<'a, 'r> {
+    read: &'a mut ReadFile<'r>,
+    meta: &'a SnapshotMeta,
+    /// Of the bytes so far.
+    pieces: Pieces,
+    /// Whether nothing is known to be damaged.
+    is_valid: Result<bool, StorageError>,
+}
+
+impl Read for Data<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let left = usize::try_from(self.meta.size - self.pieces.size).unwrap_or(usize::MAX);
+        let wanted = left.min(buffer.len());
+        if wanted > 0 && self.is_valid == Ok(true) {
+            let data = &mut buffer[..wanted];
+            self.is_valid = (self.read)(data_at(self.pieces.size), data).map(|read| read == wanted);
+            self.pieces.take(data);
+        }
+        if wanted == left && self.is_valid == Ok(true) {
+            self.is_valid = Ok(self.pieces.crc() == self.meta.checksum);
+        }
+        if self.is_valid == Ok(true) { Ok(wanted) } else { Err(io::Error::other("the snapshot is damaged")) }
+    }
+}

@@ -1,0 +1,124 @@
+//! `cargo xtask instructions`: counts the instructions per write and per read, at the leader, at a follower and
+//! in the client. Unlike times, these hardly depend on what else the machine does.
+//!
+//! This program is also the server and the client that it runs under callgrind.
+
+#[macro_use]
+extern crate harness;
+
+mod callgrind;
+mod cluster;
+mod load;
+mod recorded;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, ValueEnum as _};
+use harness::task::{Context as _, Result};
+
+use self::cluster::Cluster;
+use self::load::{Load, OPERATIONS};
+
+const ROLES: [&str; 3] = ["leader", "follower", "client"];
+
+/// Counts the instructions per write and per read
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask instructions", args_conflicts_with_subcommands = true)]
+struct Arguments {
+    /// Rounds, all on the same members. At most 5, so that none includes a snapshot
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
+    rounds: u32,
+    /// Fail if a count is more than 10 % above the recorded one
+    #[arg(long, conflicts_with_all = ["record", "atomix"])]
+    check: bool,
+    /// Replace the recorded counts
+    #[arg(long, conflicts_with = "atomix")]
+    record: bool,
+    /// Count this binary `atomix` as the server, for example that of an earlier version
+    #[arg(long, value_name = "PATH")]
+    atomix: Option<PathBuf>,
+    /// Folder that gets the profiles of the last round, for `callgrind_annotate`
+    #[arg(long, value_name = "FOLDER")]
+    profiles: Option<PathBuf>,
+    #[command(subcommand)]
+    process: Option<Process>,
+}
+
+// The processes that callgrind runs.
+#[derive(clap::Subcommand)]
+enum Process {
+    #[command(hide = true)]
+    Serve(cluster::Member),
+    #[command(hide = true)]
+    Load { address: String, load: Load },
+}
+
+/// The instructions per operation in each round, by a name such as `put leader`.
+type Counts = BTreeMap<String, Vec<u64>>;
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let ended = match &arguments.process {
+        Some(Process::Serve(member)) => member.serve(),
+        Some(Process::Load { address, load }) => load.run(address),
+        None => run(&arguments),
+    };
+    ended.map_or_else(
+        |problem| {
+            eprintln!("instructions: FAILED: {problem}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn run(arguments: &Arguments) -> Result<()> {
+    ensure!(!cfg!(debug_assertions), "this is a debug build: run `cargo xtask instructions`");
+    if let Some(folder) = &arguments.profiles {
+        fs::create_dir_all(folder).context(folder.display())?;
+    }
+    let counts = count(arguments)?;
+    println!("| instructions per operation | {} |\n|---|--:|--:|--:|", ROLES.join(" | "));
+    for load in Load::value_variants() {
+        let cells = ROLES.map(|role| {
+            let rounds = &counts[&format!("{load} {role}")];
+            format!("{} ({}–{})", median(rounds), rounds[0], rounds[rounds.len() - 1])
+        });
+        println!("| `{load}` | {} |", cells.join(" | "));
+    }
+    println!("\nMedian (minimum–maximum) of {} rounds of {OPERATIONS} operations", arguments.rounds);
+    let medians = counts.iter().map(|(name, rounds)| (name.clone(), median(rounds))).collect();
+    if arguments.record {
+        recorded::replace(&medians)?;
+    } else if arguments.check {
+        recorded::check(&medians)?;
+    }
+    Ok(())
+}
+
+/// Returns the counts of each row in ascending order.
+fn count(arguments: &Arguments) -> Result<Counts> {
+    let mut cluster = Cluster::start(arguments.atomix.as_deref())?;
+    let mut counts = Counts::new();
+    for _ in 0..arguments.rounds {
+        for load in Load::value_variants() {
+            for (role, profile) in ROLES.iter().zip(cluster.count(*load)?) {
+                let rounds = counts.entry(format!("{load} {role}")).or_default();
+                rounds.push(profile.instructions / OPERATIONS as u64);
+                rounds.sort_unstable();
+                if let Some(folder) = &arguments.profiles {
+                    let file = folder.join(format!("{load}-{role}.callgrind"));
+                    fs::write(&file, profile.text).context(file.display())?;
+                }
+            }
+        }
+    }
+    Ok(counts)
+}
+
+fn median(sorted: &[u64]) -> u64 {
+    sorted[sorted.len() / 2]
+}
