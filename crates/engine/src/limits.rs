@@ -46,7 +46,7 @@ fn limit_of(node: &Node, id: LinkId, limit: Limit) -> Option<u64> {
     }
     Some(match limit {
         // One client must leave connections for the others.
-        Limit::Connections => limit.default_value().min(most_links(node) / 2),
+        Limit::Connections => limit.default_value().min(most_links(node) / 4 * 3),
         _ => limit.default_value(),
     })
 }

@@ -78,6 +78,8 @@ pub struct Core {
     unresponsive_links: u32,
     /// Time that the last confirmed keep-alive took on the main link.
     confirmation_time: Option<Duration>,
+    /// Until when the leader counts as busy with the other clients that have found it, and the time that it may take.
+    busy_leader: (LocalTime, Duration),
     /// The session, once it is open.
     session: Option<SessionId>,
     /// Whether a request to open the session was sent. The session may then exist although no answer has
@@ -154,6 +156,7 @@ impl Core {
             last_link: 0,
             unresponsive_links: 0,
             confirmation_time: None,
+            busy_leader: Default::default(),
             session: None,
             open_sent: false,
             timeout: options.session_timeout,

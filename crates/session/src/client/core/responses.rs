@@ -216,6 +216,7 @@ impl Core {
         }
         if self.contacts.confirm(contact, self.timeout) {
             self.unresponsive_links = 0;
+            self.note_busy_leader(now);
             self.router.found();
             self.note_way();
             if let Some(link) = &mut self.link {

@@ -34,7 +34,18 @@ impl Core {
             (links, _) => usual * (1 << links.min(3)),
         };
         let slow = self.confirmation_time.map_or(self.router.patience(), |time| time * 2);
-        limit.max(slow.min(self.timeout / 2))
+        limit.max(slow.max(self.busy_leader.1).min(self.timeout / 2))
+    }
+
+    /// Keeps the patience of a slow search for a session timeout. The clients that find the leader later make it
+    /// slower still. If the first ones left it for that, they would all come again.
+    pub(super) fn note_busy_leader(&mut self, now: LocalTime) {
+        let patience = self.router.patience();
+        if !patience.is_zero() {
+            self.busy_leader = (now + self.timeout, patience);
+        } else if self.busy_leader.0 <= now {
+            self.busy_leader.1 = Duration::ZERO;
+        }
     }
 
     pub(super) fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {

@@ -45,13 +45,36 @@ impl Rig {
 #[test]
 fn a_client_leaves_a_silent_leader_sooner_if_it_is_near_and_later_if_it_was_slow() {
     // Times of the handshake and of a keep-alive, which waits for the next heartbeat.
-    for (handshake, keep_alive, expected) in [(1, 45, 364), (20, 20, 440), (200, 200, 500), (1, 350, 700)] {
+    for (handshake, keep_alive, expected) in [(1, 45, 364), (20, 20, 440), (200, 200, 800), (1, 350, 700)] {
         let mut rig = Rig::new(None);
         rig.greet_after(MAIN, millis(handshake));
         let opened = Opened { attempt: 4, session: SESSION, timeout_ms: TIMEOUT_MS };
         rig.respond(MAIN, ClientResponse::Opened(opened));
         rig.now = rig.now + millis(keep_alive);
         rig.respond(MAIN, ClientResponse::Confirmed { contact: 1 });
+        rig.submit(1);
+        assert_eq!(rig.wait_for_close(MAIN), expected);
+    }
+}
+
+#[test]
+fn after_a_slow_search_a_client_stays_patient_for_a_session_timeout() {
+    for (later, expected) in [(0, 800), (TIMEOUT_MS, 500)] {
+        let mut rig = Rig::new(None);
+        rig.greet_after(MAIN, millis(200));
+        rig.respond(
+            MAIN,
+            ClientResponse::Opened(Opened { attempt: 4, session: SESSION, timeout_ms: TIMEOUT_MS }),
+        );
+        let end = rig.now + millis(later);
+        for contact in 1.. {
+            rig.now = rig.now + millis(100);
+            rig.respond(MAIN, ClientResponse::Confirmed { contact });
+            if rig.now > end + millis(later.min(100)) {
+                break;
+            }
+            rig.pass();
+        }
         rig.submit(1);
         assert_eq!(rig.wait_for_close(MAIN), expected);
     }
