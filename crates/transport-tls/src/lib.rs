@@ -19,6 +19,7 @@
 //! | `verifier` | decides whether the other end's certificate is accepted |
 //! | `handshake`, `failure` | the handshake, and the causes of its failure |
 //! | `listener` | runs a bounded number of handshakes at once |
+//! | `dials` | limits the handshakes that a transport dials at once |
 //! | `workers` | computes handshakes on other threads |
 //! | `records` | the halves of an established connection |
 //! | `https` | the certificates of an HTTPS server: [`Https`] |
@@ -31,6 +32,7 @@
 mod authority;
 mod certificate;
 mod credentials;
+mod dials;
 mod expiry;
 mod failure;
 mod files;

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::certificate::host;
 use crate::credentials::Store;
+use crate::dials::Dials;
 use crate::failure::{Cause, Failure, FailureLog};
 use crate::files::{TlsError, TlsFiles};
 use crate::handshake::{HANDSHAKE_TIME, Handshake, expected_name};
@@ -22,7 +23,7 @@ use crate::workers::Workers;
 ///
 /// Each new connection uses the current content of the files. If that can't be used, the previous content
 /// stays in use. An established connection goes on until the other end's certificate expires. Clones share
-/// their certificates.
+/// their certificates. Together they dial at most 64 handshakes to one address at once. Further ones wait.
 ///
 /// ```
 /// # #[cfg(feature = "issue")]
@@ -56,6 +57,7 @@ pub struct TlsTransport {
     pub(crate) store: Arc<Store>,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) workers: Workers,
+    dials: Arc<Dials>,
     /// Whether the transport dials without its certificate.
     is_anonymous: bool,
 }
@@ -68,10 +70,16 @@ impl TlsTransport {
     /// certificate.
     pub fn new(inner: Arc<dyn Transport>, files: TlsFiles) -> Result<Self, TlsError> {
         let store = Arc::new(Store::open(files)?);
-        let workers = Workers::default();
         FailureLog::register();
-        let failures = Arc::default();
-        Ok(TlsTransport { inner, endpoint: Endpoint::Server, store, failures, workers, is_anonymous: false })
+        Ok(TlsTransport {
+            inner,
+            endpoint: Endpoint::Server,
+            store,
+            failures: Arc::default(),
+            workers: Workers::default(),
+            dials: Arc::default(),
+            is_anonymous: false,
+        })
     }
 
     /// Returns a transport that trusts the same CA, also after a renewal, but dials without a certificate.
@@ -130,6 +138,7 @@ impl Transport for TlsTransport {
         let endpoint = self.endpoint;
         let (target, named) = address.split_once(NAMED).unwrap_or((address, address));
         let name = expected_name(endpoint, host(named)).map_err(failed)?;
+        let _permit = self.dials.admit(target, self.is_anonymous).await;
         // The first flight is ready before the connection exists, because a busy listener drops silent
         // connections.
         let is_anonymous = self.is_anonymous;

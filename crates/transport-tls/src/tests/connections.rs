@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::*;
+use crate::dials::DIALS;
 use crate::handshake::{HANDSHAKE_TIME, Handshake};
 use crate::listener::{HANDSHAKES, HANDSHAKES_PER_HOST};
 use crate::records::{FRAME_BYTES, outgoing};
@@ -143,7 +144,7 @@ async fn a_burst_from_one_host_is_admitted() {
     let world = World::new();
     let mut listener = world.server().listen(ADDRESS).await.unwrap();
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    let clients = std::iter::repeat_n(world.with(world.trust()), HANDSHAKES + 20);
+    let clients = (0..HANDSHAKES + 20).map(|_| world.with(world.trust()));
     let dials: JoinSet<_> =
         clients.map(|client| async move { client.connect(ADDRESS).await.unwrap() }).collect();
     dials.join_all().await;
@@ -151,4 +152,22 @@ async fn a_burst_from_one_host_is_admitted() {
     drop(world.network.connect(ADDRESS).await);
     settle().await;
     assert_eq!(warnings(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clones_of_a_transport_dial_one_address_in_turns() {
+    let world = World::new();
+    let mut silent = world.network.listen(ADDRESS).await.unwrap();
+    let clients = std::iter::repeat_n(world.client(), DIALS + 10);
+    let _dials: JoinSet<_> =
+        clients.map(|client| async move { client.connect(ADDRESS).await.map(drop) }).collect();
+    let mut accepted = Vec::new();
+    for expected in [DIALS, 10] {
+        // The handshakes of the first turn fail, which makes room for the others.
+        accepted.clear();
+        while let Ok(connection) = timeout(HANDSHAKE_TIME / 5, silent.accept()).await {
+            accepted.push(connection.unwrap());
+        }
+        assert_eq!(accepted.len(), expected);
+    }
 }

@@ -8,6 +8,8 @@ use atomix_protocol::{Index, LocalTime, Round, SessionId};
 /// Most contacts of one session that wait for different rounds. Further ones are merged into the latest,
 /// which delays their confirmation.
 const CONTACTS_WAITING: usize = 8;
+/// Each time so many sessions have returned to a new leader, all sessions get a full timeout again.
+const CROWD: u32 = 100;
 
 /// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
 /// committed entry ends a session.
@@ -18,6 +20,9 @@ const CONTACTS_WAITING: usize = 8;
 /// If the leader's process stalls, clients must not pay for it. So between two calls with `now`, at most one
 /// heartbeat counts as silence. The leader makes such a call, preferably [`Liveness::due`], at every step,
 /// and takes a step with every heartbeat.
+///
+/// After an election, all clients connect at once, and thousands of TLS handshakes can take longer than a
+/// session timeout. So the timeouts begin again each time 100 more sessions have returned.
 #[derive(Debug)]
 pub struct Liveness {
     heartbeat: Duration,
@@ -29,6 +34,10 @@ pub struct Liveness {
     checks: BTreeSet<(LocalTime, SessionId)>,
     /// Sessions whose earliest unconfirmed keep-alive waits only for a round, by [`SessionContacts::round`].
     unconfirmed: BTreeSet<(Round, SessionId)>,
+    /// Number of sessions of earlier leaders that have had a contact with this one.
+    returned: u32,
+    /// When that number last reached a multiple of [`CROWD`], on the clock without stalls.
+    crowded_at: LocalTime,
 }
 
 /// The leader's clock without the time in which its process stalled.
@@ -48,6 +57,8 @@ struct SessionContacts {
     /// Unconfirmed keep-alives in ascending order.
     contacts: VecDeque<KeepAlive>,
     withheld: Option<Withholding>,
+    /// Whether the session is older than the election, and has had no contact since.
+    is_awaited: bool,
 }
 
 /// An unconfirmed keep-alive.
@@ -75,11 +86,13 @@ struct Withholding {
 
 impl SessionContacts {
     /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
-    /// don't count, it gets a full timeout from the moment at which they stopped counting.
-    fn deadline(&self) -> LocalTime {
+    /// don't count, it gets a full timeout from the moment at which they stopped counting. A client that may
+    /// still wait for its connection gets one from `crowded_at`, unless its session is lost anyway.
+    fn deadline(&self, crowded_at: LocalTime) -> LocalTime {
         let silent_since = match self.withheld {
             Some(withheld) if withheld.seen => withheld.since.max(self.last_contact),
-            _ => self.last_contact,
+            Some(Withholding { events: None, .. }) => self.last_contact,
+            _ => self.last_contact.max(crowded_at),
         };
         silent_since + self.timeout
     }
@@ -125,6 +138,8 @@ impl Liveness {
             sessions: BTreeMap::new(),
             checks: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
+            returned: 0,
+            crowded_at: LocalTime::ZERO,
         }
     }
 
@@ -151,8 +166,15 @@ impl Liveness {
             return;
         }
         let check = last_contact + timeout;
-        let contacts = VecDeque::new();
-        let record = SessionContacts { timeout, last_contact, check: Some(check), contacts, withheld: None };
+        let record = SessionContacts {
+            timeout,
+            last_contact,
+            check: Some(check),
+            contacts: VecDeque::new(),
+            withheld: None,
+            // Openings of earlier leaders may be applied after the election, but before any contact counts.
+            is_awaited: self.returned == 0,
+        };
         self.sessions.insert(session, record);
         self.checks.insert((check, session));
     }
@@ -176,7 +198,9 @@ impl Liveness {
         let Some(now) = self.read_clock(now) else {
             return;
         };
+        let mut has_returned = false;
         self.update(session, |record| {
+            has_returned = std::mem::take(&mut record.is_awaited);
             // Once an expiry has been proposed, the session may end in spite of new contacts. So none of them
             // is confirmed.
             if record.check.is_none() {
@@ -196,6 +220,12 @@ impl Liveness {
                 record.add(KeepAlive { number, round, events });
             }
         });
+        if has_returned {
+            self.returned += 1;
+            if self.returned.is_multiple_of(CROWD) {
+                self.crowded_at = now;
+            }
+        }
     }
 
     /// Notes which urgent events a session has not acknowledged: those from `first` on, if any. `applied` is
@@ -288,7 +318,7 @@ impl Liveness {
             let Some(record) = self.sessions.get_mut(&session) else {
                 continue;
             };
-            let deadline = record.deadline();
+            let deadline = record.deadline(self.crowded_at);
             if deadline > now {
                 // The deadline has moved since this check was set.
                 record.check = Some(deadline);

@@ -45,6 +45,49 @@ fn s7_an_election_gives_everybody_a_full_timeout() {
     assert_eq!(run(&mut liveness, 2_000, 9_000), []);
 }
 
+/// Lets 50 sessions return with each heartbeat, and keeps them in contact. Returns the due sessions of 5 s.
+fn admit(liveness: &mut Liveness, crowd: &[SessionId]) -> Vec<(u64, SessionId)> {
+    let mut due = Vec::new();
+    for (step, millis) in (50..=5_000).step_by(50).enumerate() {
+        for session in crowd.iter().take(50 * (step + 1)) {
+            liveness.contact(at(millis), *session, None, Round(1));
+        }
+        due.extend(run(liveness, millis, millis));
+    }
+    due
+}
+
+#[test]
+fn s7_no_session_is_due_while_a_crowd_returns_to_a_new_leader() {
+    // Session 1 is dead. The last of 3,000 others returns after three timeouts. 99 are no crowd.
+    for (others, expected) in [(3_000, 4_000), (99, 1_000)] {
+        let sessions = Vec::from_iter((1..=1 + others).map(SessionId));
+        let due = admit(&mut elected(&sessions), &sessions[1..]);
+        assert!(due == [(expected, ONE)], "{} sessions are due, first {:?}", due.len(), due.first());
+    }
+}
+
+#[test]
+fn s7_a_crowd_has_the_sessions_of_earlier_leaders_and_no_new_ones() {
+    for (is_established, expected) in [(false, 1_500), (true, 1_000)] {
+        let mut liveness = elected(&[ONE, TWO]);
+        if is_established {
+            liveness.contact(at(0), TWO, None, Round(1));
+        }
+        let sessions = Vec::from_iter((2..502).map(SessionId));
+        sessions.iter().for_each(|session| liveness.opened(at(0), *session, TIMEOUT));
+        assert_eq!(admit(&mut liveness, &sessions), [(expected, ONE)]);
+    }
+}
+
+#[test]
+fn s7_a_crowd_does_not_delay_the_end_of_a_session_that_was_given_up() {
+    let sessions = Vec::from_iter((1..3_000).map(SessionId));
+    let mut liveness = elected(&sessions);
+    liveness.withhold(at(0), ONE);
+    assert_eq!(admit(&mut liveness, &sessions[1..]), [(1_000, ONE)]);
+}
+
 #[test]
 fn s7_a_stall_of_the_leader_counts_as_one_heartbeat() {
     let mut liveness = elected(&[ONE]);
