@@ -54,10 +54,16 @@ impl World {
         find(self).map_or(Ok(()), |left| fail!(invariant, "{problem}: {left:?}"))
     }
 
-    /// There is a leader.
+    /// There is a leader, and it has applied its no-op.
     pub(crate) fn expect_leader(&mut self, when: &str) -> Check {
         let is_led = |world: &World| world.leader().is_some_and(|at| world.servers[at].is_established());
-        self.expect(Invariant::LeaderLiveness, self.leader_deadline(), &format!("no leader {when}"), is_led)
+        if self.run(self.leader_deadline(), is_led)? {
+            return Ok(());
+        }
+        // Only a leader that was elected in time, and still reads its log after a start, gets more time.
+        let unread = self.leader().and_then(|at| self.servers[at].raft()).map_or(0, unread_entries);
+        let deadline = self.now + unread * self.settings.write_time(0);
+        self.expect(Invariant::LeaderLiveness, deadline, &format!("no leader {when}"), is_led)
     }
 
     /// A new session can execute a command.
@@ -210,11 +216,11 @@ impl World {
         })
     }
 
-    /// Returns the number of entries that the slowest member lacks.
+    /// Returns the number of entries that the slowest member lacks, or has yet to read after its start.
     pub(crate) fn backlog(&self) -> u64 {
         let rafts = || self.replicas().filter_map(Server::raft);
         let last = rafts().map(|raft| raft.last().index).max().unwrap_or_default();
-        rafts().map(Raft::durable_index).min().map_or(0, |durable| last.since(durable))
+        rafts().map(|raft| last.since(raft.durable_index()) + unread_entries(raft)).max().unwrap_or(0)
     }
 
     /// Returns the time in which the slowest member gets its backlog. The leader may send one entry at a
@@ -338,4 +344,10 @@ impl World {
 /// The condition that all operations of a client have ended.
 fn is_idle(client: usize) -> impl Fn(&World) -> bool {
     move |world| world.clients[client].outstanding() == 0
+}
+
+/// Returns how many committed entries a server still replays from its disk. With the smallest settings, each
+/// entry takes a read of its own.
+fn unread_entries(raft: &Raft) -> u64 {
+    if raft.is_replaying() { raft.commit_index().since(raft.applied_index()) } else { 0 }
 }
