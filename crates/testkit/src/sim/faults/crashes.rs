@@ -185,6 +185,13 @@ impl World {
 
         self.trace_change(Actor::Server(server), |_| wording::start(&found));
         self.checkers.on_start(&mut self.history, server, &found).at_server(server)?;
+        // A disk can lose the truncation of an uncommitted mark after its sync. Only the start can notice that,
+        // and must then create the file again.
+        let files = if found.recovered.damage.is_empty() {
+            files
+        } else {
+            self.servers[server].disk.lock().file_names()
+        };
         check_mark(&files, &found).at_server(server)?;
 
         let damage = found.recovered.damage.clone();

@@ -11,6 +11,7 @@ use atomix_protocol::client::EndReason;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::{FindKind, KindState};
 use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
+use atomix_protocol::tags::{READING, TRANSACTION_SUPPORT};
 use atomix_protocol::{ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term};
 use atomix_resource::Operation;
 use atomix_resource::receipts;
@@ -26,6 +27,11 @@ use crate::sim::nodes::versions::Version;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::settings::Settings;
 use crate::sim::workload::operation::is_refusal;
+
+/// Second byte of the query that reads for a transaction, and takes a snapshot.
+const TAKE_SNAPSHOT: u8 = 0;
+/// The last result of a transaction's reads at a server without snapshots and turns.
+const EMPTY_NOTE: &[u8] = &[1, 2, 0, 0];
 
 /// Names a command.
 type Request = (SessionId, Sequence);
@@ -389,9 +395,20 @@ impl Model {
             let is_right = state.is_some_and(|state| (state == KindState::On) == is_on);
             return check!(invariant, is_right, "{kind} is {state:?} at {}", outcome.index);
         }
+        // Each server keeps its own snapshots and turns for transactions (M17), and the reference has none. The
+        // programs check what they read from a snapshot.
+        let query = match &query[..] {
+            [TRANSACTION_SUPPORT, TAKE_SNAPSHOT, reading @ ..] => &[&[READING], reading].concat().into(),
+            [TRANSACTION_SUPPORT, ..] => return Ok(()),
+            _ => query,
+        };
         let expected = self.reference.answer(session, query, outcome.index);
+        let is_right = match expected.strip_suffix(EMPTY_NOTE).filter(|_| query.starts_with(&[READING])) {
+            Some(results) => outcome.body.starts_with(results),
+            None => outcome.body == expected,
+        };
         let query = Envelope::decode(query);
-        check!(invariant, outcome.body == expected, "{query:?} got {outcome:?}, must be {expected:?}")
+        check!(invariant, is_right, "{query:?} got {outcome:?}, must be {expected:?}")
     }
 
     /// Returns whether a server that lacks an operation of a query has refused a query at this index. Once the
