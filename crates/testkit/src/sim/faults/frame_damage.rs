@@ -50,6 +50,12 @@ impl World {
     /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the
     /// connection.
     pub(crate) fn deliver(&mut self, node: Node, mut delivery: Delivery) -> Check {
+        // This comes first, because damage can turn any frame into one of consensus.
+        if let Delivery::Frame(_, frame) = &delivery
+            && node < self.servers.len()
+        {
+            self.check_told_foreign(node, frame)?;
+        }
         let mut broken = None;
         if let Delivery::Frame(link, frame) = &mut delivery
             && let Some(damaged) = self.may_damage(frame)

@@ -33,7 +33,6 @@ impl World {
             Delivery::Closed(link) => EngineInput::Closed(link),
             Delivery::Frame(link, frame) => {
                 self.add_to_hash(frame.len() as u64);
-                self.check_told_foreign(server, &frame)?;
                 EngineInput::Frames(link, vec![frame])
             }
             Delivery::Accepted(connection) => {
