@@ -22,16 +22,15 @@ use harness::load::{WAIT, wait_for};
 use tokio::task::JoinSet;
 
 use super::disk::Disk;
-use super::{PROOF_OF_PROGRESS, Site};
+use super::{BUSY_FILES, PROOF_OF_PROGRESS, Site};
 use crate::server::{self, atomix, finish};
 use crate::task::{Context as _, End, Result};
 
 /// Size of each server's file system.
 const MEGABYTES: u64 = 24;
-/// Length of a segment, and so of the reserve in which a server logs its refusals. It lasts for a round.
-const AMPLE: u64 = 1_000_000;
-/// A reserve that refusals soon use up.
-const SCANT: u64 = 65_536;
+/// Options with which a leader can log the refusals of a whole round. The reserve is one segment, and refusals
+/// may use 1/32 of the log size that makes a snapshot due. Beyond that, writers wait until their timeout.
+const AMPLE: &str = "--segment-bytes 1000000 --snapshot-log-bytes 4000000";
 const WRITERS: u64 = 4;
 /// The file that takes the room of a disk.
 const FILLER: &str = "filler";
@@ -70,10 +69,10 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     let begin = Instant::now();
     let mut acknowledged = 0;
     let mut refused = 0;
-    for segment in [AMPLE, SCANT] {
-        let mut servers = Servers::start(&executable, segment)?;
+    for files in [AMPLE, BUSY_FILES] {
+        let mut servers = Servers::start(&executable, files)?;
         let ended =
-            if segment == AMPLE { servers.rounds(arguments.rounds).await } else { servers.used_up().await };
+            if files == AMPLE { servers.rounds(arguments.rounds).await } else { servers.used_up().await };
         servers.fillers.clear();
         acknowledged += servers.site.load.acknowledged();
         refused += servers.site.load.counts().full;
@@ -85,9 +84,9 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
 }
 
 impl Servers {
-    fn start(executable: &Path, segment: u64) -> Result<Self> {
+    fn start(executable: &Path, files: &str) -> Result<Self> {
         let disks = (0..3).map(|_| Disk::make(MEGABYTES)).collect::<Result<Vec<_>>>()?;
-        let mut site = Site::prepare(executable, disks.len(), segment, WRITERS)?;
+        let mut site = Site::prepare(executable, disks.len(), files, WRITERS)?;
         for (server, disk) in disks.iter().enumerate() {
             let data = disk.mounted().join("data");
             fs::create_dir(&data)?;
@@ -109,7 +108,7 @@ impl Servers {
         });
         let led = if no_leader.await.is_ok() { "no server led any more" } else { "they lasted" };
         let refused = self.site.load.counts().full;
-        println!("full-disk: reserves of {SCANT} bytes, {refused} refused writes: {led}");
+        println!("full-disk: small reserves, {refused} refused writes: {led}");
         for server in 0..3 {
             self.empty(server)?;
         }

@@ -18,11 +18,11 @@ use crate::command::words;
 use crate::server;
 use crate::task::{Context as _, Result};
 
+/// Options with which servers elect a leader quickly.
+const TIMING: &str = "--heartbeat 20ms --election-timeout 100ms..200ms";
 /// Options with which servers start new segments and take snapshots all the time. So each fault meets some
 /// change of files.
-const BUSY_FILES: &str = "--heartbeat 20ms --election-timeout 100ms..200ms --snapshot-log-bytes 100000";
-/// Length of a segment that goes with these options.
-const SEGMENT: u64 = 65_536;
+const BUSY_FILES: &str = "--segment-bytes 65536 --snapshot-log-bytes 100000";
 /// Acknowledged writes that show that a cluster works.
 const PROOF_OF_PROGRESS: u64 = 200;
 
@@ -34,8 +34,8 @@ struct Site {
 
 impl Site {
     /// Prepares servers, and starts writers that wait for them.
-    fn prepare(executable: &Path, servers: usize, segment_bytes: u64, writers: u64) -> Result<Self> {
-        let options = format!("{BUSY_FILES} --segment-bytes {segment_bytes}");
+    fn prepare(executable: &Path, servers: usize, files: &str, writers: u64) -> Result<Self> {
+        let options = format!("{TIMING} {files}");
         let cluster = Cluster::prepare(executable, servers, &words(&options))?;
         Ok(Site { load: load(&cluster, writers), cluster })
     }

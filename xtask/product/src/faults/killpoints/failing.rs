@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
 use super::WRITERS;
-use crate::faults::{PROOF_OF_PROGRESS, SEGMENT, Site, strace};
+use crate::faults::{BUSY_FILES, PROOF_OF_PROGRESS, Site, strace};
 use crate::server::{files, segment_number};
 use crate::task::{Context as _, End, Result};
 
@@ -51,7 +51,7 @@ const DIRECTORY: &str = "the data directory";
 
 pub(super) async fn run(executable: &Path) -> Result<End> {
     let begin = Instant::now();
-    let mut site = Site::prepare(executable, 3, SEGMENT, WRITERS)?;
+    let mut site = Site::prepare(executable, 3, BUSY_FILES, WRITERS)?;
     site.start(&[])?;
     let ended = rounds(&mut site).await;
     let acknowledged = site.load.acknowledged();

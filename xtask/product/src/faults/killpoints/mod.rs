@@ -18,7 +18,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 
 use super::strace::{self, Point};
-use super::{SEGMENT, Site, any_end, load};
+use super::{BUSY_FILES, Site, any_end, load};
 use crate::server;
 use crate::task::{Context as _, End, Result};
 
@@ -72,13 +72,13 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
         executable.display()
     );
     let begin = Instant::now();
-    let mut site = Site::prepare(&executable, 1, SEGMENT, 0)?;
+    let mut site = Site::prepare(&executable, 1, BUSY_FILES, 0)?;
     let candidates = candidates(&mut site).await;
     let candidates = site.stop(candidates).await?;
     println!("killpoints: calls seen that change the disk: {}", by_kind(&candidates));
     let points = RefCell::new(Points::draw(candidates, arguments.points, arguments.options.seed));
     let server = async || {
-        let mut site = Site::prepare(&executable, 1, SEGMENT, WRITERS)?;
+        let mut site = Site::prepare(&executable, 1, BUSY_FILES, WRITERS)?;
         let ended = attempts(&mut site, &points).await;
         site.stop(ended).await
     };

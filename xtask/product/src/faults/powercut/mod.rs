@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::disk::{Disk, Journal};
-use super::{SEGMENT, Site, strace};
+use super::{BUSY_FILES, Site, strace};
 use crate::server;
 use crate::task::{Context as _, End, Result};
 
@@ -51,7 +51,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<End> {
     let executable = arguments.options.executable()?;
     let mut sites = Vec::new();
     for servers in [3, 1] {
-        let mut site = Site::prepare(&executable, servers, SEGMENT, WRITERS)?;
+        let mut site = Site::prepare(&executable, servers, BUSY_FILES, WRITERS)?;
         site.cluster.keep_data_in(&disk.mounted().join(format!("of-{servers}")));
         sites.push(site);
     }
