@@ -257,6 +257,7 @@ impl Core {
         link.stage = LinkStage::Bound;
         self.denied = None;
         self.cluster = self.cluster.or(link.cluster);
+        self.outputs.extend(self.scouts.replaced.take().map(Output::Close));
         self.keep_alive(now);
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
     }
@@ -264,7 +265,7 @@ impl Core {
     /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
     /// it.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
-        let Some(link) = self.bound_link() else { return };
+        let Some(link) = self.bound_link().or(self.scouts.replaced) else { return };
         let contact = self.contacts.begin(now, self.timeout);
         let lowest_unanswered = self.window.lowest_unanswered();
         let acknowledged_event = self.events.acknowledged();
@@ -337,13 +338,15 @@ impl Core {
         }
     }
 
-    fn main_link_gone(&mut self, now: LocalTime, next: LocalTime) {
+    pub(super) fn main_link_gone(&mut self, now: LocalTime, next: LocalTime) {
         if let Some(link) = self.link.take() {
             self.queries.link_lost(now, link.id);
             self.note_end(now, &link);
         }
         self.confirmation_time = None;
-        self.contacts.pause();
+        if self.scouts.replaced.is_none() {
+            self.contacts.pause();
+        }
         self.events.pause();
         self.resend = Resend::default();
         // The request to close may be lost with the link.

@@ -75,6 +75,7 @@ impl Core {
         for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.scouts.link.take()) {
             self.outputs.push(Output::Close(link.id));
         }
+        self.outputs.extend(self.scouts.replaced.take().map(Output::Close));
         self.end = Some(end);
         self.state = end.state();
         self.outputs.push(Output::State(self.state));

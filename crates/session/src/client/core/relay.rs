@@ -33,6 +33,9 @@ pub(super) struct Scouts {
     next_at: LocalTime,
     /// Scouts that have found no direct way to the leader while a relay worked.
     failures: u32,
+    /// The relayed link that a scout has replaced. It carries the keep-alives until the session is attached
+    /// again, because the leader attaches no link during a slow call.
+    pub(super) replaced: Option<LinkId>,
 }
 
 impl Core {
@@ -151,6 +154,9 @@ impl Core {
     /// Handles an input of a link that is neither the main link nor the read link.
     pub(super) fn on_scout_input(&mut self, now: LocalTime, input: &Input) {
         let (Input::Dialed(id) | Input::Closed(id) | Input::Frame(id, _)) = *input else { return };
+        if self.scouts.replaced == Some(id) {
+            return self.on_replaced_link_input(id, input);
+        }
         let Some(mut scout) = self.scouts.link.take_if(|scout| scout.id == id) else { return };
         let expected = self.expected_cluster(&scout.to);
         match input {
@@ -170,6 +176,21 @@ impl Core {
         }
     }
 
+    /// Takes only confirmations from a replaced link. The leader repeats all else on the main link.
+    fn on_replaced_link_input(&mut self, id: LinkId, input: &Input) {
+        let Input::Frame(_, bytes) = input else {
+            self.scouts.replaced = None;
+            return self.contacts.pause();
+        };
+        match Frame::decode(bytes) {
+            Ok(Frame::Response(ClientResponse::Confirmed { contact })) => {
+                self.contacts.confirm(contact, self.timeout);
+            }
+            Ok(Frame::Ping(token)) => self.send(id, &Frame::Pong(token)),
+            _ => {}
+        }
+    }
+
     /// Makes a scout the main link, if it has reached the server behind the relay, or has been faster than
     /// the main link.
     fn on_scout_answered(&mut self, now: LocalTime, mut scout: Link, frame: &Frame) {
@@ -183,7 +204,12 @@ impl Core {
             // Its attempt has not failed.
             link.has_answered = true;
         }
-        self.leave_until(now, LinkRole::Main, now);
+        if is_shortcut {
+            self.scouts.replaced = self.bound_link();
+            self.main_link_gone(now, now);
+        } else {
+            self.leave_until(now, LinkRole::Main, now);
+        }
         self.dial_at = None;
         self.scouts.last = None;
         // The leader is the same, so the session is not suspended while it moves.

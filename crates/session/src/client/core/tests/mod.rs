@@ -2,6 +2,7 @@
 
 mod admission;
 mod order;
+mod relays;
 mod time_limits;
 
 use atomix_protocol::client::{
