@@ -52,6 +52,20 @@ pub(crate) fn not_after(der: &[u8]) -> Option<SystemTime> {
     yasna::parse_der(validity.get(1)?, read_time).ok()
 }
 
+/// Returns the last common name in the subject of a certificate of version 3.
+pub(crate) fn common_name(der: &[u8]) -> Option<String> {
+    const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
+    let parts = |der: &[u8]| yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok();
+    // Version, serial number, algorithm, issuer and validity come first.
+    let subject = parts(parts(der)?.first()?)?.into_iter().nth(5)?;
+    let attribute = |r: BERReader<'_, '_>| r.collect_sequence_of(|r| r.read_tagged_der());
+    let sets = yasna::parse_ber(&subject, |r| r.collect_sequence_of(|r| r.collect_set_of(attribute))).ok()?;
+    sets.iter().flatten().rev().find_map(|attribute| match &attribute[..] {
+        [id, name] if id.value() == COMMON_NAME => String::from_utf8(name.value().into()).ok(),
+        _ => None,
+    })
+}
+
 fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<SystemTime> {
     let time = match reader.lookahead_tag()? {
         TAG_UTCTIME => *reader.read_utctime()?.datetime(),

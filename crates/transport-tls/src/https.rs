@@ -3,27 +3,31 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::UnixTime;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, ServerConnection};
 use tracing::{info, warn};
 
-use crate::certificate::{Holder, not_after};
+use crate::certificate::{Holder, SCHEME, not_after};
 use crate::credentials::pair;
 use crate::files::{Pem, Source, TlsError};
+use crate::foreign::{self, ClientCa};
 use crate::provider::Provider;
 use crate::transport::TlsTransport;
 use crate::verifier::{Endpoint, Verifier};
 
 const EXPIRY: &str = "atomix_http_certificate_expiry_timestamp_seconds";
+/// Validity of the name of a caller without a certificate.
+const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// The certificates of an HTTPS server. It speaks ordinary TLS 1.3, without the additions of the cluster's
-/// port.
+/// The certificates of an HTTPS server. It speaks ordinary TLS 1.3 and 1.2, without the additions of the
+/// cluster's port.
 ///
 /// A caller may show a certificate of the cluster, which passes the same checks as at the cluster's port.
 /// Each handshake uses the current content of all files. Clones share their certificates.
@@ -46,6 +50,9 @@ pub struct Https {
     cluster: Option<TlsTransport>,
     provider: Arc<CryptoProvider>,
     separate: Option<Arc<Mutex<Separate>>>,
+    client_ca: Option<Arc<ClientCa>>,
+    /// The client as which a caller without a certificate counts.
+    default_client: Option<Arc<str>>,
 }
 
 impl Https {
@@ -59,7 +66,13 @@ impl Https {
             return Err(TlsError::Invalid(format!("HTTPS needs the certificate of a server: {remedy}")));
         }
         let provider = cluster.store.current().verifier.provider.clone();
-        Ok(Https { cluster: Some(cluster.clone()), provider, separate: None })
+        Ok(Https {
+            cluster: Some(cluster.clone()),
+            provider,
+            separate: None,
+            client_ca: None,
+            default_client: None,
+        })
     }
 
     /// Shows another certificate, such as one of a public CA. Intermediate certificates follow it in its
@@ -77,7 +90,41 @@ impl Https {
             None => Provider::of_process().checked()?,
         };
         let separate = Separate::open([certificate.into(), key.into()], &provider)?;
-        Ok(Https { cluster: cluster.cloned(), provider, separate: Some(Arc::new(Mutex::new(separate))) })
+        let separate = Some(Arc::new(Mutex::new(separate)));
+        Ok(Https { cluster: cluster.cloned(), provider, separate, client_ca: None, default_client: None })
+    }
+
+    /// Also accepts client certificates of the CAs in this file, without an atomix URI. Each counts as the client
+    /// that its common name names. A character that a name can't have becomes `_`.
+    ///
+    /// # Errors
+    /// If the file can't be used, or this has no certificate of a cluster.
+    pub fn client_ca(mut self, file: impl Into<PathBuf>) -> Result<Self, TlsError> {
+        self.check_cluster()?;
+        self.client_ca = Some(Arc::new(ClientCa::open(file.into(), self.provider.clone())?));
+        Ok(self)
+    }
+
+    /// Lets each caller without a certificate count as the client `name`, with all its rights.
+    ///
+    /// # Errors
+    /// If no client can have this name, or this has no certificate of a cluster.
+    pub fn default_client(mut self, name: &str) -> Result<Self, TlsError> {
+        self.check_cluster()?;
+        foreign::check_client_name(name).map_err(TlsError::Invalid)?;
+        self.default_client = Some(name.into());
+        Ok(self)
+    }
+
+    fn check_cluster(&self) -> Result<(), TlsError> {
+        let problem = "only a cluster with TLS takes the names of callers from a server: turn TLS on";
+        self.uri_of("").map(drop).ok_or_else(|| TlsError::Invalid(problem.into()))
+    }
+
+    /// Returns the name of a client as the cluster writes it.
+    fn uri_of(&self, client: &str) -> Option<String> {
+        let credentials = self.cluster.as_ref()?.store.current();
+        Some(format!("{SCHEME}{}/client/{client}", credentials.verifier.cluster.as_ref()?))
     }
 
     /// Uses other files than those of [`with_certificate`](Self::with_certificate). Files that change on disk
@@ -112,12 +159,18 @@ impl Https {
             (None, Some((_, key))) => key.clone(),
             (None, None) => unreachable!("`new` demands a certificate, and replacements keep the role"),
         };
-        let builder =
-            ServerConfig::builder_with_provider(self.provider.clone()).with_protocol_versions(&[&TLS13])?;
+        let builder = ServerConfig::builder_with_provider(self.provider.clone())
+            .with_protocol_versions(&[&TLS13, &TLS12])?;
         let builder = match cluster {
             Some(cluster) => {
                 let verifier = Verifier { endpoint: Endpoint::Https, ..cluster.verifier.clone() };
-                builder.with_client_cert_verifier(Arc::new(verifier))
+                builder.with_client_cert_verifier(match &self.client_ca {
+                    Some(ca) => {
+                        ca.refresh();
+                        Arc::new(ca.beside(verifier))
+                    }
+                    None => Arc::new(verifier),
+                })
             }
             None => builder.with_no_client_auth(),
         };
@@ -133,8 +186,20 @@ impl Https {
     /// `connection` must have finished a handshake with [`server_config`](Self::server_config).
     #[must_use]
     pub fn caller(&self, connection: &ServerConnection) -> Option<(String, SystemTime)> {
-        let leaf = connection.peer_certificates().filter(|_| !connection.is_handshaking())?.first()?;
-        Holder::of(leaf).ok().map(|holder| (holder.peer, holder.expires_at))
+        if connection.is_handshaking() {
+            return None;
+        }
+        let Some((leaf, chain)) = connection.peer_certificates().and_then(<[_]>::split_first) else {
+            return Some((self.uri_of(self.default_client.as_ref()?)?, SystemTime::now() + CENTURY));
+        };
+        if self.client_ca.is_none() {
+            return Holder::of(leaf).ok().map(|holder| (holder.peer, holder.expires_at));
+        }
+        // The handshake does not tell which CA has accepted the certificate.
+        match self.cluster.as_ref()?.store.current().verifier.member(leaf, chain, UnixTime::now()) {
+            Ok(holder) => Some((holder.peer, holder.expires_at)),
+            Err(_) => self.uri_of(&foreign::client_name(leaf).ok()?).zip(not_after(leaf)),
+        }
     }
 
     /// Logs and counts a refused certificate of the caller at `address`, as the cluster's port does.

@@ -36,6 +36,7 @@ mod dials;
 mod expiry;
 mod failure;
 mod files;
+mod foreign;
 mod handshake;
 mod https;
 mod listener;

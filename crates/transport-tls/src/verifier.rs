@@ -90,6 +90,8 @@ macro_rules! forward_signatures {
     };
 }
 
+pub(crate) use forward_signatures;
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,

@@ -1,0 +1,120 @@
+//! Client certificates that were not made for Atomix. Their common name is the client's name.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use tracing::warn;
+
+use crate::certificate::{Fields, check_name, common_name};
+use crate::failure::Cause;
+use crate::files::{Pem, Source, TlsError};
+use crate::verifier::{Verifier, forward_signatures};
+
+/// A file with the CA certificates of such clients.
+pub(crate) struct ClientCa {
+    path: PathBuf,
+    provider: Arc<CryptoProvider>,
+    /// The content that was read last, and the verifier of the last usable content.
+    state: Mutex<(Option<Pem>, Arc<dyn ClientCertVerifier>)>,
+}
+
+impl ClientCa {
+    pub(crate) fn open(path: PathBuf, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
+        let pem = Source::File(path.clone()).read("CA of clients")?;
+        let webpki = verifier_of(&pem, &provider)?;
+        Ok(ClientCa { path, provider, state: Mutex::new((Some(pem), webpki)) })
+    }
+
+    /// Takes a changed file. It blocks while it reads.
+    pub(crate) fn refresh(&self) {
+        let read = Source::File(self.path.clone()).read("CA of clients");
+        let (last, webpki) = &mut *self.state.lock();
+        if read.as_ref().ok() == last.as_ref() {
+            return;
+        }
+        match read.as_ref().map_err(Clone::clone).and_then(|pem| verifier_of(pem, &self.provider)) {
+            Ok(new) => *webpki = new,
+            Err(error) => warn!(%error, "can't use the changed CA of clients; the previous one stays in use"),
+        }
+        *last = read.ok();
+    }
+
+    /// Returns a verifier that accepts these clients beside those of the cluster.
+    pub(crate) fn beside(&self, cluster: Verifier) -> EitherCa {
+        let webpki = self.state.lock().1.clone();
+        let hints = [cluster.webpki.root_hint_subjects(), webpki.root_hint_subjects()].concat();
+        EitherCa { cluster, webpki, hints }
+    }
+}
+
+fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for root in pem.certificates()? {
+        roots.add(root).map_err(|_| pem.error("one of its certificates is damaged. Copy it again"))?;
+    }
+    let built = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build();
+    built.map_err(|error| pem.error(error.to_string()))
+}
+
+/// Returns the name of the client. Each character that a name can't have becomes `_`.
+pub(crate) fn client_name(leaf: &[u8]) -> Result<String, String> {
+    // Only the cluster's CA may give a certificate such a name, and each cluster accepts only its own.
+    if !Fields::parse(leaf).is_ok_and(|fields| fields.uris.is_empty()) {
+        return Err("it has an atomix URI, but is no certificate of this cluster".into());
+    }
+    let name = common_name(leaf).ok_or("it has neither an atomix URI nor a common name")?;
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.@".contains(c), "_");
+    check_client_name(&name).map(|()| name)
+}
+
+pub(crate) fn check_client_name(name: &str) -> Result<(), String> {
+    if name == "anonymous" {
+        return Err("the client name `anonymous` is reserved: choose another one".into());
+    }
+    check_name("client", name)
+}
+
+#[derive(Debug)]
+pub(crate) struct EitherCa {
+    cluster: Verifier,
+    webpki: Arc<dyn ClientCertVerifier>,
+    hints: Vec<DistinguishedName>,
+}
+
+impl ClientCertVerifier for EitherCa {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let Err(of_cluster) = self.cluster.member(leaf, chain, now) else {
+            return Ok(ClientCertVerified::assertion());
+        };
+        let verified = self.webpki.verify_client_cert(leaf, chain, now).map_err(|error| match error {
+            Error::InvalidCertificate(CertificateError::UnknownIssuer) => of_cluster.into(),
+            error => error,
+        })?;
+        client_name(leaf).map_err(|problem| Cause::BAD_IDENTITY.with(problem))?;
+        Ok(verified)
+    }
+
+    forward_signatures!(verify_tls12_signature, verify_tls13_signature);
+}
