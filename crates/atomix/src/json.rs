@@ -20,19 +20,61 @@ pub fn repeated_key(value: &Any) -> Option<&str> {
     }
 }
 
-/// Returns an integer outside of quotes that fits neither an `i64` nor a `u64`.
+/// Returns an integer of the JSON that fits neither an `i128` nor a `u128`.
 #[must_use]
 pub fn too_long_integer(json: &str) -> Option<&str> {
+    numbers(json).find(|number| is_integer(number) && integer(number).is_none())
+}
+
+/// Puts the integers of more than 64 bits back into a value that was parsed from `json`. The parser has rounded
+/// them to floats.
+pub fn restore_integers(value: &mut Any, json: &str) {
+    // The exact search is slow, and each such integer has 19 digits or more.
+    if has_long_number(json) {
+        restore(value, &mut numbers(json));
+    }
+}
+
+/// Returns whether the text has enough digits in a row for an integer of more than 64 bits.
+#[must_use]
+pub fn has_long_number(json: &str) -> bool {
+    json.as_bytes().split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() >= 19)
+}
+
+fn restore<'a>(value: &mut Any, numbers: &mut impl Iterator<Item = &'a str>) {
+    match value {
+        Any::List(elements) => elements.iter_mut().for_each(|element| restore(element, numbers)),
+        Any::Map(entries) => entries.iter_mut().for_each(|(_, value)| restore(value, numbers)),
+        Any::Unsigned(_) | Any::Negative(_) => _ = numbers.next(),
+        Any::F64(_) => {
+            if let Some(exact) = numbers.next().and_then(integer).filter(|exact| *exact != Any::Negative(0)) {
+                *value = exact;
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns the numbers outside of quotes, in their order.
+fn numbers(json: &str) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     let mut before = ' ';
-    let outside = json.split(|character: char| {
+    let outside = json.split(move |character: char| {
         is_quoted ^= character == '"' && before != '\\';
         before = if before == '\\' { ' ' } else { character };
         is_quoted || !character.is_ascii_digit() && !matches!(character, '.' | 'e' | 'E' | '+' | '-')
     });
-    let is_integer = |part: &&str| {
-        let digits = part.strip_prefix('-').unwrap_or(part);
-        !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    outside.filter(is_integer).find(|part| part.parse::<i64>().is_err() && part.parse::<u64>().is_err())
+    outside.filter(|part| part.bytes().any(|byte| byte.is_ascii_digit()))
+}
+
+fn is_integer(number: &str) -> bool {
+    number.strip_prefix('-').unwrap_or(number).bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn integer(number: &str) -> Option<Any> {
+    if number.starts_with('-') {
+        number.parse().ok().map(Any::Negative)
+    } else {
+        number.parse().ok().map(Any::Unsigned)
+    }
 }

@@ -125,6 +125,14 @@ impl Session for RunningSession {
         self.inner.missing_right()
     }
 
+    fn set_outlived(&self, is_outlived: bool) {
+        self.inner.set_outlived(is_outlived);
+    }
+
+    fn begin_closing(&self) {
+        self.inner.begin_closing();
+    }
+
     fn cluster(&self) -> Option<ClusterId> {
         self.inner.cluster()
     }

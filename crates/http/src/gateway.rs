@@ -130,7 +130,7 @@ impl GatewayBuilder {
         let shared = Shared {
             reception,
             hosts,
-            callers: Callers::default(),
+            callers: Callers::new(&limits),
             sessions: holding::Sessions::new(&limits),
             events: Arc::new(Budget::new(&limits)),
             arriving: Semaphore::new(limits.arriving_bytes.min(Semaphore::MAX_PERMITS)),

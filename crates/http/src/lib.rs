@@ -30,6 +30,8 @@ mod description;
 mod events;
 mod gateway;
 mod holding;
+#[doc(hidden)]
+pub mod json;
 mod limits;
 mod operators;
 mod problem;

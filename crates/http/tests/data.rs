@@ -180,14 +180,14 @@ async fn json_comes_back_as_it_was_written() {
 async fn a_wrong_request_is_refused_with_its_cause() {
     let world = World::new(1).await;
     let entry = "/v1/maps/entry/m?key=k";
-    let deep = "[".repeat(100_000);
+    let deep = "[".repeat(100_000) + &"]".repeat(100_000);
     let large = json!("x".repeat(2 << 20)).to_string();
     let too_large = " ".repeat(5 << 20);
     for (method, uri, body, status, words) in [
         ("PUT", entry, "tea", 400, "double quotes"),
         ("PUT", entry, "", 400, "send JSON"),
         ("PUT", entry, r#"{"a": 1, "a": 2}"#, 400, "twice"),
-        ("PUT", entry, "18446744073709551616", 400, "64 bits"),
+        ("PUT", entry, "340282366920938463463374607431768211456", 400, "128 bits"),
         ("PUT", entry, &deep, 400, "recursion"),
         ("PUT", entry, &large, 413, "too large"),
         ("PUT", "/v1/maps/entry/m", "1", 400, "`key`"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use atomix::resource::receipts::{Finding, KeyedRequest};
+use atomix::resource::receipts::{Finding, Keyable, KeyedRequest};
 use atomix::{DistributedMap, DistributedValue, Fencing, Right, new_token};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -135,8 +135,8 @@ async fn a_receipt_keeps_no_replaced_value() {
     value.set(&1).await.unwrap();
     for expected in [Some(Some(1)), None] {
         let [put, set] = [b"put", b"set"].map(|key| KeyedRequest::new(&[key], &[]));
-        assert_eq!(put.scope(async { map.put(&0, &2).await }).await.ok(), expected);
-        assert_eq!(set.scope(async { value.get_and_set(&2).await }).await.ok(), expected);
+        assert_eq!(map.keyed(&put).put(&0, &2).await.ok(), expected);
+        assert_eq!(value.keyed(&set).get_and_set(&2).await.ok(), expected);
         for request in [put, set] {
             assert_eq!(matches!(request.finding(), Some(Finding::Replayed(_))), expected.is_none());
         }

@@ -10,6 +10,7 @@ mod http2;
 mod idempotency;
 mod operators;
 mod options;
+mod ordinary_clients;
 mod origins;
 mod processes;
 mod queues;

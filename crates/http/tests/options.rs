@@ -99,7 +99,7 @@ fn bodies(description: &Value, operation: &Value) -> impl Iterator<Item = String
     Vec::from_iter(bodies.iter().map(Value::to_string)).into_iter()
 }
 
-const TEXT_KEY: &str = "maps?key=1";
+const TEXT_KEY: &str = "maps?key=1&json_key=false";
 const JSON_KEY: &str = "maps?key=1&json_key=true";
 
 /// Gives each kind of data a value, or removes the values. Returns the state.
@@ -214,7 +214,8 @@ async fn with_task(atomix: &Atomix, uri: &str) -> String {
 async fn each_write_checks_its_condition() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     for (option, header) in [("If-Match", ("if-match", "\"1\"")), ("If-None-Match", ("if-none-match", "*"))] {
-        for request in routes_with(&http, option).await.into_iter().flatten() {
+        let requests = routes_with(&http, option).await.into_iter().flatten();
+        for request in requests.filter(|request| request.method != "GET") {
             let before = prepare(&http, true).await;
             let refused = Request { header: Some(header), ..request.clone() }.send(&http).await;
             assert_eq!(refused.status, 412, "{request:?} with {header:?}");

@@ -1,5 +1,6 @@
 //! What a server reports to its process: its status, and why it has ended.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use atomix_host::Host;
@@ -34,15 +35,23 @@ pub(crate) struct Receivers {
     pub(crate) remark: Remark,
 }
 
-/// A text that the program adds to the notice of each status in its process.
+/// What the program adds to the reports of its server.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-pub struct Remark(Arc<Mutex<Option<String>>>);
+pub struct Remark {
+    text: Arc<Mutex<Option<String>>>,
+    gauges: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+}
 
 impl Remark {
-    /// Sets or removes the text.
+    /// Sets or removes a text for the notice of each status in this process.
     pub fn set(&self, text: Option<String>) {
-        *self.0.lock() = text;
+        *self.text.lock() = text;
+    }
+
+    /// Sets a gauge that `atomix doctor` gets with the server's own. It is no metric.
+    pub fn set_gauge(&self, name: &'static str, value: u64) {
+        self.gauges.lock().insert(name, value);
     }
 }
 
@@ -69,6 +78,11 @@ struct Channels {
 }
 
 impl Report {
+    /// Returns the gauges that the program has set.
+    pub(crate) fn gauges_of_program(&self) -> BTreeMap<&'static str, u64> {
+        self.remark.gauges.lock().clone()
+    }
+
     /// Creates both sides. With a `host`, one of its threads writes to the channels.
     pub(crate) fn new(status: Status, host: Option<&dyn Host>) -> Result<(Self, Receivers), ServerError> {
         let (sender, statuses) = watch::channel(status.clone());
@@ -91,7 +105,7 @@ impl Report {
     }
 
     pub(crate) fn publish(&self, mut status: Status) {
-        if let Some(remark) = &*self.remark.0.lock() {
+        if let Some(remark) = &*self.remark.text.lock() {
             let separator = if status.notice.is_empty() { "" } else { "; " };
             status.notice = format!("{}{separator}{remark}", status.notice);
         }

@@ -73,6 +73,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} refuses writes at its quota. Delete data, or raise max-state-bytes."
+      - alert: AtomixEtcdQuotaNear
+        expr: atomix_etcd_bytes / atomix_etcd_quota_bytes >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "etcd's key space at {{ $labels.instance }} has {{ $value | humanizePercentage }} of its quota. Compact it, or raise etcd-quota."
+      - alert: AtomixEtcdQuotaReached
+        expr: atomix_etcd_bytes > atomix_etcd_quota_bytes
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses the puts of etcd's clients. Compact the key space, delete keys, or raise etcd-quota."
       - alert: AtomixFrequentElections
         expr: max by (job) (atomix_recent_elections) >= 4
         labels: {severity: warning}

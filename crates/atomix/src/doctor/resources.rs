@@ -11,6 +11,7 @@ const MOST: usize = 5;
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(quota(evidence));
+    findings.extend(etcd_quota(evidence));
 
     let stopped = evidence.troubles.iter().filter_map(|trouble| {
         let problem = format!("{}: {}", trouble.path, trouble.stop_reason.as_ref()?);
@@ -66,5 +67,29 @@ fn quota(evidence: &Evidence) -> Option<Finding> {
         problem += &format!("; the largest resource is {}, with {}", largest.path, size(largest.bytes));
     }
     let remedy = "delete data, or raise `max-state-bytes` on all servers";
+    Some(Finding::new(severity, Subject::Quota, &problem, remedy))
+}
+
+/// Each gateway applies its own quota, so the fullest one counts.
+fn etcd_quota(evidence: &Evidence) -> Option<Finding> {
+    let usages = evidence.members().filter_map(|(server, _)| {
+        let quota = server.gauge("etcd_quota_bytes").filter(|quota| *quota > 0)?;
+        let bytes = server.gauge("etcd_bytes")?;
+        Some((bytes.saturating_mul(100) / quota, bytes > quota, bytes, server))
+    });
+    let (percent, is_full, bytes, server) =
+        usages.max_by_key(|(percent, is_full, ..)| (*percent, *is_full))?;
+    if percent < NEAR_QUOTA {
+        return None;
+    }
+    let (severity, effect) =
+        if is_full { (Severity::Critical, ", so puts are refused") } else { (Severity::Warning, "") };
+    let problem = format!(
+        "etcd's key space has {}, which is {percent} % of the quota at {}{effect}",
+        size(bytes),
+        server.address
+    );
+    let remedy = "compact the history (`etcdctl compact`, or set `etcd-retention`), delete keys, or raise `etcd-quota` \
+        on all servers";
     Some(Finding::new(severity, Subject::Quota, &problem, remedy))
 }

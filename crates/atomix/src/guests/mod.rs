@@ -23,6 +23,7 @@
 //! ```
 
 mod entrance;
+mod pool;
 mod unproven;
 
 use std::fmt;
@@ -32,6 +33,8 @@ use atomix_client::{ClientOptions, with_token};
 use atomix_transport::Transport;
 
 use self::entrance::{Door, Vouched};
+#[doc(hidden)]
+pub use self::pool::{OnDemand, Pool, PoolError};
 use self::unproven::Unproven;
 use crate::credentials::Renewal;
 use crate::doctor::Doctor;
@@ -49,6 +52,19 @@ pub enum Guest {
     /// A certificate of the cluster, by its name, such as `atomix://prod/client/billing`. **The gateway must
     /// have verified it** in its own TLS handshake, because the cluster can't.
     Certificate(String),
+}
+
+impl Guest {
+    /// Returns a text that only guests with the same token or certificate have. It contains the token.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity(&self) -> String {
+        match self {
+            Guest::Token(token) => format!("token {}", token.expose()),
+            Guest::Certificate(name) => format!("certificate {name}"),
+            Guest::Anonymous => String::new(),
+        }
+    }
 }
 
 /// The ways to the cluster that a client offers to guests, beside its own transport.

@@ -157,6 +157,13 @@ impl Replica {
         LocalReader(self.server.machine_reader())
     }
 
+    /// Returns a function that sets a gauge for `atomix doctor`, beside those of the server.
+    #[doc(hidden)]
+    pub fn gauge_setter(&self) -> impl Fn(&'static str, u64) + Send + Sync + use<> {
+        let remark = self.server.remark();
+        move |name, value| remark.set_gauge(name, value)
+    }
+
     /// Returns the status of the server. It is at most a few dozen milliseconds old.
     ///
     /// A server that has ended is not ready, knows no leader, and has the reason in [`Status::notice`]. Its

@@ -44,6 +44,9 @@ pub(crate) struct EtcdImport {
     /// Complete the copy also if clients write to the source meanwhile. The copy lacks their writes
     #[arg(long)]
     pub(crate) despite_changes: bool,
+    /// Copy an etcd with users also into a cluster without rules, where any caller can use the keys
+    #[arg(long)]
+    pub(crate) despite_open_cluster: bool,
     /// The --etcd-quota of the servers [default: 2GiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) quota: Option<u64>,

@@ -27,6 +27,11 @@ pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {
     let imported = import.run(&atomix, report).await;
     session::close(&atomix, args.cluster.timeout).await;
     let imported = imported.map_err(explain)?;
+    if imported.has_users {
+        note(
+            "etcd's users, passwords and roles are not copied: only this cluster's rules protect the keys now; see `atomix permit`",
+        );
+    }
     say!(
         "imported {} keys and {} leases from revision {}; the key space continues at revision {}",
         imported.keys,
@@ -47,6 +52,9 @@ fn configure(args: &EtcdImport) -> Result<Import> {
     }
     if let Some((user, password)) = args.source_user.as_ref().zip(args.source_password_file.as_ref()) {
         import = import.user(user, read(password)?.trim_end_matches(['\r', '\n']));
+    }
+    if args.despite_open_cluster {
+        import = import.despite_open_cluster();
     }
     Ok(if args.despite_changes { import.despite_changes() } else { import })
 }
@@ -69,6 +77,7 @@ fn explain(error: ImportError) -> Failure {
             failure!(Unreachable, "{error}; check its address, and the options --source-*")
         }
         ImportError::Changed { .. } => failure!("{error}, or add --despite-changes"),
+        ImportError::OpenCluster => failure!("{error}, or add --despite-open-cluster"),
         _ => failure!("{error}"),
     }
 }

@@ -3,7 +3,9 @@
 use std::net::TcpListener;
 
 use atomix::Replica;
+use atomix::guests::Reception;
 use atomix_etcd::{Gateway, GatewayBuilder};
+use atomix_http::server::ConnectionLimits;
 use atomix_service::internal::{Flags, check_exposure, request_threads, set};
 
 use crate::exit::{Result, failure};
@@ -30,6 +32,15 @@ impl Listener {
             set(Gateway::builder(replica), args.etcd_advertise.as_deref(), GatewayBuilder::advertise);
         let builder = set(builder, args.etcd_quota, GatewayBuilder::quota);
         let builder = set(builder, args.etcd_retention, GatewayBuilder::retention);
+        let https = args.etcd_https(Reception::from(&replica.atomix()).tls());
+        let mut builder =
+            set(builder, https.map_err(|error| failure!(Usage, "{error}"))?, GatewayBuilder::https);
+        if args.http.is_some() {
+            // The HTTP API has a quarter of the open files, and its callers' sessions have as many.
+            let mut limits = ConnectionLimits::default();
+            (limits.connections, limits.file_percent) = (65_536, 50);
+            builder = builder.limits(limits);
+        }
         let _entered = request_threads("atomix-etcd")?.enter();
         let gateway = builder.start(self.0)?;
         tracing::info!(target: LOG_TARGET, url = %gateway.url(), "serving etcd's API");

@@ -45,14 +45,6 @@ pub(crate) async fn run(args: &args::Doctor) -> Result<u8> {
 }
 
 fn as_json(report: &Report) -> Value {
-    let finding = |finding: &Finding| {
-        json!({
-            "severity": finding.severity.to_string(),
-            "subject": finding.subject.to_string(),
-            "problem": finding.problem,
-            "remedy": finding.remedy,
-        })
-    };
     let server = |server: &ServerReport| {
         json!({
             "server": server.member.as_ref().map(|member| member.id.0),
@@ -65,7 +57,7 @@ fn as_json(report: &Report) -> Value {
         })
     };
     json!({
-        "findings": Vec::from_iter(report.findings.iter().map(finding)),
+        "findings": Vec::from_iter(report.findings.iter().map(atomix_http::json::DoctorFinding::from)),
         "survives": report.survives,
         "servers": Vec::from_iter(report.servers.iter().map(server)),
         "largest_resources": Vec::from_iter(report.largest_resources.iter().map(size_json)),

@@ -8,13 +8,12 @@ use crate::args::{ClusterQuery, Session, SessionOrder};
 use crate::client::session;
 use crate::exit::{Result, failure, note, say};
 use crate::output::clients::{
-    CLIENT_HEADS, activity, client_cells, client_json, client_name, elapsed, elapsed_ms, json_line,
-    participant_json,
+    CLIENT_HEADS, activity, client_cells, client_name, elapsed, json_line, participant_json,
 };
 use crate::output::table::{Table, or_dash};
 use crate::resources::holders::{cut_to, explain_version};
 use crate::resources::revocation::end_session;
-use crate::resources::tasks::forms::{exact, milliseconds, rough};
+use crate::resources::tasks::forms::{exact, rough};
 
 /// Runs `atomix session`.
 pub(crate) async fn run(args: Session) -> Result {
@@ -91,17 +90,7 @@ fn heard(summary: &SessionSummary) -> String {
 }
 
 pub(crate) fn as_json(summary: &SessionSummary) -> Value {
-    json!({
-        "session": summary.client.session,
-        "client": client_json(&summary.client),
-        "age_ms": elapsed_ms(summary.age),
-        "age_is_lower_bound": summary.age.is_lower_bound,
-        "timeout_ms": milliseconds(summary.timeout),
-        "silence_ms": summary.silence.map(milliseconds),
-        "ending": summary.is_ending,
-        "commands": summary.commands,
-        "requests_per_second": (summary.requests_per_second * 100.0).round() / 100.0,
-    })
+    json!(atomix_http::json::SessionFacts::from(summary.clone()))
 }
 
 fn as_text(SessionDetails { summary, participants, .. }: &SessionDetails) -> String {

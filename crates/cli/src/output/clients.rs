@@ -4,11 +4,12 @@
 //! a key that says so.
 
 use atomix::overview::{ClientInfo, Elapsed, Participant, Role, quoted};
+use atomix_http::json::{ClusterClient, ClusterParticipant};
 use serde_json::{Value, json};
 
 use crate::output::table::{Table, or_dash};
 use crate::output::text::name;
-use crate::resources::tasks::forms::{milliseconds, rough};
+use crate::resources::tasks::forms::rough;
 
 /// Heads of the columns of [`client_cells`].
 pub(crate) const CLIENT_HEADS: [&str; 3] = ["client", "address", "reported by the client"];
@@ -23,17 +24,7 @@ pub(crate) fn client_name(client: &ClientInfo) -> String {
 }
 
 pub(crate) fn client_json(client: &ClientInfo) -> Value {
-    let known = |text: &String| (!text.is_empty()).then(|| text.clone());
-    let reported = client.reported.as_ref().map(|reported| {
-        json!({
-            "program": known(&reported.program),
-            "host": known(&reported.host),
-            "pid": reported.pid,
-            "version": known(&reported.version),
-            "label": known(&reported.label),
-        })
-    });
-    json!({ "name": client.name, "address": client.address, "reported": reported })
+    json!(ClusterClient::from(client.clone()))
 }
 
 /// Formats a duration, or a dash if it is unknown.
@@ -43,11 +34,6 @@ pub(crate) fn elapsed(elapsed: Elapsed) -> String {
         Elapsed { time, is_lower_bound: true, .. } => format!(">{}", rough(time)),
         Elapsed { time, .. } => rough(time),
     }
-}
-
-/// Returns the milliseconds of a duration, if anything is known of it.
-pub(crate) fn elapsed_ms(elapsed: Elapsed) -> Option<u64> {
-    (elapsed != Elapsed::default()).then(|| milliseconds(elapsed.time))
 }
 
 /// Returns what a participant does: `holds 2 permits`.
@@ -67,24 +53,7 @@ pub(crate) fn activity(participant: &Participant) -> String {
 }
 
 pub(crate) fn participant_json(participant: &Participant) -> Value {
-    let role = match participant.role {
-        Role::Holder => "holder",
-        Role::Waiter => "waiter",
-        Role::Watcher => "watcher",
-        _ => "other",
-    };
-    json!({
-        "path": participant.path,
-        "kind": participant.kind,
-        "role": role,
-        "detail": participant.detail,
-        "token": participant.token,
-        "revoked": participant.is_revoked,
-        "duration_ms": elapsed_ms(participant.duration),
-        "duration_is_lower_bound": participant.duration.is_lower_bound,
-        "session": participant.client.session,
-        "client": client_json(&participant.client),
-    })
+    json!(ClusterParticipant::from(participant.clone()))
 }
 
 /// Returns a table of participants. `has_paths` adds the columns that tell resources apart.

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use atomix::host::files::{self, Need};
-use atomix::json::{repeated_key, too_long_integer};
+use atomix::json::{repeated_key, restore_integers, too_long_integer};
 use atomix::resource::encoding::Any;
 use atomix::resource::limits;
 use atomix::resource::text::{escape_controls, shortened};
@@ -34,16 +34,37 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
         return Ok(Any::Text(text.into()));
     }
     if let Some(integer) = too_long_integer(text).map(excerpt) {
-        bail!(Usage, "the integer {integer} has more than 64 bits: use text, as in '\"{integer}\"'");
+        bail!(Usage, "the integer {integer} has more than 128 bits: use text, as in '\"{integer}\"'");
     }
     let no_json = |error| {
         failure!(Usage, "`{}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'", excerpt(text))
     };
-    let value = serde_json::from_str(text).map_err(no_json)?;
+    let mut value = serde_json::from_str(text).map_err(no_json)?;
+    restore_integers(&mut value, text);
     match repeated_key(&value).map(excerpt) {
         Some(key) => bail!(Usage, "the JSON has the key \"{key}\" twice: remove one"),
         None => Ok(value),
     }
+}
+
+/// Refuses a new key or element of implicit type, if the collection has what it spells in JSON.
+pub(crate) async fn refuse_twin<F>(
+    path: &str,
+    key: &Any,
+    is_json: bool,
+    contains: impl Fn(&Any) -> F,
+) -> Result
+where
+    F: Future<Output = std::result::Result<bool, atomix::MapError>>,
+{
+    if !is_json && let Some(twin) = atomix_http::json::twin_in(key, contains).await? {
+        let (key, twin) = (excerpt(&key.to_string()), excerpt(&twin.to_string()));
+        bail!(
+            "not done: {path} has {twin}, and this would add the text {key} beside it: add --json; \
+            if you mean the text, write '{key}' with --json"
+        );
+    }
+    Ok(())
 }
 
 /// Reads a value from the argument, a file or standard input.
@@ -168,6 +189,19 @@ mod tests {
             ("99999999999999999999.5", true, Any::F64(99_999_999_999_999_999_999.5)),
             ("18446744073709551615", true, Any::Unsigned(u64::MAX.into())),
             ("-9223372036854775808", true, Any::Negative(i64::MIN.into())),
+            ("340282366920938463463374607431768211455", true, Any::Unsigned(u128::MAX)),
+            (
+                r#"[true,"1",2,-0,1e20,-9223372036854775809]"#,
+                true,
+                Any::List(vec![
+                    Any::Bool(true),
+                    Any::Text("1".into()),
+                    Any::Unsigned(2),
+                    Any::F64(-0.0),
+                    Any::F64(1e20),
+                    Any::Negative(i128::from(i64::MIN) - 1),
+                ]),
+            ),
         ] {
             let value = typed(text, is_json).unwrap();
             assert_eq!(value, expected, "{text}");
@@ -193,9 +227,8 @@ mod tests {
         for (text, words) in [
             ("Ada", "needs quotes"),
             ("", "needs quotes"),
-            ("{\"a\": 99999999999999999999}", "more than 64 bits"),
-            ("[18446744073709551616,10000000000000000000]", "more than 64 bits"),
-            ("-9223372036854775809", "more than 64 bits"),
+            ("{\"a\": 340282366920938463463374607431768211456}", "more than 128 bits"),
+            ("-170141183460469231731687303715884105729", "more than 128 bits"),
             ("[{\"x\":1,\"y\":3,\"x\":2}]", "the key \"x\" twice"),
         ] {
             let failure = typed(text, true).unwrap_err();

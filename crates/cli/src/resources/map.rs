@@ -6,7 +6,9 @@ use atomix::{DistributedMap, MapChange};
 
 use crate::args::{KeyAt, Map, ResourceQuery};
 use crate::exit::{self, Result, ensure, say};
-use crate::output::text::{excerpt, field, listed_value, name, print_values, raw, read, shown, typed};
+use crate::output::text::{
+    excerpt, field, listed_value, name, print_values, raw, read, refuse_twin, shown, typed,
+};
 
 /// Words for messages of a watch.
 pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
@@ -20,6 +22,7 @@ pub(crate) async fn run(args: Map) -> Result {
             let key = typed(&key, json)?;
             let value = read(value.as_deref(), file.as_deref(), json)?;
             let put = async |map: AnyMap| {
+                refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
                 let map = ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl));
                 Ok(print_values(map.put(&key, &value).await?.as_slice(), json))
             };

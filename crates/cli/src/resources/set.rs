@@ -5,7 +5,7 @@ use atomix::resource::encoding::Any;
 
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
 use crate::exit::{Result, ensure, say};
-use crate::output::text::{field, name, print_values, shown, typed};
+use crate::output::text::{field, name, print_values, refuse_twin, shown, typed};
 use crate::resources::map;
 
 type AnySet = DistributedSet<Any>;
@@ -16,8 +16,10 @@ pub(crate) async fn run(args: Set) -> Result {
     match args {
         Set::Add { value: SetValue { at, value, json }, ttl } => {
             let value = typed(&value, json)?;
-            let add =
-                async |set: AnySet| Ok(ttl.map_or(set.clone(), |ttl| set.with_ttl(ttl)).add(&value).await?);
+            let add = async |set: AnySet| {
+                refuse_twin(&at.path, &value, json, |value| set.contains(value)).await?;
+                Ok(ttl.map_or(set.clone(), |ttl| set.with_ttl(ttl)).add(&value).await?)
+            };
             ensure(at.open(add).await?, format!("{} has this value already", at.path))
         }
         Set::Remove(SetValue { at, value, json }) => {
@@ -63,6 +65,8 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
             let key = typed(&key, json)?;
             let value = typed(&value, json)?;
             let put = async |map: AnyMultiMap| {
+                refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
+                refuse_twin(&at.path, &value, json, |value| map.contains(&key, value)).await?;
                 Ok(ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl)).put(&key, &value).await?)
             };
             ensure(at.open(put).await?, format!("the key of {} has this value already", at.path))

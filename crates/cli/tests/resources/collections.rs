@@ -17,6 +17,22 @@ async fn check(all: &str, commands: &[(&[&str], i32, &str)]) {
 }
 
 #[tokio::test]
+async fn a_new_text_is_refused_beside_the_json_that_it_spells() {
+    let (_cluster, all) = cluster(1).await;
+    for (command, rest) in [
+        (["map", "put", "/m"], &["1"][..]),
+        (["set", "add", "/s"], &[]),
+        (["multimap", "put", "/mm"], &["1"]),
+    ] {
+        let add = async |key: &[&str]| run(&[&command, key, rest, &["--cluster", &all]].concat()).await;
+        add(&["--json", "7"]).await.check(0, &[]);
+        add(&["7"]).await.check(1, &["add --json"]);
+        add(&["8"]).await.check(0, &[]);
+        add(&["--json", "\"7\""]).await.check(0, &[]);
+    }
+}
+
+#[tokio::test]
 async fn sets_and_multimaps() {
     let (cluster, all) = cluster(1).await;
     let steps: &[(&[&str], i32, &str)] = &[

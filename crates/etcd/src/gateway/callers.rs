@@ -1,15 +1,15 @@
-//! Callers and their clients. Each has the rights of its certificate, and never those of the gateway.
+//! Callers and their clients. Each has the rights of its certificate or its login, and never those of the gateway.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use atomix::guests::{Guest, Reception};
+use atomix::guests::{Guest, OnDemand, Pool, Reception};
 use atomix::overview::Introduction;
 use atomix::resource::{Apply, Call, Handle, Operation, ResourceHandle};
 use atomix::{
-    Address, Atomix, AtomixBuilder, ClientState, Consistency, Error, Index, NotDone, ResourceError,
+    AccessToken, Address, Atomix, AtomixBuilder, ClientState, Consistency, Error, Index, NotDone,
+    ResourceError,
 };
 use atomix_http::Peer;
 use parking_lot::Mutex;
@@ -22,10 +22,8 @@ use crate::store::Store;
 use crate::store::op::Barrier;
 use crate::{COMMAND_BYTES, PATH};
 
-/// Most callers with different certificates. Each has two sessions.
+/// Most callers with different certificates or logins. Each has two sessions.
 const CALLERS: usize = 1_024;
-/// Time without a call after which a caller's sessions close.
-const IDLE: Duration = Duration::from_secs(60);
 /// Time for which the verdict about a caller's right to read counts.
 const VERDICT: Duration = Duration::from_secs(1);
 
@@ -44,12 +42,8 @@ pub(super) struct Callers {
     pub(super) own: Caller,
     reception: Reception,
     local: Local,
-    /// By the name in the certificate.
-    known: Mutex<HashMap<Option<Arc<str>>, Known>>,
+    pool: Pool<Caller>,
 }
-
-/// A caller, with the time of its last call.
-type Known = (Arc<Caller>, Instant);
 
 impl Callers {
     pub(super) fn new(
@@ -63,33 +57,49 @@ impl Callers {
             own: Caller::new(builder, servers, local.clone(), false),
             reception,
             local,
-            known: Mutex::default(),
+            pool: Pool::new(CALLERS, CALL_TIME),
         }
     }
 
-    pub(super) fn of(&self, peer: &Peer) -> Result<Arc<Caller>> {
-        let mut known = self.known.lock();
-        if let Some((caller, used)) = known.get_mut(&peer.certificate) {
-            *used = Instant::now();
-            return Ok(caller.clone());
-        }
-        let guest = match &peer.certificate {
-            Some(name) => Guest::Certificate(name.to_string()),
-            None if peer.is_https => return Err(refusals::no_certificate()),
-            None => Guest::Anonymous,
+    /// Returns the caller of a request. As in the cluster, a token takes the place of a certificate.
+    pub(super) async fn of(&self, peer: &Peer, token: Option<AccessToken>) -> Result<Arc<Caller>> {
+        let guest = match (token, &peer.certificate) {
+            (Some(token), _) => Guest::Token(token),
+            (None, Some(name)) => Guest::Certificate(name.to_string()),
+            (None, None) if self.reception.tls().is_some() => return Err(refusals::no_certificate()),
+            (None, None) => Guest::Anonymous,
         };
-        if known.len() >= CALLERS {
-            return Err(refusals::too_many_requests());
+        if let Some(known) = self.pool.find(&guest) {
+            return Ok(known);
         }
-        let builder = self.reception.builder(&guest).map_err(refusals::of_client)?;
-        let caller =
-            Arc::new(Caller::new(builder, self.reception.servers(), self.local.clone(), !peer.is_https));
-        known.insert(peer.certificate.clone(), (caller.clone(), Instant::now()));
-        Ok(caller)
+        // This may wait for the cluster. So it takes no turn in the pool, where wrong tokens would delay others.
+        if let Guest::Token(token) = &guest
+            && self.client_of(token).await?.is_none()
+        {
+            return Err(refusals::invalid_token());
+        }
+        let admit = async {
+            let builder = self.reception.builder(&guest).map_err(refusals::of_client)?;
+            Ok(Caller::new(builder, self.reception.servers(), self.local.clone(), guest == Guest::Anonymous))
+        };
+        self.pool
+            .get(&guest, async { admit.await.map_err(refusals::OfPool) })
+            .await
+            .map_err(|refusal| refusal.0)
+    }
+
+    /// Returns the name of the client that a token stands for.
+    pub(super) async fn client_of(&self, token: &AccessToken) -> Result<Option<String>> {
+        if let Some(name) = self.local.client_of(token).await {
+            return Ok(Some(name));
+        }
+        // The token may be newer than this server's copy.
+        self.own.latest().await?;
+        Ok(self.local.client_of(token).await)
     }
 
     pub(super) fn close_idle(&self) {
-        self.known.lock().retain(|_, (caller, used)| Arc::strong_count(caller) > 1 || used.elapsed() < IDLE);
+        self.pool.sweep();
     }
 }
 
@@ -121,9 +131,19 @@ impl Caller {
     where
         Store: Apply<O>,
     {
-        let (index, reply) = self.writer.call(|store| store.command(command)).await?;
-        self.local.note_shown(index);
-        Ok((index, reply))
+        self.command_if_known(command).await?.ok_or_else(refusals::servers_lack_the_store)
+    }
+
+    /// As [`Caller::command`]. `None` if the command is not done, because some servers lack it.
+    pub(super) async fn command_if_known<O: Operation>(
+        &self,
+        command: &O,
+    ) -> Result<Option<(Index, O::Reply)>>
+    where
+        Store: Apply<O>,
+    {
+        let done = self.writer.call(|store| store.command(command)).await?;
+        Ok(done.inspect(|(index, _)| self.local.note_shown(*index)))
     }
 
     /// Returns a copy that contains each write that was complete before this call.
@@ -171,6 +191,7 @@ async fn serve_reads(
     let mut batch = Vec::new();
     while waiting.recv_many(&mut batch, usize::MAX).await > 0 {
         let answer = link.call(|store| store.query(&Barrier {}, Consistency::Linearizable)).await;
+        let answer = answer.and_then(|answer| answer.ok_or_else(refusals::servers_lack_the_store));
         if answer.as_ref().err().is_none_or(refusals::is_denial) {
             *verdict.lock() = Some((answer.clone().map(drop), Instant::now()));
         }
@@ -190,8 +211,7 @@ async fn serve_reads(
 struct Link {
     builder: AtomixBuilder,
     servers: Vec<Address>,
-    open: Mutex<Option<Arc<Open>>>,
-    connecting: tokio::sync::Mutex<()>,
+    open: OnDemand<Open>,
 }
 
 struct Open {
@@ -202,16 +222,17 @@ struct Open {
 
 impl Link {
     fn new(builder: AtomixBuilder, servers: Vec<Address>) -> Self {
-        Link { builder, servers, open: Mutex::default(), connecting: tokio::sync::Mutex::default() }
+        Link { builder, servers, open: OnDemand::new(|open| *open.states.borrow() == ClientState::Ended) }
     }
 
+    /// Returns `None` if some servers lack the operation.
     async fn call<T: serde::de::DeserializeOwned>(
         &self,
         call: impl Fn(&Handle<Store>) -> Call<T>,
-    ) -> Result<(Index, T)> {
+    ) -> Result<Option<(Index, T)>> {
         let mut may_repeat = true;
         loop {
-            let open = match self.usable() {
+            let open = match self.open.present() {
                 Some(open) => open,
                 None => timeout(CALL_TIME, Box::pin(self.connect()))
                     .await
@@ -224,29 +245,23 @@ impl Link {
                     | ResourceError::NotOpen
                     | ResourceError::NotDone(NotDone::SessionEnded),
                 ) if std::mem::take(&mut may_repeat) => {
-                    self.open.lock().take_if(|kept| Arc::ptr_eq(kept, &open));
+                    self.open.discard(&open);
                 }
-                outcome => return outcome.map_err(|error| refusals::of_client(error.into())),
+                Err(ResourceError::NotUnderstood { .. } | ResourceError::NotDone(NotDone::UnknownKind)) => {
+                    return Ok(None);
+                }
+                outcome => return outcome.map(Some).map_err(|error| refusals::of_client(error.into())),
             }
         }
     }
 
-    fn usable(&self) -> Option<Arc<Open>> {
-        self.open.lock().clone().filter(|open| *open.states.borrow() != ClientState::Ended)
-    }
-
     async fn connect(&self) -> Result<Arc<Open>> {
-        let _turn = self.connecting.lock().await;
-        if let Some(open) = self.usable() {
-            return Ok(open);
-        }
         let opening = async {
             let client = self.builder.clone().connect(self.servers.clone()).await?;
             let StoreHandle(store) = client.get(PATH).await?;
             Ok::<_, Error>(Open { store, states: client.states(), _client: client })
         };
-        let open = Arc::new(opening.await.map_err(refusals::of_client)?);
-        *self.open.lock() = Some(open.clone());
-        Ok(open)
+        let opening = async { opening.await.map_err(|error| refusals::OfPool(refusals::of_client(error))) };
+        self.open.get(CALL_TIME, opening).await.map_err(|refusal| refusal.0)
     }
 }

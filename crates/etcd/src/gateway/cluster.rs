@@ -4,9 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use atomix::{MemberKind, Status};
-use atomix_http::Peer;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
@@ -16,7 +14,7 @@ use tonic::Code;
 use super::call::Call;
 use super::forms::Form;
 use super::local::Local;
-use super::{Result, Shared, refusals};
+use super::{Result, refusals};
 use crate::wire::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, Header, HeaderOnly, Member, MemberListResponse,
     StatusResponse,
@@ -81,7 +79,7 @@ impl Cluster {
 }
 
 /// Returns the way in which a server has ended, in the style of etcd's reasons. `None` while it takes part.
-fn ending(status: &Status) -> Option<&'static str> {
+pub(super) fn ending(status: &Status) -> Option<&'static str> {
     match &*status.role {
         "failed" => Some("DISK FAILED"),
         "removed" => Some("MEMBER REMOVED"),
@@ -147,61 +145,11 @@ pub(super) async fn alarms(call: Call, request: AlarmRequest) -> Result<AlarmRes
     Ok(AlarmResponse { header: Some(header), alarms: alarm.into_iter().collect() })
 }
 
-/// Answers a call whose reply has only defaults: there is nothing to defragment, and passwords are off.
+/// Answers a call whose reply has only defaults: there is nothing to defragment.
 pub(super) async fn nothing(call: Call, _: Empty) -> Result<HeaderOnly> {
     Ok(HeaderOnly { header: call.header(call.caller.present().await?.revision) })
 }
 
-/// After this error, clients go on without a token.
-pub(super) async fn authenticate(_: Call, _: Empty) -> Result<Empty> {
-    Err(refusals::known(Code::FailedPrecondition, "authentication is not enabled"))
-}
-
 pub(super) fn version() -> Response {
     Form::Json.respond(json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION }).to_string().into())
-}
-
-/// Answers a probe of liveness. A server whose disk has failed still runs, and reports that.
-pub(super) fn liveness(shared: &Shared) -> Response {
-    if shared.cluster.statuses.borrow().role == "stopped" {
-        return (StatusCode::SERVICE_UNAVAILABLE, "the server has stopped\n").into_response();
-    }
-    Response::new("ok\n".into())
-}
-
-/// Answers a probe of health. It needs no certificate, but only a caller with one learns the details of an
-/// end, which may name files.
-pub(super) async fn health(shared: &Shared, peer: &Peer, query: Option<&str>) -> Response {
-    let is_stranger = peer.is_https && peer.certificate.is_none();
-    let ended = || {
-        let status = shared.cluster.statuses.borrow();
-        let ending = ending(&status)?;
-        Some(if is_stranger { ending.into() } else { format!("{ending}:{}", status.notice) })
-    };
-    let reason = match ended() {
-        Some(reason) => reason,
-        None => why_unhealthy(shared, query).await,
-    };
-    let status = if reason.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let body = json!({ "health": reason.is_empty().to_string(), "reason": reason });
-    (status, Form::Json.respond(body.to_string().into())).into_response()
-}
-
-/// Returns why reads or writes don't work. The text is empty if they do.
-async fn why_unhealthy(shared: &Shared, query: Option<&str>) -> String {
-    let has = |option| query.unwrap_or_default().split('&').any(|given| given == option);
-    let view = match shared.cluster.leaderless_for() {
-        _ if has("serializable=true") => shared.local.present().await,
-        Some(_) => Err(refusals::no_leader()),
-        None => shared.callers.own.latest().await,
-    };
-    match view {
-        Err(_) if shared.cluster.leaderless_for().is_some() => "RAFT NO LEADER".into(),
-        Err(error) => format!("RANGE ERROR:{}", error.message()),
-        Ok(view) if view.check_open().is_err() => "IMPORT NOT FINISHED".into(),
-        Ok(view) if view.check_room(shared.quota).is_err() && !has("exclude=NOSPACE") => {
-            "ALARM NOSPACE".into()
-        }
-        Ok(_) => String::new(),
-    }
 }

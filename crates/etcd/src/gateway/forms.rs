@@ -36,6 +36,12 @@ pub(super) enum Form {
 }
 
 impl Form {
+    pub(super) fn of(headers: &HeaderMap) -> Self {
+        let is_grpc =
+            headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        if is_grpc { Form::Grpc } else { Form::Json }
+    }
+
     /// Reads the only message of a request.
     pub(super) fn decode<M: Message>(self, body: Bytes) -> Result<M> {
         match self {

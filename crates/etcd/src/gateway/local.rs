@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix::permissions::{self, Permissions};
 use atomix::resource::{Resource as _, ResourceId};
-use atomix::{Index, LocalReader, LocalState};
+use atomix::{AccessToken, Index, LocalReader, LocalState};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -111,6 +111,12 @@ impl Local {
         // The server is cut off. Later reads need not wait for the same entry again.
         _ = self.shown.compare_exchange(shown, 0, Ordering::Relaxed, Ordering::Relaxed);
         self.reach(Index::ZERO).await
+    }
+
+    /// Returns the name of the client that a token stands for in this copy.
+    pub(super) async fn client_of(&self, token: &AccessToken) -> Option<String> {
+        let rules = self.reader.read::<Permissions>(permissions::PATH).await.ok()?;
+        rules.get()?.client_of(token).map(Into::into)
     }
 
     /// Returns whether the cluster is known to have neither rules nor tokens.

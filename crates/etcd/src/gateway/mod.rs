@@ -8,6 +8,8 @@ mod forms;
 mod kv;
 mod leases;
 mod local;
+mod login;
+mod probes;
 mod recipes;
 mod refusals;
 mod requests;
@@ -32,6 +34,7 @@ pub(crate) use self::callers::StoreHandle;
 use self::cluster::Cluster;
 use self::local::Local;
 use self::room::Room;
+use self::upkeep::Gauges;
 use self::watch::Hub;
 use crate::QUOTA;
 
@@ -63,8 +66,8 @@ struct Shared {
 
 /// A server for etcd's clients, beside a [`Replica`]. Dropping it begins a graceful stop.
 ///
-/// If the replica has TLS, the gateway shows its certificate, and callers need one of the cluster. The
-/// cluster's rules at [`PATH`](crate::PATH) apply to each caller. The [crate's page](crate) has an example.
+/// If the replica has TLS, the gateway shows its certificate, and callers need one of the cluster or a login.
+/// The cluster's rules at [`PATH`](crate::PATH) apply to each caller. The [crate's page](crate) has an example.
 #[must_use = "the gateway stops when it is dropped"]
 pub struct Gateway {
     server: Server,
@@ -85,7 +88,9 @@ impl Gateway {
             quota: QUOTA,
             retention: None,
             reply_bytes: 512 << 20,
-            limits: ConnectionLimits::default(),
+            limits: default_limits(),
+            https: None,
+            gauges: Gauges(Arc::new(replica.gauge_setter())),
         }
     }
 
@@ -135,6 +140,8 @@ pub struct GatewayBuilder {
     retention: Option<Duration>,
     reply_bytes: usize,
     limits: ConnectionLimits,
+    https: Option<Https>,
+    gauges: Gauges,
 }
 
 impl GatewayBuilder {
@@ -164,7 +171,14 @@ impl GatewayBuilder {
         self
     }
 
-    /// Sets the limits of connections.
+    /// Serves TLS with these certificates, in place of the replica's. They may also accept
+    /// [further clients](Https::client_ca), or [clients without a certificate](Https::default_client).
+    pub fn https(mut self, https: Https) -> Self {
+        self.https = Some(https);
+        self
+    }
+
+    /// Sets the limits of connections. The default allows 65,536, and three quarters of the open files.
     pub fn limits(mut self, limits: ConnectionLimits) -> Self {
         self.limits = limits;
         self
@@ -178,7 +192,10 @@ impl GatewayBuilder {
     /// # Panics
     /// Outside of a tokio runtime with I/O and timers.
     pub fn start(self, listener: TcpListener) -> io::Result<Gateway> {
-        let https = self.reception.tls().map(Https::new).transpose().map_err(io::Error::other)?;
+        let https = match self.https {
+            Some(https) => Some(https),
+            None => self.reception.tls().map(Https::new).transpose().map_err(io::Error::other)?,
+        };
         let address = match self.advertised {
             Some(address) => address,
             None => reachable(listener.local_addr()?, &self.statuses.borrow().client_address),
@@ -199,13 +216,25 @@ impl GatewayBuilder {
             written: Notify::new(),
             is_stopping: is_stopping.subscribe(),
         });
-        let mut server = Server::builder(listener).http2().name("etcd").limits(self.limits);
+        let server = Server::builder(listener).http2().name("etcd").limits(self.limits);
+        let server =
+            server.refusal(|headers| forms::Form::of(headers).refuse(refusals::too_many_requests(), false));
+        let mut server = probes::PROBES.iter().fold(server, |server, (path, _)| server.probe(path));
         if let Some(https) = https {
             server = server.https(https);
         }
         let server = server.start(routes::router(shared.clone()))?;
-        Ok(Gateway { server, is_stopping, _tasks: upkeep::start(&shared, url, self.retention) })
+        Ok(Gateway { server, is_stopping, _tasks: upkeep::start(&shared, url, self.retention, self.gauges) })
     }
+}
+
+/// Each of etcd's clients keeps a connection, and all share the sessions of their name. So the gateway needs few
+/// other descriptors.
+fn default_limits() -> ConnectionLimits {
+    let mut limits = ConnectionLimits::default();
+    limits.connections = CALLS;
+    limits.file_percent = 75;
+    limits
 }
 
 /// Returns the address of a listener as other machines reach it.

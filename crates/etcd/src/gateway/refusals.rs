@@ -1,11 +1,12 @@
 //! Errors as etcd's clients know them. They compare the texts that begin with `etcdserver: `.
 
+use atomix::guests::PoolError;
 use atomix::{Denial, Error, NotDone, ResourceError};
 use tonic::{Code, Status};
 
 use crate::PATH;
-use crate::store::MOST_KEYS;
 use crate::store::op::Refusal;
+use crate::store::{MANY_KEYS, MOST_KEYS};
 
 /// Returns one of etcd's own errors.
 pub(super) fn known(code: Code, text: &str) -> Status {
@@ -39,7 +40,36 @@ pub(super) fn too_many_requests() -> Status {
 }
 
 pub(super) fn no_certificate() -> Status {
-    own(Code::Unauthenticated, "this cluster needs a client certificate: issue one with `atomix cert client`")
+    own(
+        Code::Unauthenticated,
+        "this cluster needs a client certificate or a login: use `atomix cert client`, or `atomix permit token add`",
+    )
+}
+
+/// After this error, clients log in again.
+pub(super) fn invalid_token() -> Status {
+    known(Code::Unauthenticated, "invalid auth token")
+}
+
+pub(super) fn servers_lack_the_store() -> Status {
+    own(
+        Code::Unavailable,
+        "some servers lack etcd's key space: run a build with the feature `etcd` on all of them",
+    )
+}
+
+pub(super) fn too_many_keys_for_earlier_servers() -> Status {
+    let limit = format!("until an upgrade is final, a write or a lease may have {MOST_KEYS} keys");
+    own(Code::ResourceExhausted, format!("{limit}, so nothing was done: use fewer, or finish the upgrade"))
+}
+
+/// An error that the pool of callers can report too.
+pub(super) struct OfPool(pub(super) Status);
+
+impl From<PoolError> for OfPool {
+    fn from(error: PoolError) -> Self {
+        OfPool(if error == PoolError::Connecting { timed_out() } else { too_many_requests() })
+    }
 }
 
 pub(super) fn is_denial(status: &Status) -> bool {
@@ -64,12 +94,12 @@ impl From<Refusal> for Status {
             Refusal::TooManyKeys => own(
                 Code::ResourceExhausted,
                 format!(
-                    "a write may compare and change {MOST_KEYS} keys, so nothing was done: use smaller ranges"
+                    "a write may compare and change {MANY_KEYS} keys, so nothing was done: use smaller ranges"
                 ),
             ),
             Refusal::LeaseFull => own(
                 Code::ResourceExhausted,
-                format!("a lease may have {MOST_KEYS} keys, so nothing was done: grant another lease"),
+                format!("a lease may have {MANY_KEYS} keys, so nothing was done: grant another lease"),
             ),
             Refusal::Importing => own(
                 Code::Unavailable,
@@ -87,6 +117,7 @@ pub(super) fn of_client(error: Error) -> Status {
     use ResourceError::{NotDone as Refused, NotUnderstood, UnknownKind, WrongKind};
     match error {
         Error::Denied(Denial::Anonymous) => no_certificate(),
+        Error::Denied(Denial::UnknownToken) => invalid_token(),
         Error::Denied(Denial::Limit(_)) => too_many_requests(),
         Error::Denied(_) | Error::Resource(Refused(NotDone::Forbidden)) => {
             known(Code::PermissionDenied, "permission denied")
@@ -99,10 +130,9 @@ pub(super) fn of_client(error: Error) -> Status {
             Code::InvalidArgument,
             "the leader refuses a request of this size: give all servers `--max-command-bytes 1664KiB`",
         ),
-        Error::Resource(UnknownKind(_) | NotUnderstood { .. } | Refused(NotDone::UnknownKind)) => own(
-            Code::Unavailable,
-            "some servers lack etcd's key space: run a build with the feature `etcd` on all of them",
-        ),
+        Error::Resource(UnknownKind(_) | NotUnderstood { .. } | Refused(NotDone::UnknownKind)) => {
+            servers_lack_the_store()
+        }
         Error::Resource(WrongKind { .. }) => {
             own(Code::FailedPrecondition, format!("another resource is at {PATH}: delete it"))
         }

@@ -25,6 +25,8 @@ const REQUEST_BYTES: usize = 1_536 << 10;
 const JSON_BYTES: usize = 4 << 20;
 /// Longest request on a stream. Such requests have keys, but no values.
 const STREAMED_BYTES: usize = 64 << 10;
+/// Longest login, or probe.
+const STRANGER_BYTES: usize = 4 << 10;
 /// Longest time in which the body of a request must arrive.
 const ARRIVAL: Duration = Duration::from_secs(30);
 /// Length from which a reply is encoded on a thread of its own.
@@ -98,6 +100,27 @@ impl Arrival {
             Ok(first) => respond(call, form, first.flatten(), replies),
             Err(error) => form.refuse(error, true),
         }
+    }
+}
+
+/// Answers a call with a small request from a caller that is not known yet. It takes none of the gateway's places.
+pub(super) async fn answer_stranger<Q: Message, R: Message>(
+    form: Form,
+    body: Body,
+    handler: impl AsyncFnOnce(Q) -> Result<R>,
+) -> Response {
+    let answered = async {
+        let body = timeout(ARRIVAL, axum::body::to_bytes(body, STRANGER_BYTES)).await;
+        let body = body.map_err(|_| refusals::timed_out())?.map_err(|_| refusals::too_large())?;
+        handler(form.decode(body)?).await
+    };
+    match answered.await {
+        Ok(reply) => {
+            let length = reply.encoded_len();
+            let frames = [Frame::data(form.encode(reply, length, false))].into_iter().chain(form.end(Ok(())));
+            form.respond(Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)))))
+        }
+        Err(error) => form.refuse(error, false),
     }
 }
 

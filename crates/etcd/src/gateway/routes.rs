@@ -6,7 +6,7 @@ use atomix::resource::text::brief;
 use atomix_http::Peer;
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, ORIGIN};
+use axum::http::header::ORIGIN;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 use futures_util::FutureExt as _;
@@ -15,8 +15,9 @@ use tonic::{Code, Status};
 
 use super::call::Call;
 use super::forms::Form;
-use super::requests::Arrival;
-use super::{Result, Shared, cluster, kv, leases, recipes, refusals, watch};
+use super::probes::{self, PROBES};
+use super::requests::{Arrival, answer_stranger};
+use super::{Result, Shared, cluster, kv, leases, login, recipes, refusals, watch};
 
 type Handler = fn(Arrival) -> BoxFuture<'static, Response>;
 
@@ -46,14 +47,22 @@ const CALLS: &[(&str, &str, Handler)] = &[
     ("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", |it| {
         it.unary(cluster::nothing).boxed()
     }),
-    ("/etcdserverpb.Auth/AuthStatus", "auth/status", |it| it.unary(cluster::nothing).boxed()),
-    ("/etcdserverpb.Auth/Authenticate", "auth/authenticate", |it| it.unary(cluster::authenticate).boxed()),
+    ("/etcdserverpb.Auth/AuthStatus", "auth/status", |it| it.unary(login::status).boxed()),
+    ("/grpc.health.v1.Health/Watch", "health/watch", |it| it.streaming(probes::watch).boxed()),
 ];
+
+/// The call that needs no caller, in both forms.
+const LOGIN: [&str; 3] =
+    ["/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", "/v3beta/auth/authenticate"];
 
 /// The beginnings of the calls that are left out, in both forms, with what to use instead.
 const LEFT_OUT: &[(&str, &str, &str)] = &[
     ("/etcdserverpb.Cluster/", "cluster/member/", "use `atomix member`"),
-    ("/etcdserverpb.Auth/", "auth/", "use client certificates and `atomix permit`"),
+    (
+        "/etcdserverpb.Auth/",
+        "auth/",
+        "give a client its rights with `atomix permit add`, and its password with `atomix permit token add`",
+    ),
     ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "read in pages"),
     ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "use `atomix backup`"),
     ("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `atomix member`"),
@@ -67,28 +76,30 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
 
 async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let is_grpc =
-        head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    let form = if is_grpc { Form::Grpc } else { Form::Json };
+    let form = Form::of(&head.headers);
     let unknown = Peer::default();
     let peer = head.extensions.get().unwrap_or(&unknown);
-    match head.uri.path() {
-        "/version" => return cluster::version(),
-        "/livez" => return cluster::liveness(&shared),
-        "/health" | "/readyz" | "/readyz/linearizable_read" => {
-            return cluster::health(&shared, peer, head.uri.query()).await;
-        }
-        _ => {}
+    if let Some((_, probe)) = PROBES.iter().find(|(path, _)| *path == head.uri.path()) {
+        return probes::answer(*probe, &shared, peer, &head.uri, body).await;
     }
-    let routed = || {
+    if LOGIN.contains(&head.uri.path()) {
+        return match check(&head.method, &head.headers) {
+            Ok(()) => {
+                answer_stranger(form, body, async |request| login::authenticate(&shared, peer, request).await)
+                    .await
+            }
+            Err(error) => form.refuse(error, false),
+        };
+    }
+    let routed = async {
         let handler = find(form, head.uri.path())?;
         check(&head.method, &head.headers)?;
-        let caller = shared.callers.of(peer)?;
+        let caller = shared.callers.of(peer, login::token_in(&head.headers)).await?;
         let is_set = |name| head.headers.get(name).is_some_and(|value| value == "true");
         let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
         Ok::<_, Status>((handler, Call::begin(shared, caller, needs_leader)?))
     };
-    match routed() {
+    match routed.await {
         Ok((handler, call)) => handler(Arrival { call, form, body }).await,
         Err(error) => form.refuse(error, false),
     }

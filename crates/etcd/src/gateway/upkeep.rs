@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::local::View;
 use super::{Result, Shared};
-use crate::store::op::{Announce, Compact};
+use crate::store::op::{Announce, Compact, LeaderChanged};
 
 pub(super) const ERRORS: &str = "atomix_etcd_errors_total";
 pub(super) const STALLED: &str = "atomix_etcd_stalled_replies_total";
@@ -28,7 +28,30 @@ const QUIET: Duration = Duration::from_millis(1);
 /// Most compactions within one retention time.
 const COMPACTIONS: u32 = 10;
 
-pub(super) fn start(shared: &Arc<Shared>, url: String, retention: Option<Duration>) -> JoinSet<()> {
+/// Tells `atomix doctor` about the quota, through the server.
+pub(super) struct Gauges(pub(super) Arc<SetGauge>);
+
+type SetGauge = dyn Fn(&'static str, u64) + Send + Sync;
+
+impl Gauges {
+    fn set(&self, bytes: u64, quota: u64) {
+        (self.0)("etcd_bytes", bytes);
+        (self.0)("etcd_quota_bytes", quota);
+    }
+}
+
+impl std::fmt::Debug for Gauges {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Gauges")
+    }
+}
+
+pub(super) fn start(
+    shared: &Arc<Shared>,
+    url: String,
+    retention: Option<Duration>,
+    gauges: Gauges,
+) -> JoinSet<()> {
     describe_counter!(ERRORS, "Calls of etcd's clients that were refused, or have failed.");
     describe_counter!(STALLED, "Large replies that were dropped because their client did not read them.");
     describe_gauge!(REVISION, "Revision of etcd's key space at this server.");
@@ -40,7 +63,8 @@ pub(super) fn start(shared: &Arc<Shared>, url: String, retention: Option<Duratio
     tasks.spawn(feed_watches(shared.clone()));
     tasks.spawn(spread_commits(shared.clone()));
     tasks.spawn(announce(shared.clone(), url));
-    tasks.spawn(observe(shared.clone()));
+    tasks.spawn(observe(shared.clone(), gauges));
+    tasks.spawn(spare_leases(shared.clone()));
     if let Some(retention) = retention {
         tasks.spawn(compact(shared.clone(), retention));
     }
@@ -67,6 +91,26 @@ async fn spread_commits(shared: Arc<Shared>) {
         }
         // This server may lag, and the next burst must not wait for it.
         _ = timeout(ROUND / 20, shared.callers.own.latest()).await;
+    }
+}
+
+/// Tells the store of each new leader. Holders that renew at a hung leader need time to find another server. Each
+/// gateway does so, because the new leader may have none.
+async fn spare_leases(shared: Arc<Shared>) {
+    let mut statuses = shared.cluster.statuses.clone();
+    // A follower's restart spares no lease. A server that leads already has been elected since its start.
+    let mut known =
+        Some(&*statuses.borrow()).filter(|status| status.role != "leader").map(|status| status.term);
+    loop {
+        let changed = statuses.wait_for(|status| status.leader.is_some() && Some(status.term) != known).await;
+        let Ok(term) = changed.map(|status| status.term) else { return };
+        let has_leases =
+            shared.local.reach(atomix::Index::ZERO).await.is_ok_and(|view| !view.leases.is_empty());
+        if has_leases && shared.callers.own.command_if_known(&LeaderChanged {}).await.is_err() {
+            sleep(ROUND / 10).await;
+        } else {
+            known = Some(term);
+        }
     }
 }
 
@@ -100,7 +144,7 @@ async fn announce_once(shared: &Shared, url: &str) -> Result<()> {
 }
 
 /// Publishes the metrics, and warns of a store above its quota.
-async fn observe(shared: Arc<Shared>) {
+async fn observe(shared: Arc<Shared>, gauges: Gauges) {
     let mut was_full = false;
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
         let is_full = view.check_room(shared.quota).is_err();
@@ -115,6 +159,7 @@ async fn observe(shared: Arc<Shared>) {
             info!("etcd's key space has room again");
         }
         was_full = is_full;
+        gauges.set(view.bytes(), shared.quota);
         publish(&shared, view);
         shared.callers.close_idle();
         sleep(ROUND).await;

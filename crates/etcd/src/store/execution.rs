@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::MOST_KEYS;
 use super::keys::Position;
 use super::op::{Done, Output, Refusal};
 use super::state::Store;
@@ -45,10 +44,10 @@ struct Plan<'a> {
 }
 
 impl Store {
-    /// Runs a transaction that may write.
-    pub(super) fn write(&mut self, txn: &Txn, quota: u64) -> Result<Done, Refusal> {
+    /// Runs a transaction that may write, and may touch `most` keys.
+    pub(super) fn write(&mut self, txn: &Txn, quota: u64, most: usize) -> Result<Done, Refusal> {
         txn.check()?;
-        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget(MOST_KEYS))?;
+        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget(most))?;
         let mut next = Position::after(self.revision);
         let mut room = (REPLY_KEYS, REPLY_BYTES);
         let mut outputs = Vec::with_capacity(steps.len());
@@ -105,6 +104,7 @@ impl Store {
 
     fn plan<'a>(&self, txn: &'a Txn, quota: u64, budget: &mut Budget) -> Result<Plan<'a>, Refusal> {
         self.check_open()?;
+        let most = budget.0;
         let mut plan = Plan::default();
         self.choose(txn, 0, &mut plan, budget)?;
         let mut attached = BTreeMap::new();
@@ -113,7 +113,7 @@ impl Store {
                 Step::Put(put) => {
                     budget.spend(put.key.len())?;
                     self.check_room(quota)?;
-                    self.check_put(put, &mut attached)?;
+                    self.check_put(put, &mut attached, most)?;
                 }
                 Step::Delete(delete) => {
                     self.keys.present(&delete.span).try_for_each(|entry| budget.spend(entry.key.len()))?
@@ -170,12 +170,12 @@ impl Store {
     }
 
     /// `attached` counts the keys that earlier puts of the plan add to each lease.
-    fn check_put(&self, put: &Put, attached: &mut BTreeMap<i64, usize>) -> Result<(), Refusal> {
+    fn check_put(&self, put: &Put, attached: &mut BTreeMap<i64, usize>, most: usize) -> Result<(), Refusal> {
         if let Some(id) = put.lease.filter(|id| *id != NO_LEASE) {
             let lease = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?;
             let added = attached.entry(id).or_default();
             *added += if lease.keys.contains(&put.key) { 0 } else { weight(put.key.len()) };
-            if lease.weight + *added > MOST_KEYS {
+            if lease.weight + *added > most {
                 return Err(Refusal::LeaseFull);
             }
         }

@@ -2,10 +2,10 @@
 
 use atomix::resource::{Apply, CommandContext};
 
-use super::MOST_KEYS;
-use super::op::{BeginImport, FinishImport, Import, Refusal};
+use super::op::{BeginImport, FinishImport, Import, ImportMany, Refusal};
 use super::state::Store;
 use super::txn::NO_LEASE;
+use super::{MANY_KEYS, MOST_KEYS};
 
 /// Greatest revision of a source. Counting on from it never overflows.
 const FAR: i64 = i64::MAX / 2;
@@ -28,9 +28,27 @@ impl Apply<BeginImport> for Store {
 }
 
 impl Apply<Import> for Store {
-    /// After a refusal, a part of the entries may be there. No client sees them, because the import can't
-    /// finish.
     fn apply(&mut self, cx: &mut CommandContext<'_>, batch: Import) -> Result<(), Refusal> {
+        self.add_imported(cx, batch, MOST_KEYS)
+    }
+}
+
+impl Apply<ImportMany> for Store {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, batch: ImportMany) -> Result<(), Refusal> {
+        let ImportMany { import, leases, entries, quota } = batch;
+        self.add_imported(cx, Import { import, leases, entries, quota }, MANY_KEYS)
+    }
+}
+
+impl Store {
+    /// After a refusal, a part of the entries may be there. No client sees them, because the import can't
+    /// finish. A lease may have `most` keys.
+    fn add_imported(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        batch: Import,
+        most: usize,
+    ) -> Result<(), Refusal> {
         let Import { import, leases, entries, quota } = batch;
         self.check_import(import)?;
         self.check_room(quota)?;
@@ -45,7 +63,7 @@ impl Apply<Import> for Store {
         for entry in entries {
             match self.leases.get(&entry.lease) {
                 None if entry.lease != NO_LEASE => return Err(Refusal::LeaseNotFound),
-                Some(lease) if lease.weight >= MOST_KEYS => return Err(Refusal::LeaseFull),
+                Some(lease) if lease.weight >= most => return Err(Refusal::LeaseFull),
                 _ if entry.version <= 0 || entry.key.is_empty() => return Err(Refusal::Malformed),
                 _ => {}
             }

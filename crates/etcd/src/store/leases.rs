@@ -6,13 +6,16 @@ use atomix::resource::{Apply, CommandContext, Context, OrdSet};
 use bytes::Bytes;
 
 use super::keys::Position;
-use super::op::{Grant, Inspect, KeepAlive, LeaseReport, Refusal, Revoke};
+use super::op::{Grant, Inspect, KeepAlive, LeaderChanged, LeaseReport, Refusal, Revoke};
 use super::state::{Due, Store};
 use super::txn::{NO_LEASE, weight};
 
 /// Shortest and longest lifetime in seconds. A shorter one is raised.
 const SHORTEST: i64 = 2;
 const LONGEST: i64 = 9_000_000_000;
+/// Time after a change of leader in which no lease ends, unless its lifetime is shorter. It is longer than the usual
+/// timeout of a call. The whole lifetime, as in etcd, would let frequent elections keep a dead holder's lease for ever.
+const REPRIEVE: Duration = Duration::from_secs(15);
 /// An odd number that spreads log indexes over all ids. So chosen ids rarely meet those that clients choose.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -60,7 +63,7 @@ impl Store {
     /// Handles the deadline of a lease. Returns the weight of the deleted keys.
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.get(&id) else { return 0 };
-        let left = self.left_since_import(cx, lease);
+        let left = self.least_left(cx, lease);
         if left.is_zero() {
             return self.end_lease(id);
         }
@@ -68,10 +71,15 @@ impl Store {
         0
     }
 
-    /// Returns the time that a lease has left because its holder could not renew it during the import.
-    fn left_since_import(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
+    /// Returns the time that a lease has left because its holder could not renew it: during the import, or at a
+    /// leader that hung.
+    fn least_left(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
         let opened = if self.import.is_some() { cx.time() } else { self.opened };
-        lease.lifetime().saturating_sub(Duration::from_millis(cx.time().0.saturating_sub(opened.0)))
+        let since_import = Duration::from_millis(cx.time().0.saturating_sub(opened.0));
+        let since_change =
+            REPRIEVE.saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
+        let lifetime = lease.lifetime();
+        lifetime.saturating_sub(since_import).max(lifetime.min(REPRIEVE).saturating_sub(since_change))
     }
 
     /// Deletes a lease, and its keys in one revision. Returns their weight.
@@ -84,7 +92,7 @@ impl Store {
     fn report(&self, cx: &Context<'_>, id: i64) -> LeaseReport {
         let seconds = self.leases.get(&id).map(|lease| {
             let left = self.due.remaining(&Due::Lease(id), cx.time()).unwrap_or_default();
-            (lease.seconds, left.max(self.left_since_import(cx, lease)).as_secs().cast_signed())
+            (lease.seconds, left.max(self.least_left(cx, lease)).as_secs().cast_signed())
         });
         LeaseReport { revision: self.revision, id, seconds }
     }
@@ -144,5 +152,11 @@ impl Apply<Inspect> for Store {
     ) -> Result<LeaseReport, Refusal> {
         self.check_open()?;
         Ok(self.report(cx, id))
+    }
+}
+
+impl Apply<LeaderChanged> for Store {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, _: LeaderChanged) {
+        self.due.set(cx, Due::Reprieve, REPRIEVE);
     }
 }

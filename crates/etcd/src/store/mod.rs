@@ -5,7 +5,7 @@
 //!
 //! - An empty store has revision 1. A command that changes keys adds exactly 1.
 //! - A transaction finds all its refusals before it changes anything.
-//! - One command touches at most [`MOST_KEYS`] keys, so that it can't cause an election.
+//! - One command touches at most [`MANY_KEYS`] keys, so that its call can't count as hung.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -30,4 +30,6 @@ pub const PATH: &str = "/.atomix/etcd";
 
 /// Most keys that one command compares, puts and deletes. A lease has at most so many. Each further KiB
 /// that a key or a compared value has counts as another key.
+pub(crate) const MANY_KEYS: usize = 1_000_000;
+/// That limit in the commands that servers of 0.1.2 have too.
 pub(crate) const MOST_KEYS: usize = 25_000;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix::Index;
 use atomix::resource::parts::Deadlines;
 use atomix::resource::{
     Answer, Apply, BadConfiguration, ClusterTime, CommandContext, Context, Deletion, Hooks, NoEvent, OrdMap,
@@ -11,7 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::Keys;
 use super::leases::Lease;
-use super::op::{Announce, Barrier, Compact, Done, Refusal, Remove, StoreOperations, Write};
+use super::op::{
+    Announce, Barrier, Compact, Done, Refusal, Remove, RemoveMany, StoreOperations, Write, WriteMany,
+};
+use super::{MANY_KEYS, MOST_KEYS};
 
 /// Time for which compacted changes stay. Deferred reads and the watches of a lagging server still need them.
 const GRACE: Duration = Duration::from_secs(5);
@@ -20,6 +24,10 @@ const PRUNED_PER_ENTRY: usize = 1_000;
 /// About the memory of an entry or a lease beside its key and value, and the same in a snapshot.
 const MEMORY_OVERHEAD: usize = 384;
 const SNAPSHOT_OVERHEAD: usize = 16;
+/// Log indexes for each revision of a restored store. The first index of a restored log is the time in
+/// microseconds since 2020. So this allows for 50,000 writes a second, and revisions have at most 14 digits until
+/// 2083. Lua writes no longer number exactly.
+const INDEXES_PER_REVISION: u64 = 20;
 /// Most recorded gateways, and their longest URL.
 const GATEWAYS: usize = 256;
 const URL_BYTES: usize = 1_024;
@@ -31,6 +39,8 @@ pub(super) enum Due {
     Lease(i64),
     /// The removal of the changes before this revision.
     Prune(i64),
+    /// The end of the time after a change of leader in which leases are spared.
+    Reprieve,
 }
 
 /// The key space.
@@ -116,8 +126,12 @@ impl Store {
 
 impl Resource for Store {
     const KIND: &'static str = "std/etcd";
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), read_in_pieces: Hooks::IN_PIECES, ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        restored_at: Some(Self::restored_at),
+        read_in_pieces: Hooks::IN_PIECES,
+        ..Hooks::NONE
+    };
     type Operations = StoreOperations;
     type Configuration = ();
     type Event = NoEvent;
@@ -131,6 +145,7 @@ impl Resource for Store {
             let deleted = match due {
                 Due::Lease(id) => self.expire(cx, id),
                 Due::Prune(revision) => return self.prune(cx, revision),
+                Due::Reprieve => 0,
             };
             // The timer fires again for what is left, at the next entry.
             if deleted >= PRUNED_PER_ENTRY {
@@ -143,13 +158,6 @@ impl Resource for Store {
     fn deletion_asked(&mut self, _: &mut Context<'_>, force: bool) -> Deletion {
         if force { Deletion::Now } else { Deletion::InUse }
     }
-
-    fn cluster_restored(&mut self, skipped: u64) {
-        if self.import.is_none() {
-            // The margin keeps the revision from overflowing later.
-            self.skip_to(self.revision.saturating_add_unsigned(skipped).min(i64::MAX / 4 * 3));
-        }
-    }
 }
 
 /// The hooks.
@@ -157,17 +165,45 @@ impl Store {
     fn state_size(&self) -> StateSize {
         StateSize::new(self.keys.len(), self.bytes_with(SNAPSHOT_OVERHEAD))
     }
+
+    /// The clock sets the revision, so it is also above those of other clusters that were restored before.
+    pub(super) fn restored_at(&mut self, first: Index, skipped: u64) {
+        if self.import.is_some() {
+            return;
+        }
+        let by_clock = (first.0 / INDEXES_PER_REVISION).cast_signed();
+        // An import, or a restore by 0.1.2, may have put the revision ahead of the clock.
+        let ahead = self.revision.saturating_add_unsigned(skipped / INDEXES_PER_REVISION);
+        // The margin keeps the revision from overflowing later.
+        self.skip_to(if by_clock > self.revision { by_clock } else { ahead.min(i64::MAX / 4 * 3) });
+    }
 }
 
 impl Apply<Write> for Store {
     fn apply(&mut self, _: &mut CommandContext<'_>, Write { txn, quota }: Write) -> Result<Done, Refusal> {
-        self.write(&txn, quota)
+        self.write(&txn, quota, MOST_KEYS)
+    }
+}
+
+impl Apply<WriteMany> for Store {
+    fn apply(
+        &mut self,
+        _: &mut CommandContext<'_>,
+        WriteMany { txn, quota }: WriteMany,
+    ) -> Result<Done, Refusal> {
+        self.write(&txn, quota, MANY_KEYS)
     }
 }
 
 impl Apply<Remove> for Store {
     fn apply(&mut self, _: &mut CommandContext<'_>, Remove { txn }: Remove) -> Result<Done, Refusal> {
-        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX) }
+        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX, MOST_KEYS) }
+    }
+}
+
+impl Apply<RemoveMany> for Store {
+    fn apply(&mut self, _: &mut CommandContext<'_>, RemoveMany { txn }: RemoveMany) -> Result<Done, Refusal> {
+        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX, MANY_KEYS) }
     }
 }
 

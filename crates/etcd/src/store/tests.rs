@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::op::*;
 use super::txn::*;
-use super::{Budget, MOST_KEYS, PATH, Position, Store};
+use super::{Budget, MANY_KEYS, MOST_KEYS, PATH, Position, Store};
 use crate::gateway::StoreHandle;
 use crate::register;
 
@@ -65,7 +65,7 @@ fn each_kept_revision_reads_as_in_a_model_also_after_a_snapshot() {
                     .map(|_| random_step(&mut |bound| random.random_range(0..bound)))
                     .collect(),
             );
-            if store.write(&txn, NO_QUOTA).is_ok() {
+            if store.write(&txn, NO_QUOTA, MOST_KEYS).is_ok() {
                 let (mut next, modified) = (model[model.len() - 1].clone(), model.len() as i64);
                 for step in txn.steps() {
                     if let Step::Put(Put { key, value: Some(value), .. }) = step {
@@ -103,7 +103,7 @@ fn each_combination_of_options_reads_as_in_a_model() {
     let mut below = |bound: u64| random.random_range(0..bound);
     let mut store = Store::default();
     for _ in 0..2_000 {
-        store.write(&Txn::of(random_step(&mut below)), NO_QUOTA).unwrap();
+        store.write(&Txn::of(random_step(&mut below)), NO_QUOTA, MOST_KEYS).unwrap();
         let now = store.revision;
         let mut revisions = || (now - below(30) as i64, now - below(4) as i64);
         let (created, modified) = (revisions(), revisions());
@@ -141,8 +141,8 @@ fn each_combination_of_options_reads_as_in_a_model() {
 fn golden_bytes() {
     let mut store = Store::default();
     let txn = steps(vec![put("a", "1", NO_LEASE), delete(Span::Between("b".into(), "c".into()))]);
-    let done = store.write(&txn, NO_QUOTA).unwrap();
-    store.write(&steps(vec![delete(Span::Key("a".into()))]), NO_QUOTA).unwrap();
+    let done = store.write(&txn, NO_QUOTA, MOST_KEYS).unwrap();
+    store.write(&steps(vec![delete(Span::Key("a".into()))]), NO_QUOTA, MOST_KEYS).unwrap();
     assert_eq!(
         postcard::to_allocvec(&Write { txn, quota: 7 }).unwrap(),
         [1, 0, 2, 1, 1, b'a', 1, 1, b'1', 1, 0, 0, 2, 1, 1, b'b', 1, b'c', 1, 0, 7]
@@ -164,7 +164,7 @@ fn a_transaction_without_a_tree_is_refused() {
         (vec![Block::default(); 2], Refusal::Malformed),
         (chain, Refusal::TooManySteps),
     ] {
-        assert_eq!(Store::default().write(&Txn { blocks }, NO_QUOTA), Err(refusal));
+        assert_eq!(Store::default().write(&Txn { blocks }, NO_QUOTA, MOST_KEYS), Err(refusal));
     }
 }
 
@@ -187,15 +187,18 @@ fn a_large_write_is_refused_whole_and_a_large_result_is_deferred() {
     for number in 0..=MOST_KEYS {
         store.keys.adopt(Record { key: key(number), version: 1, ..Record::default() }.into());
     }
-    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA), Err(Refusal::TooManyKeys));
+    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA, MOST_KEYS), Err(Refusal::TooManyKeys));
     assert_eq!((store.revision, store.keys.len()), (1, MOST_KEYS + 1));
+    let mut emptied = store.clone();
+    emptied.write(&steps(vec![delete(all())]), NO_QUOTA, MANY_KEYS).unwrap();
+    assert_eq!((emptied.revision, emptied.keys.len()), (2, 0));
 
     let read = || Step::Read(Read::of(all(), Detail::Count));
     let done = store
-        .write(&steps(vec![read(), delete(Span::Between(key(0), key(2_000))), read()]), NO_QUOTA)
+        .write(&steps(vec![read(), delete(Span::Between(key(0), key(2_000))), read()]), NO_QUOTA, MOST_KEYS)
         .unwrap();
     assert!(done.outputs.iter().all(|(_, output)| matches!(output, Output::Deferred(..))));
-    store.write(&steps(vec![put(key(0), "later", 0)]), NO_QUOTA).unwrap();
+    store.write(&steps(vec![put(key(0), "later", 0)]), NO_QUOTA, MOST_KEYS).unwrap();
     let pages = store.finish(done, Budget(usize::MAX)).unwrap().pages;
     let seen =
         Vec::from_iter(pages.iter().map(|(revision, page)| (*revision, page.count, page.entries.len())));
@@ -207,20 +210,22 @@ fn long_keys_and_compared_values_count_as_many_keys() {
     let mut store = Store::default();
     let long = Bytes::from(vec![b'a'; 1 << 20]);
     for number in 1..=30 {
-        store.write(&steps(vec![put(long.slice(number..), long.clone(), 0)]), NO_QUOTA).unwrap();
-        store.write(&steps(vec![put(vec![b'b', number as u8], long.clone(), 0)]), NO_QUOTA).unwrap();
+        store.write(&steps(vec![put(long.slice(number..), long.clone(), 0)]), NO_QUOTA, MOST_KEYS).unwrap();
+        store
+            .write(&steps(vec![put(vec![b'b', number as u8], long.clone(), 0)]), NO_QUOTA, MOST_KEYS)
+            .unwrap();
     }
-    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA), Err(Refusal::TooManyKeys));
+    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA, MOST_KEYS), Err(Refusal::TooManyKeys));
     let span = Span::From("b".into());
     let conditions =
         vec![Condition { span: span.clone(), relation: Relation::Equal, operand: Operand::Value(long) }];
     assert_eq!(
-        store.write(&Txn { blocks: vec![Block { conditions, ..Block::default() }] }, NO_QUOTA),
+        store.write(&Txn { blocks: vec![Block { conditions, ..Block::default() }] }, NO_QUOTA, MOST_KEYS),
         Err(Refusal::TooManyKeys)
     );
     let sorted = Step::Read(Read { sort_by: Field::Value, ..Read::of(span, Detail::Count) });
     assert!(matches!(
-        store.write(&steps(vec![sorted]), NO_QUOTA).unwrap().outputs[..],
+        store.write(&steps(vec![sorted]), NO_QUOTA, MOST_KEYS).unwrap().outputs[..],
         [(_, Output::Deferred(..))]
     ));
 }
@@ -285,7 +290,7 @@ fn a_random_history_with_leases_passes_the_audit_and_can_be_undone() {
             let key = Bytes::from(vec![b'a'; [1, 2, 1_100][random.random_range(0..3)]]);
             let id = random.random_range(1..3);
             // The store may refuse a step, such as a put with a lease that has ended.
-            match random.random_range(0..12) {
+            match random.random_range(0..13) {
                 0..2 => _ = it.run(Grant { id, seconds: 3, quota: NO_QUOTA }),
                 2..7 => {
                     revision = it.write(put(key, "", random.random_range(0..3)), NO_QUOTA).unwrap_or(revision)
@@ -294,6 +299,7 @@ fn a_random_history_with_leases_passes_the_audit_and_can_be_undone() {
                 8 => _ = it.run(KeepAlive { id }),
                 9 => _ = it.run(Revoke { id }),
                 10 => it.pass(1),
+                11 => it.run(LeaderChanged {}),
                 _ => _ = it.run(Compact { revision, quota: NO_QUOTA }),
             }
         }
@@ -322,6 +328,43 @@ fn a_lease_deletes_the_keys_that_it_has_at_its_end_in_one_revision() {
     assert!(
         matches!(&left[..], [(7, Output::Ready(page))] if page.entries.len() == 1 && page.entries[0].key == "c")
     );
+}
+
+#[test]
+fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
+    let it = Clocked::new();
+    for (id, seconds) in [(1, 6), (2, 20), (3, 600)] {
+        it.run(Grant { id, seconds, quota: NO_QUOTA }).unwrap();
+    }
+    it.pass(5);
+    it.run(LeaderChanged {});
+    it.pass(5);
+    assert!(it.seconds_left(1).is_some(), "its holder had no time to find the new leader");
+    it.pass(2);
+    assert_eq!(it.seconds_left(1), None);
+    it.run(LeaderChanged {});
+    it.pass(14);
+    assert!(it.seconds_left(2).is_some());
+    it.pass(2);
+    assert_eq!(it.seconds_left(2), None);
+    assert!(it.seconds_left(3) <= Some(600 - 28), "a long lease is prolonged");
+}
+
+#[test]
+fn restored_revisions_have_14_digits_and_ascend_with_the_clock() {
+    const YEAR: u64 = 365 * 24 * 3_600 * 1_000_000;
+    let restored = |revision, last: u64, first: u64| {
+        let mut store = Store { revision, ..Store::default() };
+        store.restored_at(atomix::Index(first), first - last);
+        store.revision
+    };
+    let newest = restored(900_000_000, 1_000_000_000, 7 * YEAR);
+    // An operator finds the newest backup bad, and restores an older one a second later.
+    assert!(restored(5, 10, 7 * YEAR + 1_000_000) >= newest + 50_000);
+    let again = restored(newest + 1_000, 7 * YEAR + 2_000, 60 * YEAR);
+    assert!(newest + 1_000 < again && again < 10_i64.pow(14));
+    let of_earlier_release = 2 * 10_i64.pow(14);
+    assert!(restored(of_earlier_release, 7 * YEAR, 7 * YEAR + 1_000_000) >= of_earlier_release + 50_000);
 }
 
 #[test]
@@ -371,7 +414,7 @@ fn the_store_survives_simulated_faults() {
         async |StoreHandle(store): &StoreHandle, random| {
             let (id, quota) = (random.below(3) as i64 + 1, 20_000);
             let txn = Txn::of(random_step(&mut |bound| random.below(bound)));
-            match random.below(16) {
+            match random.below(20) {
                 0 => _ = store.command(&Remove { txn }).await,
                 1 => _ = store.command(&Compact { revision: random.below(60) as i64, quota }).await,
                 2 => _ = store.command(&Grant { id: id - 1, seconds: 2, quota }).await,
@@ -389,10 +432,18 @@ fn the_store_survives_simulated_faults() {
                         store.command(&BeginImport {}).await.map_or(0, |(_, begun)| begun.unwrap_or(0));
                     let entries =
                         vec![Record { key: "a".into(), version: 1, lease: id, ..Record::default() }.into()];
-                    _ = store.command(&Import { import, leases: vec![(id, 2)], entries, quota }).await;
+                    let leases = vec![(id, 2)];
+                    if id == 1 {
+                        _ = store.command(&Import { import, leases, entries, quota }).await;
+                    } else {
+                        _ = store.command(&ImportMany { import, leases, entries, quota }).await;
+                    }
                     _ = store.command(&FinishImport { import, revision: 9 }).await;
                 }
                 10 => _ = store.command(&Write { txn: Txn::of(put("b", "", id)), quota }).await,
+                11 => _ = store.command(&LeaderChanged {}).await,
+                12 => _ = store.command(&RemoveMany { txn }).await,
+                13 | 14 => _ = store.command(&WriteMany { txn, quota }).await,
                 _ => _ = store.command(&Write { txn, quota }).await,
             }
         },

@@ -86,6 +86,36 @@ async fn a_call_that_ends_late_does_not_release_the_lock_of_its_repetition() {
 }
 
 #[tokio::test]
+async fn a_caller_that_gives_up_at_the_head_of_the_queue_does_not_hold() {
+    let (mut cluster, doors) = start::<3>().await;
+    let leader = cluster.leader().await.unwrap();
+    let (etcd, lagging) = (&doors[leader].etcd, (leader + 1) % 3);
+    let lock = |etcd: &Etcd, lease| {
+        let client = etcd.0.clone();
+        tokio::spawn(async move {
+            client.call::<LockResponse>("/v3lockpb.Lock/Lock", LockRequest { name: "l".into(), lease }).await
+        })
+    };
+    tokio::join!(etcd.grant(1), etcd.grant(2), etcd.grant(3));
+    let key = lock(etcd, 1).await.unwrap().unwrap().key;
+    let mut watching = etcd.watch(0).await.unwrap();
+    watching.next().await;
+    let impatient = lock(&doors[lagging].etcd, 2);
+    watching.next().await;
+    // The reply to this later write of the same session shows that the gateway knows of the key.
+    doors[lagging].etcd.put("later", "").await;
+    cluster.isolate(lagging).unwrap();
+    etcd.0.call::<HeaderOnly>("/v3lockpb.Lock/Unlock", UnlockRequest { key }).await.unwrap();
+    impatient.abort();
+    _ = impatient.await;
+    // The gateway has seen the cancellation when it answers a later call of the connection.
+    doors[lagging].etcd.all(true).await.unwrap();
+    cluster.heal(lagging).unwrap();
+    let next = timeout(PATIENCE, lock(etcd, 3)).await.expect("the lock belongs to a caller that has left");
+    assert_eq!(next.unwrap().unwrap().key, "l/3");
+}
+
+#[tokio::test]
 async fn an_observer_gets_each_proclaimed_value() {
     let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
     etcd.grant(1).await;

@@ -1,6 +1,7 @@
 //! Gateways at clusters in this process, through real connections.
 
 mod calls;
+mod leases;
 mod moving;
 mod rights;
 mod status;
@@ -32,7 +33,11 @@ struct Door {
 
 impl Door {
     fn at(replica: &Replica) -> Door {
-        let gateway = Gateway::builder(replica).start(listener()).unwrap();
+        Door::of(Gateway::builder(replica))
+    }
+
+    fn of(builder: crate::GatewayBuilder) -> Door {
+        let gateway = builder.start(listener()).unwrap();
         Door {
             etcd: Etcd(Client::new(Endpoint::from_shared(gateway.url()).unwrap().connect_lazy())),
             gateway,

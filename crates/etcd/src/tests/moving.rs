@@ -100,6 +100,24 @@ async fn after_a_restore_the_revision_is_above_all_that_were_lost() {
     let found = door.etcd.all(false).await.unwrap();
     assert!(found.kvs[0].value == "saved" && revision(found.header) > lost);
     assert_watch_ends(&door.etcd, lost).await;
+    assert!(door.etcd.put("a", "later").await < 10_i64.pow(14), "Lua would round it");
+}
+
+#[tokio::test]
+async fn an_import_does_not_open_protected_keys_unless_it_is_told_to() {
+    let folder = tempfile::tempdir().unwrap();
+    let ((from, source), (to, _target)) =
+        (server(&folder.path().join("a")).await, server(&folder.path().join("b")).await);
+    source.etcd.put("secret", "").await;
+    let (permissions, password) =
+        (from.atomix().permissions().await.unwrap(), "a password of some length, for root");
+    permissions.add_token("root", &atomix::AccessToken::new(password)).await.unwrap();
+    permissions.add("root", &[atomix::Right::Manage], "/").await.unwrap();
+
+    let import = Import::from_etcd(source.gateway.url()).user("root", password);
+    assert!(matches!(import.clone().run(&to.atomix(), drop).await, Err(ImportError::OpenCluster)));
+    let imported = import.despite_open_cluster().run(&to.atomix(), drop).await.unwrap();
+    assert_eq!((imported.keys, imported.has_users), (1, true));
 }
 
 /// The setting that etcd's requests need also applies to other resources.

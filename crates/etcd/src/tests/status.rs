@@ -68,3 +68,45 @@ async fn no_session_of_the_gateway_reports_the_process_of_the_server() {
     let reports = Vec::from_iter(reports.map(|it| it.to_string()).filter(|it| it.contains("etcd gateway")));
     assert!(reports.len() >= 2 && reports.iter().all(|it| it == r#"label "etcd gateway""#), "{reports:?}");
 }
+
+#[tokio::test]
+async fn a_full_store_is_ready_and_the_doctor_names_its_quota() {
+    let cluster = Cluster::dev(1).registry(register).await.unwrap();
+    let door = Door::of(Gateway::builder(cluster.replica(0).unwrap()).quota(1_000));
+    door.etcd.put("a", vec![0; 2_000]).await;
+    assert_answers(&door, "/health", 503, "ALARM NOSPACE").await;
+    for path in
+        ["/readyz", "/readyz/serializable_read", "/readyz/data_corruption", "/livez/serializable_read"]
+    {
+        assert_answers(&door, path, 200, "").await;
+    }
+    let doctor = atomix::doctor::Doctor::new(cluster.transport(), cluster.addresses());
+    let is_named = |finding: &atomix::doctor::Finding| finding.remedy.contains("etcd-quota");
+    let found = async { while !doctor.examine().await.unwrap().findings.iter().any(is_named) {} };
+    timeout(PATIENCE, found).await.expect("the doctor has no finding");
+}
+
+#[tokio::test]
+async fn probes_pass_while_calls_find_no_room() {
+    let cluster = Cluster::dev(1).registry(register).await.unwrap();
+    let mut limits = atomix_http::server::ConnectionLimits::default();
+    limits.connections = 2;
+    let door = Door::of(Gateway::builder(cluster.replica(0).unwrap()).limits(limits));
+    door.etcd.put("a", "").await;
+
+    let late = Etcd(Client::new(Endpoint::from_shared(door.gateway.url()).unwrap().connect_lazy()));
+    let check = |service: &str| {
+        late.0
+            .call::<HealthResponse>("/grpc.health.v1.Health/Check", HealthRequest { service: service.into() })
+    };
+    assert_eq!(check("").await.unwrap().status, 1);
+    assert_eq!(check("other").await.unwrap_err().code(), tonic::Code::NotFound);
+    assert_eq!(late.all(true).await.unwrap_err().message(), "etcdserver: too many requests");
+    assert_answers(&door, "/livez", 200, "ok").await;
+    assert_answers(&door, "/v3/kv/range", 429, "etcdserver: too many requests").await;
+
+    let request = stream::iter([HealthRequest::default()]);
+    let mut states =
+        door.etcd.0.stream::<HealthResponse>("/grpc.health.v1.Health/Watch", request).await.unwrap();
+    assert_eq!(states.message().await.unwrap().unwrap().status, 1);
+}

@@ -170,3 +170,17 @@ async fn a_watch_that_resumes_after_any_revision_that_it_has_reported_loses_noth
         assert_eq!(read(position + 1).await.0, all[before..], "after {position}");
     }
 }
+
+#[tokio::test]
+async fn progress_at_a_follower_is_not_below_the_callers_own_write() {
+    let (cluster, doors) = start::<3>().await;
+    let etcd = &doors[(cluster.leader().await.unwrap() + 1) % 3].etcd;
+    let mut watching =
+        etcd.watch_with(WatchCreateRequest { key: "quiet".into(), ..Default::default() }).await.unwrap();
+    watching.next().await;
+    for _ in 0..30 {
+        let written = etcd.put("other", "").await;
+        watching.ask_for_progress();
+        assert_eq!(revision(watching.next().await.header), written);
+    }
+}

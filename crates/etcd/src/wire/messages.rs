@@ -242,6 +242,9 @@ messages! {
         1 header: Option<Header> [message, optional],
         2 alarms: Vec<AlarmMember> [message, repeated],
     }
+    AuthStatusResponse { 1 header: Option<Header> [message, optional], 2 enabled: bool [bool] }
+    HealthRequest { 1 service: String [string] }
+    HealthResponse { 1 status: i32 [int32] }
     AuthenticateRequest { 1 name: String [string], 2 password: String [string] }
     AuthenticateResponse { 1 header: Option<Header> [message, optional], 2 token: String [string] }
 }

@@ -2,23 +2,23 @@
 
 mod client;
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
 use atomix::doctor::Doctor;
-use atomix::guests::Guest;
+use atomix::guests::{Guest, OnDemand, Pool, PoolError};
+use atomix::resource::receipts::{Keyable, KeyedRequest};
 use atomix::{AtomixBuilder, Error, Transport, cluster_status_over};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::client::{Client, Plain};
+use crate::Limits;
 use crate::gateway::Shared;
 use crate::operators::Survey;
 use crate::problem::{Code, Problem, Result};
@@ -27,39 +27,28 @@ use crate::problem::{Code, Problem, Result};
 const ADMISSION: Duration = Duration::from_secs(2);
 /// Longest wait for a server to admit a caller.
 const ADMISSION_WAIT: Duration = Duration::from_secs(2);
-/// Most new callers whose admission runs at one time. Each needs a connection to each server.
-const ADMISSIONS: usize = 8;
-/// Time without a request after which a caller's session closes.
-const IDLE: Duration = Duration::from_secs(60);
 /// Time between two searches for idle callers and handles.
 const SWEEP: Duration = Duration::from_secs(1);
 
 /// The callers that the cluster has admitted.
 pub(crate) struct Callers {
-    known: Mutex<HashMap<String, Arc<Known>>>,
-    admissions: Semaphore,
+    pool: Pool<Known>,
     sweeper: Once,
 }
 
-impl Default for Callers {
-    fn default() -> Self {
-        Callers { known: Mutex::default(), admissions: Semaphore::new(ADMISSIONS), sweeper: Once::new() }
+impl Callers {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Callers { pool: Pool::new(limits.callers, limits.operation_time), sweeper: Once::new() }
     }
 }
 
 struct Known {
     guest: Guest,
     transport: Arc<dyn Transport>,
-    times: Mutex<Times>,
-    client: Mutex<Option<Arc<Client>>>,
-    /// Lets one request connect at a time.
-    connecting: tokio::sync::Mutex<()>,
+    /// When the servers were last asked about the caller.
+    admitted: Mutex<Instant>,
+    client: OnDemand<Client>,
     survey: OnceLock<Survey>,
-}
-
-struct Times {
-    admitted: Instant,
-    used: Instant,
 }
 
 /// The caller of a request. The cluster has admitted it, and checks its rights again at each operation.
@@ -67,6 +56,8 @@ struct Times {
 pub(crate) struct Caller {
     pub(crate) shared: Arc<Shared>,
     pub(crate) address: Option<SocketAddr>,
+    /// Set if the request is a write with an idempotency key.
+    pub(crate) keyed: Option<KeyedRequest>,
     known: Arc<Known>,
 }
 
@@ -78,26 +69,22 @@ impl Caller {
         guest: Guest,
         address: Option<SocketAddr>,
     ) -> Result<Self> {
-        let identity = identity_of(&guest);
-        let known = shared.callers.known.lock().get(&identity).cloned();
-        let known = match known {
-            Some(known) if known.is_admitted() => known,
-            // While no server answers, a known caller stays admitted. It gets no data then.
-            Some(known) => match ask_servers(&shared, &known.transport).await {
-                Err(denial @ Error::Denied(_)) => {
-                    shared.callers.known.lock().remove(&identity);
-                    return Err(denial.into());
-                }
-                _ => known,
-            },
-            None => Callers::admit_new(&shared, identity, guest).await?,
-        };
-        Ok(Caller { shared, address, known })
+        shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
+        let known = shared.callers.pool.get(&guest, Known::admit(&shared, &guest)).await;
+        let known = known.map_err(|Refusal(problem)| problem)?;
+        // While no server answers, a known caller stays admitted. It gets no data then.
+        if known.needs_admission()
+            && let Err(denial @ Error::Denied(_)) = ask_servers(&shared, &known.transport).await
+        {
+            shared.callers.pool.remove(&guest);
+            return Err(denial.into());
+        }
+        Ok(Caller { shared, address, keyed: None, known })
     }
 
     /// Returns a text that only requests with the same token or certificate have. It contains the token.
     pub(crate) fn identity(&self) -> String {
-        identity_of(&self.known.guest)
+        self.known.guest.identity()
     }
 
     /// Returns a transport with the caller's rights, for requests to single servers.
@@ -123,19 +110,69 @@ impl Caller {
 
     /// Returns the client that the caller's requests share. Opens a session if the last one has ended.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
-        if let Some(client) = self.known.open_client() {
+        if let Some(client) = self.known.client.present() {
             return Ok(client);
         }
-        let turn = timeout(self.shared.limits.operation_time, self.known.connecting.lock()).await;
-        let _turn =
-            turn.map_err(|_| Problem::new(Code::Unavailable, "no leader was reached in time: try again"))?;
-        if let Some(client) = self.known.open_client() {
-            return Ok(client);
-        }
-        let atomix = self.builder()?.label("HTTP").connect(self.shared.reception.servers()).await;
-        let client = Arc::new(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?));
-        *self.known.client.lock() = Some(client.clone());
-        Ok(client)
+        let connect = async {
+            let atomix = self.builder()?.label("HTTP").connect(self.shared.reception.servers()).await;
+            Ok(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?))
+        };
+        self.known
+            .client
+            .get(self.shared.limits.operation_time, connect)
+            .await
+            .map_err(|Refusal(problem)| problem)
+    }
+
+    /// As [`Client::create`]. The write of `call` has the request's idempotency key.
+    pub(crate) async fn create<H: Plain + Keyable, T, F>(
+        &self,
+        path: &str,
+        call: impl Fn(H) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        self.client().await?.create(path, |handle| call(self.with_key(handle))).await
+    }
+
+    /// As [`Client::find`]. The write of `call` has the request's idempotency key.
+    pub(crate) async fn find<H: Plain + Keyable, T, F>(
+        &self,
+        path: &str,
+        call: impl Fn(H) -> F,
+    ) -> Result<Option<T>>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        self.client().await?.find(path, |handle| call(self.with_key(handle))).await
+    }
+
+    fn with_key<H: Keyable>(&self, handle: H) -> H {
+        self.keyed.as_ref().map(|request| handle.keyed(request)).unwrap_or(handle)
+    }
+}
+
+/// A problem that a pool can report too.
+struct Refusal(Problem);
+
+impl From<Problem> for Refusal {
+    fn from(problem: Problem) -> Self {
+        Refusal(problem)
+    }
+}
+
+impl From<PoolError> for Refusal {
+    fn from(error: PoolError) -> Self {
+        Refusal(match error {
+            PoolError::Full(most) => {
+                Problem::new(Code::Limit, format!("this server serves {most} callers: try another"))
+            }
+            PoolError::Crowded => Problem::new(Code::Unavailable, "too many new callers wait: try again"),
+            PoolError::Connecting => {
+                Problem::new(Code::Unavailable, "no leader was reached in time: try again")
+            }
+        })
     }
 }
 
@@ -151,75 +188,29 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
 }
 
 impl Known {
-    fn new(guest: Guest, transport: Arc<dyn Transport>) -> Self {
-        let times = Mutex::new(Times { admitted: Instant::now(), used: Instant::now() });
-        Known {
-            guest,
-            transport,
-            times,
-            client: Mutex::default(),
-            connecting: tokio::sync::Mutex::default(),
-            survey: OnceLock::new(),
-        }
-    }
-
-    fn open_client(&self) -> Option<Arc<Client>> {
-        self.client.lock().clone().filter(|client| !client.has_ended())
-    }
-
-    /// Notes a request. If it returns `false`, that request asks the servers, and the others go on.
-    fn is_admitted(&self) -> bool {
-        // The cluster ends the session of a client that loses its last right.
-        let is_connected = self.client.lock().as_ref().is_some_and(|client| client.is_connected());
-        let mut times = self.times.lock();
-        times.used = Instant::now();
-        let is_due = !is_connected && times.used - times.admitted >= ADMISSION;
-        if is_due {
-            times.admitted = times.used;
-        }
-        !is_due
-    }
-}
-
-impl Callers {
-    /// New callers take turns, so that a burst of requests can't use up descriptors, or flood the cluster.
-    async fn admit_new(shared: &Arc<Shared>, identity: String, guest: Guest) -> Result<Arc<Known>> {
-        let turn = timeout(shared.limits.operation_time, shared.callers.admissions.acquire()).await;
-        let _turn =
-            turn.map_err(|_| Problem::new(Code::Unavailable, "too many new callers wait: try again"))?;
-        if let Some(known) = shared.callers.known.lock().get(&identity) {
-            return Ok(known.clone());
-        }
-        let transport = shared.reception.transport(&guest);
+    async fn admit(shared: &Shared, guest: &Guest) -> Result<Self, Refusal> {
+        let transport = shared.reception.transport(guest);
         let transport = transport.map_err(|error| Problem::new(Code::Unauthenticated, error))?;
-        ask_servers(shared, &transport).await?;
-        Callers::add(shared, identity, Known::new(guest, transport))
+        ask_servers(shared, &transport).await.map_err(Problem::from)?;
+        Ok(Known {
+            guest: guest.clone(),
+            transport,
+            admitted: Mutex::new(Instant::now()),
+            client: OnDemand::new(Client::has_ended),
+            survey: OnceLock::new(),
+        })
     }
 
-    fn add(shared: &Arc<Shared>, identity: String, new: Known) -> Result<Arc<Known>> {
-        shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(shared)))));
-        let mut known = shared.callers.known.lock();
-        if known.len() >= shared.limits.callers && !known.contains_key(&identity) {
-            let unused = known.iter().filter(|(_, known)| Arc::strong_count(known) == 1);
-            let Some((oldest, _)) = unused.min_by_key(|(_, known)| known.times.lock().used) else {
-                let most = shared.limits.callers;
-                return Err(Problem::new(
-                    Code::Limit,
-                    format!("this server serves {most} callers: try another"),
-                ));
-            };
-            let oldest = oldest.clone();
-            known.remove(&oldest);
+    /// Returns whether this request must ask the servers again. Other requests go on meanwhile.
+    fn needs_admission(&self) -> bool {
+        // The cluster ends the session of a client that loses its last right.
+        let is_connected = self.client.present().is_some_and(|client| client.is_connected());
+        let mut admitted = self.admitted.lock();
+        let is_due = !is_connected && admitted.elapsed() >= ADMISSION;
+        if is_due {
+            *admitted = Instant::now();
         }
-        Ok(known.entry(identity).or_insert_with(|| Arc::new(new)).clone())
-    }
-}
-
-fn identity_of(guest: &Guest) -> String {
-    match guest {
-        Guest::Token(token) => format!("token {}", token.expose()),
-        Guest::Certificate(name) => format!("certificate {name}"),
-        _ => String::new(),
+        is_due
     }
 }
 
@@ -246,11 +237,8 @@ async fn sweep(gateway: Weak<Shared>) {
     loop {
         sleep(SWEEP).await;
         let Some(shared) = gateway.upgrade() else { return };
-        let mut clients = Vec::new();
-        shared.callers.known.lock().retain(|_, known| {
-            clients.extend(known.client.lock().clone());
-            Arc::strong_count(known) > 1 || known.times.lock().used.elapsed() < IDLE
-        });
-        clients.iter().for_each(|client| client.close_idle());
+        for client in shared.callers.pool.sweep().iter().filter_map(|known| known.client.present()) {
+            client.close_idle();
+        }
     }
 }

@@ -42,7 +42,7 @@ fn fenced(number: DistributedLong, fence: Option<Fence>) -> DistributedLong {
 async fn get_number(caller: Caller, At(path): At, Params(read): Params<Read>) -> Result<Json<i64>> {
     let consistency = consistency(read.consistency);
     let get = |number: DistributedLong| async move { Ok(number.with_consistency(consistency).get().await?) };
-    Ok(Json(caller.client().await?.find(&path, get).await?.unwrap_or(0)))
+    Ok(Json(caller.find(&path, get).await?.unwrap_or(0)))
 }
 
 /// Sets the number.
@@ -68,7 +68,7 @@ async fn set_number(
             }
         }
     };
-    caller.client().await?.create(&path, set).await.map(|()| StatusCode::NO_CONTENT)
+    caller.create(&path, set).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// Adds to the number, and returns the sum.
@@ -85,7 +85,7 @@ async fn add_to_number(
     Json(delta): Json<i64>,
 ) -> Result<Json<i64>> {
     let add = |number: DistributedLong| async move { Ok(fenced(number, fence).add_and_get(delta).await?) };
-    caller.client().await?.create(&path, add).await.map(Json)
+    caller.create(&path, add).await.map(Json)
 }
 
 /// Streams the present number and each later one, as the event `value`.

@@ -40,7 +40,7 @@ async fn publish(
 ) -> Result<Json<Published>> {
     let message = &message.0;
     let publish = |topic: Topic| async move { Ok(topic.with(Delivery::Sequential).publish(message).await?) };
-    let subscriptions = caller.client().await?.create(&path, publish).await?;
+    let subscriptions = caller.create(&path, publish).await?;
     Ok(Json(Published { subscriptions }))
 }
 

@@ -5,7 +5,7 @@ use atomix::variables::value::op::When;
 use atomix::variables::value::write_versioned;
 use atomix::{DistributedValue, ValueError, Values, Version};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use futures_util::stream::unfold;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -17,7 +17,7 @@ use crate::events::{self, Content, Event, Resume};
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
-use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, NoParams, Params, entity_tag};
+use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, NoParams, Params, ReadCondition};
 
 type Variable = DistributedValue<Any>;
 
@@ -63,16 +63,23 @@ async fn write(variable: Variable, value: Option<&Any>, condition: Condition) ->
 }
 
 /// Returns the value.
-#[utoipa::path(get, path = "/v1/values/value/{*path}", tag = "values", params(At, Read), responses(
+#[utoipa::path(get, path = "/v1/values/value/{*path}", tag = "values", params(At, Read, ReadCondition), responses(
     (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
+    (status = 304, description = "The `ETag` is one of `If-None-Match`"),
+    (status = 412, description = "The `ETag` is none of `If-Match`"),
     (status = 404, description = "There is no value"),
 ))]
-async fn get_value(caller: Caller, At(path): At, Params(read): Params<Read>) -> Result<Response> {
+async fn get_value(
+    caller: Caller,
+    At(path): At,
+    Params(read): Params<Read>,
+    condition: ReadCondition,
+) -> Result<Response> {
     let consistency = consistency(read.consistency);
     let get =
         |variable: Variable| async move { Ok(variable.with_consistency(consistency).get_versioned().await?) };
-    let held = caller.client().await?.find(&path, get).await?.flatten().ok_or_else(|| absent(&path))?;
-    Ok((entity_tag(held.version), Json(Data(held.value))).into_response())
+    let held = caller.find(&path, get).await?.flatten().ok_or_else(|| absent(&path))?;
+    condition.answer(held.version, Json(Data(held.value)))
 }
 
 /// Sets the value.
@@ -95,7 +102,7 @@ async fn set_value(
         let variable = ttl.map(|ttl| variable.with_ttl(ttl)).unwrap_or(variable);
         write(fenced(variable, fence), Some(&value), condition)
     };
-    caller.client().await?.create(&path, set).await.map(written)
+    caller.create(&path, set).await.map(written)
 }
 
 /// Removes the value.
@@ -113,7 +120,7 @@ async fn clear_value(
     fence: Option<Fence>,
 ) -> Result<StatusCode> {
     let clear = |variable: Variable| write(fenced(variable, fence), None, condition);
-    let had_value = match caller.client().await?.find(&path, clear).await? {
+    let had_value = match caller.find(&path, clear).await? {
         Some((_, had_value)) => had_value,
         None => condition.of_missing()?,
     };
@@ -127,7 +134,7 @@ async fn clear_value(
 ))]
 async fn get_value_ttl(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Lifetime>> {
     let get = |variable: Variable| async move { Ok(variable.ttl().await?) };
-    let ttl = caller.client().await?.find(&path, get).await?;
+    let ttl = caller.find(&path, get).await?;
     ttl.and_then(Lifetime::of).map(Json).ok_or_else(|| absent(&path))
 }
 
@@ -152,7 +159,7 @@ async fn set_value_ttl(
             None => variable.persist().await.map_err(problem),
         }
     };
-    let has_value = caller.client().await?.find(&path, renew).await? == Some(true);
+    let has_value = caller.find(&path, renew).await? == Some(true);
     if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
 }
 

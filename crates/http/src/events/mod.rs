@@ -23,6 +23,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
 
+pub(crate) use self::reader::ended_at_once;
 pub(crate) use self::ring::Budget;
 use self::ring::Ring;
 use crate::callers::Caller;
@@ -43,8 +44,20 @@ pub(crate) struct Event {
 impl Event {
     pub(crate) fn new(name: &'static str, data: &impl Serialize) -> Result<Self> {
         let data = serde_json::to_string(data).map_err(|error| Problem::new(Code::Unreadable, error))?;
-        Ok(Event { name, data })
+        Ok(Event { name, data: in_one_line(data) })
     }
+}
+
+/// Escapes the characters of JSON at which Python ends a line. `iter_lines` of requests and httpx would cut an
+/// event there.
+fn in_one_line(json: String) -> String {
+    ['\u{85}', '\u{2028}', '\u{2029}'].into_iter().fold(json, |json, character| {
+        if json.contains(character) {
+            json.replace(character, &format!("\\u{:04x}", u32::from(character)))
+        } else {
+            json
+        }
+    })
 }
 
 /// Returns the problem of a source that has ended. In an open session, only a deletion ends one without a cause.

@@ -19,6 +19,14 @@ use crate::problem::Problem;
 
 /// Most bytes that a reader copies at once. It holds no event of the ring, however large.
 const CHUNK_BYTES: usize = 8 << 10;
+/// The first line of a stream: a browser connects again after so many milliseconds.
+const RETRY: &str = "retry: 1000\n";
+const HEADERS: [(HeaderName, &str); 2] = [
+    // Python's requests takes text without a charset as Latin-1.
+    (CONTENT_TYPE, "text/event-stream; charset=utf-8"),
+    // nginx would otherwise hold events back until its buffer is full.
+    (HeaderName::from_static("x-accel-buffering"), "no"),
+];
 
 /// Returns the response of a reader that has last got the event with the id `last`.
 pub(super) fn respond(
@@ -31,16 +39,19 @@ pub(super) fn respond(
     let resumed = last.and_then(|id| ring.position_of(id));
     let position = resumed.unwrap_or(ring.beginning());
     let name = if last.is_some() && resumed.is_none() { "gap" } else { "ready" };
-    let first = format!("retry: 1000\n{}", ring.text(name, "{}", position));
+    let first = format!("{RETRY}{}", ring.text(name, "{}", position));
     let changes = ring.changes();
     drop(ring);
     let cursor = Cursor { position, offset: 0, is_suspended: false, has_ended: false };
     let is_stopping = caller.shared.is_stopping.subscribe();
     let reader = Reader { feed, first: Some(first), cursor, changes, is_stopping, _held: (place, caller) };
     let chunks = unfold(reader, async |mut reader| Some((reader.next().await?, reader)));
-    // nginx would otherwise hold events back until its buffer is full.
-    let headers = [(CONTENT_TYPE, "text/event-stream"), (HeaderName::from_static("x-accel-buffering"), "no")];
-    (headers, Body::from_stream(chunks)).into_response()
+    (HEADERS, Body::from_stream(chunks)).into_response()
+}
+
+/// Returns a stream that has only the event `end`, with this problem.
+pub(crate) fn ended_at_once(problem: &Problem) -> Response {
+    (HEADERS, format!("{RETRY}{}", last_event(problem))).into_response()
 }
 
 struct Reader {

@@ -184,5 +184,5 @@ impl Drop for Ring {
 
 /// Returns the event that ends a stream. It has no id, so a reader that connects again gets a gap.
 pub(super) fn last_event(problem: &Problem) -> String {
-    format!("event: end\ndata: {}\n\n", serde_json::json!(problem.body()))
+    format!("event: end\ndata: {}\n\n", super::in_one_line(serde_json::json!(problem.body()).to_string()))
 }

@@ -22,7 +22,6 @@ mod sessions;
 mod takes;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
@@ -36,6 +35,7 @@ use self::rejection::Rejection;
 pub(crate) use self::session::Sessions;
 use self::session::{Name, Visit};
 use crate::gateway::{Routes, Shared};
+use crate::json::milliseconds;
 use crate::problem::{Problem, Result};
 use crate::request::json::{self, Json};
 
@@ -73,10 +73,6 @@ async fn release(
         None => visit.withdraw(&Name::new(kind, path))?,
     }
     Ok(StatusCode::NO_CONTENT)
-}
-
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A body of JSON whose fields are all optional, so that it may be empty.

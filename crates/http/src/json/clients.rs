@@ -1,14 +1,14 @@
-//! How clients, holders and waiters appear in answers. The fields are those of the command line's JSON.
+//! Clients, their sessions, and what they hold or wait for.
 
-use atomix::overview::{ClientInfo, Elapsed, Participant, Role};
+use atomix::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::millis;
+use super::milliseconds;
 
 /// The client of a session.
-#[derive(Serialize, ToSchema)]
-pub(super) struct ClusterClient {
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ClusterClient {
     /// The name that it has proved by its certificate or token. `null` if it is anonymous.
     #[schema(required)]
     name: Option<String>,
@@ -20,7 +20,7 @@ pub(super) struct ClusterClient {
 }
 
 /// What a client reports of itself, unverified.
-#[derive(Serialize, ToSchema)]
+#[derive(Debug, Serialize, ToSchema)]
 struct ClientReport {
     program: Option<String>,
     host: Option<String>,
@@ -44,8 +44,8 @@ impl From<ClientInfo> for ClusterClient {
 }
 
 /// A session that holds something of a resource, waits for it, or watches it.
-#[derive(Serialize, ToSchema)]
-pub(super) struct ClusterParticipant {
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ClusterParticipant {
     path: String,
     kind: String,
     /// `holder`, `waiter`, `watcher` or `other`.
@@ -88,7 +88,43 @@ impl From<Participant> for ClusterParticipant {
     }
 }
 
+/// An open session.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SessionFacts {
+    session: u64,
+    client: ClusterClient,
+    /// Time since it was opened. `null` if that is unknown.
+    #[schema(required)]
+    age_ms: Option<u64>,
+    age_is_lower_bound: bool,
+    timeout_ms: u64,
+    /// Time since the leader last heard the client. `null` if it is not connected to the leader.
+    #[schema(required)]
+    silence_ms: Option<u64>,
+    /// Whether the cluster has given it up. It keeps its grants until its timeout has passed.
+    ending: bool,
+    commands: u64,
+    /// Commands and queries, over the last 5 to 10 seconds.
+    requests_per_second: f64,
+}
+
+impl From<SessionSummary> for SessionFacts {
+    fn from(summary: SessionSummary) -> Self {
+        SessionFacts {
+            session: summary.client.session.0,
+            client: summary.client.into(),
+            age_ms: elapsed_ms(summary.age),
+            age_is_lower_bound: summary.age.is_lower_bound,
+            timeout_ms: milliseconds(summary.timeout),
+            silence_ms: summary.silence.map(milliseconds),
+            ending: summary.is_ending,
+            commands: summary.commands,
+            requests_per_second: (summary.requests_per_second * 100.0).round() / 100.0,
+        }
+    }
+}
+
 /// Returns the milliseconds of a duration, if anything is known of it.
-pub(super) fn elapsed_ms(elapsed: Elapsed) -> Option<u64> {
-    (elapsed != Elapsed::default()).then(|| millis(elapsed.time))
+fn elapsed_ms(elapsed: Elapsed) -> Option<u64> {
+    (elapsed != Elapsed::default()).then(|| milliseconds(elapsed.time))
 }

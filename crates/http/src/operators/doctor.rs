@@ -1,6 +1,5 @@
 //! The findings of `atomix doctor`.
 
-use atomix::doctor::Finding;
 use serde::Serialize;
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -8,6 +7,7 @@ use utoipa_axum::routes;
 
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::DoctorFinding;
 use crate::problem::{Code, Problem, Result};
 use crate::request::NoParams;
 use crate::request::json::Json;
@@ -26,17 +26,6 @@ struct DoctorReport {
     survives: Option<usize>,
 }
 
-/// Something that is wrong, with its remedy.
-#[derive(Serialize, ToSchema)]
-struct DoctorFinding {
-    /// `critical`, `warning` or `advice`.
-    severity: String,
-    /// A name for scripts, such as `slow-disk`.
-    subject: String,
-    problem: String,
-    remedy: String,
-}
-
 /// Examines the cluster, as `atomix doctor` does.
 ///
 /// It needs no leader. Without the right `manage` at `/`, a finding names what was not examined.
@@ -47,14 +36,8 @@ async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorRepor
     let turn = timeout(caller.shared.limits.operation_time, caller.shared.examinations.acquire()).await;
     let _turn = turn.map_err(|_| Problem::new(Code::Limit, "other examinations are under way: try again"))?;
     let report = caller.doctor()?.label("HTTP doctor").examine().await?;
-    let finding = |Finding { severity, subject, problem, remedy, .. }| DoctorFinding {
-        severity: severity.to_string(),
-        subject: subject.to_string(),
-        problem,
-        remedy,
-    };
     Ok(Json(DoctorReport {
-        findings: report.findings.into_iter().map(finding).collect(),
+        findings: report.findings.iter().map(Into::into).collect(),
         survives: report.survives,
     }))
 }

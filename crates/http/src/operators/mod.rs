@@ -1,16 +1,14 @@
 //! What operators read and do.
 
-mod clients;
 #[cfg(unix)]
 mod controls;
 mod doctor;
 mod participants;
 mod resources;
 mod sessions;
+mod shards;
 mod status;
 mod survey;
-
-use std::time::Duration;
 
 #[cfg(unix)]
 pub use self::controls::Controls;
@@ -27,7 +25,7 @@ pub(crate) const EXAMINATIONS: usize = 2;
 
 pub(crate) fn routes(shared: &Shared) -> Routes {
     let routes = status::routes().merge(doctor::routes()).merge(resources::routes());
-    let routes = routes.merge(sessions::routes()).merge(participants::routes());
+    let routes = routes.merge(sessions::routes()).merge(shards::routes()).merge(participants::routes());
     #[cfg(unix)]
     if let Some(controls) = &shared.controls {
         return routes.merge(controls::routes(controls.clone()));
@@ -41,8 +39,4 @@ fn page_rows(limit: Option<usize>) -> Result<usize> {
         rows @ 1..=MOST_PAGE_ROWS => Ok(rows),
         _ => Err(Problem::malformed(format!("`limit` must be from 1 to {MOST_PAGE_ROWS}"))),
     }
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::clients::ClusterParticipant;
-use super::{millis, page_rows};
+use super::page_rows;
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::ClusterParticipant;
+use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
 use crate::request::{At, Params};
@@ -131,8 +132,8 @@ async fn revoke_grant(
             let holder = |holder: &RevokedHolder| ClusterRevokedHolder {
                 session: holder.session.0,
                 token: holder.token.0,
-                grace_ms: millis(holder.grace),
-                session_timeout_ms: millis(holder.session_timeout),
+                grace_ms: milliseconds(holder.grace),
+                session_timeout_ms: milliseconds(holder.session_timeout),
             };
             let holders = handover.holders().iter().map(holder).collect();
             return Ok((StatusCode::ACCEPTED, Json(ClusterHandover { holders })));

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::clients::{ClusterClient, ClusterParticipant, elapsed_ms};
-use super::{millis, page_rows};
+use super::page_rows;
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::milliseconds;
+use crate::json::{ClusterClient, ClusterParticipant, SessionFacts};
 use crate::problem::{Code, Problem, Result};
 use crate::request::Params;
 use crate::request::json::Json;
@@ -54,39 +55,15 @@ struct ClusterSessionPage {
 /// An open session.
 #[derive(Serialize, ToSchema)]
 struct ClusterSession {
-    session: u64,
-    client: ClusterClient,
-    /// Time since it was opened. `null` if that is unknown.
-    #[schema(required)]
-    age_ms: Option<u64>,
-    age_is_lower_bound: bool,
-    timeout_ms: u64,
-    /// Time since the leader last heard the client. `null` if it is not connected to the leader.
-    #[schema(required)]
-    silence_ms: Option<u64>,
-    /// Whether the cluster has given it up. It keeps its grants until its timeout has passed.
-    ending: bool,
-    commands: u64,
-    /// Commands and queries, over the last 5 to 10 seconds.
-    requests_per_second: f64,
+    #[serde(flatten)]
+    facts: SessionFacts,
     /// Whether this gateway has answered the request through this session.
     own: bool,
 }
 
 impl ClusterSession {
     fn new(summary: SessionSummary, own: SessionId) -> Self {
-        ClusterSession {
-            session: summary.client.session.0,
-            own: summary.client.session == own,
-            client: summary.client.into(),
-            age_ms: elapsed_ms(summary.age),
-            age_is_lower_bound: summary.age.is_lower_bound,
-            timeout_ms: millis(summary.timeout),
-            silence_ms: summary.silence.map(millis),
-            ending: summary.is_ending,
-            commands: summary.commands,
-            requests_per_second: (summary.requests_per_second * 100.0).round() / 100.0,
-        }
+        ClusterSession { own: summary.client.session == own, facts: summary.into() }
     }
 }
 
@@ -156,5 +133,8 @@ async fn end_cluster_session(
     let ending = caller.client().await?.atomix.end_session(SessionId(id)).await?;
     let ending = ending.ok_or_else(|| Problem::new(Code::NotFound, format!("session {id} is not open")))?;
     let client = ending.client().clone().into();
-    Ok((StatusCode::ACCEPTED, Json(ClusterSessionEnding { client, timeout_ms: millis(ending.timeout()) })))
+    Ok((
+        StatusCode::ACCEPTED,
+        Json(ClusterSessionEnding { client, timeout_ms: milliseconds(ending.timeout()) }),
+    ))
 }

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::millis;
 use super::survey::{Answer, Reading};
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::NoParams;
 use crate::request::json::Json;
@@ -155,7 +155,7 @@ fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &An
 
 fn status_of(Answer { status, gauges, version, at, .. }: &Answer, leader: Option<&Status>) -> ServerStatus {
     ServerStatus {
-        age_ms: millis(at.elapsed()),
+        age_ms: milliseconds(at.elapsed()),
         role: status.role.clone(),
         term: status.term.0,
         leader: status.leader.map(|leader| leader.0),

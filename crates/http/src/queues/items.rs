@@ -48,7 +48,7 @@ async fn push_item(
 ) -> Result<StatusCode> {
     let item = &item.0;
     let push = |queue: Queue| async move { Ok(fenced(queue, fence).push(item).await?) };
-    caller.client().await?.create(&path, push).await.map(|()| StatusCode::NO_CONTENT)
+    caller.create(&path, push).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// Removes the first item, and returns it. An item that must outlast a crash of its caller needs `take`.
@@ -58,7 +58,7 @@ async fn push_item(
 ))]
 async fn pop_item(caller: Caller, At(path): At, _: NoParams, fence: Option<Fence>) -> Result<Response> {
     let pop = |queue: Queue| async move { Ok(fenced(queue, fence).pop().await?) };
-    Ok(match caller.client().await?.create(&path, pop).await? {
+    Ok(match caller.create(&path, pop).await? {
         Some(item) => Json(Data(item)).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
     })
@@ -71,7 +71,7 @@ async fn pop_item(caller: Caller, At(path): At, _: NoParams, fence: Option<Fence
 ))]
 async fn peek_item(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Data>> {
     let peek = |queue: Queue| async move { Ok(queue.peek().await?) };
-    let item = caller.client().await?.find(&path, peek).await?.flatten();
+    let item = caller.find(&path, peek).await?.flatten();
     item.map(|item| Json(Data(item))).ok_or_else(|| Problem::new(Code::NotFound, format!("{path} is empty")))
 }
 
@@ -84,5 +84,5 @@ async fn count_items(caller: Caller, At(path): At, _: NoParams) -> Result<Json<I
         let found = queue.inspect().await?;
         Ok(ItemCounts { ready: found.ready, in_hand: found.in_hand, dead: found.dead })
     };
-    Ok(Json(caller.client().await?.find(&path, count).await?.unwrap_or_default()))
+    Ok(Json(caller.find(&path, count).await?.unwrap_or_default()))
 }

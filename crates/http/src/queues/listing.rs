@@ -1,7 +1,6 @@
 //! Looking at tasks.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 use atomix::Index;
 use atomix::queue::op::Selector;
@@ -15,6 +14,7 @@ use super::TaskQueue;
 use super::tasks::Chosen;
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::{TaskFacts, milliseconds};
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, NoParams, Params};
@@ -23,7 +23,11 @@ const DEFAULT_LIMIT: usize = 100;
 const LARGEST_LIMIT: usize = 1_000;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!(list_tasks)).routes(routes!(get_task)).routes(routes!(count_tasks))
+    Routes::new()
+        .routes(routes!(list_tasks))
+        .routes(routes!(get_task))
+        .routes(routes!(count_tasks))
+        .routes(routes!(list_schedules))
 }
 
 /// Where a task is.
@@ -56,32 +60,13 @@ struct List {
 struct Task {
     id: u64,
     state: State,
-    /// Attempts so far, with one that is under way.
-    attempts: u32,
     /// The text of the last error.
     error: Option<String>,
-    /// The last five errors, oldest first.
-    errors: Vec<TaskError>,
-    key: Option<String>,
-    group: Option<String>,
-    headers: BTreeMap<String, String>,
-    priority: i8,
-    /// Time since the submission.
-    age_ms: Option<u64>,
     /// Time until a waiting task is due.
     delay_ms: u64,
-    /// Time for which a worker has had it.
-    running_ms: Option<u64>,
+    #[serde(flatten)]
+    facts: TaskFacts,
     data: Data,
-}
-
-/// Why an attempt has not done its task.
-#[derive(Serialize, ToSchema)]
-struct TaskError {
-    attempt: u32,
-    /// Time since the end of the attempt.
-    age_ms: u64,
-    text: String,
 }
 
 /// Tasks in the order of their ids.
@@ -110,17 +95,25 @@ struct Counts {
     longest_wait_ms: u64,
 }
 
-pub(super) fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+/// A schedule that adds tasks.
+#[derive(Serialize, ToSchema)]
+struct TaskSchedule {
+    name: String,
+    /// Its times, such as `every 60s`.
+    times: String,
+    /// The last time for which it has added a task, in milliseconds since 1970.
+    #[schema(required)]
+    last_tick_ms: Option<u64>,
+}
+
+/// The schedules of a queue, in the order of their names.
+#[derive(Serialize, ToSchema)]
+struct TaskSchedules {
+    schedules: Vec<TaskSchedule>,
 }
 
 impl From<TaskInfo<Any>> for Task {
     fn from(info: TaskInfo<Any>) -> Self {
-        let errors = Vec::from_iter(info.errors.into_iter().map(|error| TaskError {
-            attempt: error.attempt,
-            age_ms: milliseconds(error.age),
-            text: error.text,
-        }));
         Task {
             id: info.id.0,
             state: match info.state {
@@ -128,16 +121,9 @@ impl From<TaskInfo<Any>> for Task {
                 TaskState::Dead => State::Dead,
                 _ => State::Waiting,
             },
-            attempts: info.attempts,
-            error: errors.last().map(|error| error.text.clone()),
-            errors,
-            key: info.key,
-            group: info.group,
-            headers: info.headers,
-            priority: info.priority,
-            age_ms: info.age.map(milliseconds),
+            error: info.errors.last().map(|error| error.text.clone()),
             delay_ms: milliseconds(info.delay),
-            running_ms: info.running_for.map(milliseconds),
+            facts: TaskFacts::from(&info),
             // One damaged task must not hide the others.
             data: Data(info.task.unwrap_or_else(|error| Any::Text(format!("unreadable: {error}")))),
         }
@@ -169,7 +155,7 @@ async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) 
         let next = last.filter(|_| has_more).map(|id| id.0.to_string());
         Ok(TaskPage { tasks: tasks.into_iter().map(Task::from).collect(), next })
     };
-    Ok(Json(caller.client().await?.find(&path, list).await?.unwrap_or_default()))
+    Ok(Json(caller.find(&path, list).await?.unwrap_or_default()))
 }
 
 /// Returns one task.
@@ -185,7 +171,7 @@ async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) 
             Selector::Key(key) => tasks.get_by_key(key).await?,
         })
     };
-    let task = caller.client().await?.find(&path, get).await?.flatten();
+    let task = caller.find(&path, get).await?.flatten();
     let absent =
         || Problem::new(Code::NotFound, format!("{path} has no such task: it may be done, or removed"));
     task.map(|task| Json(task.into())).ok_or_else(absent)
@@ -201,6 +187,23 @@ async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<C
         Ok((counts.await?, is_paused.await?, milliseconds(longest_wait.await?)))
     };
     let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, paused, longest_wait_ms) =
-        caller.client().await?.find(&path, count).await?.unwrap_or_default();
+        caller.find(&path, count).await?.unwrap_or_default();
     Ok(Json(Counts { due, delayed, unreadable, in_hand, dead, paused, longest_wait_ms }))
+}
+
+/// Returns the schedules that Rust programs or the command line run.
+#[utoipa::path(get, path = "/v1/tasks/schedules/{*path}", tag = "tasks", params(At), responses(
+    (status = 200, description = "The schedules", body = TaskSchedules),
+))]
+async fn list_schedules(caller: Caller, At(path): At, _: NoParams) -> Result<Json<TaskSchedules>> {
+    let list = |tasks: TaskQueue| async move { Ok(tasks.schedules().await?) };
+    let schedules = caller.find(&path, list).await?.into_iter().flatten().map(|schedule| TaskSchedule {
+        name: schedule.name,
+        times: schedule.times,
+        last_tick_ms: schedule
+            .last_tick
+            .and_then(|tick| tick.duration_since(UNIX_EPOCH).ok())
+            .map(milliseconds),
+    });
+    Ok(Json(TaskSchedules { schedules: schedules.collect() }))
 }

@@ -10,9 +10,9 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::TaskQueue;
-use super::listing::milliseconds;
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::milliseconds;
 use crate::problem::Result;
 use crate::request::json::Json;
 use crate::request::{At, NoParams};
@@ -106,7 +106,7 @@ impl From<TaskSettings> for QueueSettings {
 ))]
 async fn get_task_settings(caller: Caller, At(path): At, _: NoParams) -> Result<Json<TaskSettings>> {
     let inspect = |tasks: TaskQueue| async move { Ok(tasks.inspect().await?.settings) };
-    Ok(Json(caller.client().await?.find(&path, inspect).await?.unwrap_or_default().into()))
+    Ok(Json(caller.find(&path, inspect).await?.unwrap_or_default().into()))
 }
 
 /// Replaces all settings, also while the queue is in use. Creates the queue if there is none.
@@ -120,7 +120,7 @@ async fn put_task_settings(
 ) -> Result<StatusCode> {
     let settings = settings.into();
     let configure = |tasks: TaskQueue| async move { Ok(tasks.configure(settings).await?) };
-    caller.client().await?.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)
+    caller.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// Hands out no further task. Attempts that are under way go on, and clients can submit.
@@ -128,7 +128,7 @@ async fn put_task_settings(
     responses((status = 204, description = "The queue is paused")))]
 async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
     let pause = |tasks: TaskQueue| async move { Ok(tasks.pause().await?) };
-    caller.client().await?.create(&path, pause).await.map(|_| StatusCode::NO_CONTENT)
+    caller.create(&path, pause).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 /// Ends a pause.
@@ -136,5 +136,5 @@ async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Status
     responses((status = 204, description = "The queue is not paused")))]
 async fn resume_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
     let resume = |tasks: TaskQueue| async move { Ok(tasks.resume().await?) };
-    caller.client().await?.create(&path, resume).await.map(|_| StatusCode::NO_CONTENT)
+    caller.create(&path, resume).await.map(|_| StatusCode::NO_CONTENT)
 }

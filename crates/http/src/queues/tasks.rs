@@ -6,8 +6,6 @@ use std::time::Duration;
 use atomix::Index;
 use atomix::queue::TaskOptions;
 use atomix::queue::op::{NAME_BYTES, Selector};
-use atomix::resource::receipts::KeyedRequest;
-use axum::Extension;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -153,7 +151,7 @@ async fn submit_task(
     let options = params.options()?;
     let (task, options) = (&task.0, &options);
     let submit = |tasks: TaskQueue| async move { Ok(tasks.submit_with(task, options.clone()).await?) };
-    let submitted = caller.client().await?.create(&path, submit).await?;
+    let submitted = caller.create(&path, submit).await?;
     let status = if submitted.is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, Json(SubmittedTask { id: submitted.id.0, is_new: submitted.is_new })))
 }
@@ -171,7 +169,7 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
             Selector::Key(key) => tasks.cancel_by_key(key).await?,
         })
     };
-    let is_cancelled = caller.client().await?.create(&path, cancel).await?;
+    let is_cancelled = caller.create(&path, cancel).await?;
     found(is_cancelled, format!("no such task waits in {path}: it may be in hand, dead or done"))
 }
 
@@ -180,18 +178,13 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
     (status = 204, description = "The task waits again"),
     (status = 404, description = "There is no such dead task, or another task has its key"),
 ))]
-async fn revive_task(
-    caller: Caller,
-    At(path): At,
-    Params(dead): Params<Dead>,
-    key: Option<Extension<KeyedRequest>>,
-) -> Result<StatusCode> {
-    let Some(id) = dead.id(key.is_some())? else {
+async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {
+    let Some(id) = dead.id(caller.keyed.is_some())? else {
         let revive = |tasks: TaskQueue| async move { Ok(tasks.revive_all().await?) };
-        return caller.client().await?.create(&path, revive).await.map(|_| StatusCode::NO_CONTENT);
+        return caller.create(&path, revive).await.map(|_| StatusCode::NO_CONTENT);
     };
     let revive = |tasks: TaskQueue| async move { Ok(tasks.revive(Index(id)).await?) };
-    let is_revived = caller.client().await?.create(&path, revive).await?;
+    let is_revived = caller.create(&path, revive).await?;
     found(
         is_revived,
         format!("{path} has no dead task {id}, or a task with the same key waits or is in hand"),
@@ -203,17 +196,12 @@ async fn revive_task(
     (status = 204, description = "The task is removed"),
     (status = 404, description = "There is no such dead task"),
 ))]
-async fn discard_task(
-    caller: Caller,
-    At(path): At,
-    Params(dead): Params<Dead>,
-    key: Option<Extension<KeyedRequest>>,
-) -> Result<StatusCode> {
-    let Some(id) = dead.id(key.is_some())? else {
+async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {
+    let Some(id) = dead.id(caller.keyed.is_some())? else {
         let discard = |tasks: TaskQueue| async move { Ok(tasks.discard_all().await?) };
-        return caller.client().await?.create(&path, discard).await.map(|_| StatusCode::NO_CONTENT);
+        return caller.create(&path, discard).await.map(|_| StatusCode::NO_CONTENT);
     };
     let discard = |tasks: TaskQueue| async move { Ok(tasks.discard(Index(id)).await?) };
-    let is_discarded = caller.client().await?.create(&path, discard).await?;
+    let is_discarded = caller.create(&path, discard).await?;
     found(is_discarded, format!("{path} has no dead task {id}"))
 }

@@ -7,7 +7,8 @@ use atomix::{FencingToken, Index, Version};
 use axum::extract::FromRequestParts;
 use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::response::{IntoResponse, Response};
 use utoipa::IntoParams;
 
 use crate::problem::{Code, Problem, Result};
@@ -66,16 +67,62 @@ impl<S: Send + Sync> FromRequestParts<S> for Condition {
             (None, None) => Ok(Condition::None),
             (None, Some("*")) => Ok(Condition::Absent),
             (Some("*"), None) => Ok(Condition::Present),
-            // Shells eat the quotes, and proxies that compress add `W/` or `-gzip`.
-            (Some(tag), None) => {
-                match tag.trim_start_matches("W/").trim_matches('"').trim_end_matches("-gzip").parse() {
-                    Ok(version) => Ok(Condition::Version(Index(version))),
-                    Err(_) => Err(Problem::malformed("`If-Match` takes one `ETag`, such as \"17\", or *")),
-                }
-            }
+            (Some(tag), None) => version_in(tag)
+                .map(Condition::Version)
+                .ok_or_else(|| Problem::malformed("`If-Match` takes one `ETag`, such as \"17\", or *")),
             _ => Err(Problem::malformed("send either `If-Match`, or `If-None-Match: *`")),
         }
     }
+}
+
+/// What `If-Match` and `If-None-Match` demand of a read. Each is a list of tags, or `*`.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+pub(crate) struct ReadCondition {
+    /// Answers 412 unless the `ETag` is one of these.
+    #[param(rename = "If-Match", nullable = false)]
+    if_match: Option<String>,
+    /// Answers 304, without the value, if the `ETag` is one of these.
+    #[param(rename = "If-None-Match", nullable = false)]
+    if_none_match: Option<String>,
+}
+
+impl ReadCondition {
+    /// Answers a read that has found a value.
+    pub(crate) fn answer(&self, version: Version, value: impl IntoResponse) -> Result<Response> {
+        let index = version.index();
+        let has =
+            |tags: &String| tags.split(',').any(|tag| tag.trim() == "*" || version_in(tag) == Some(index));
+        if self.if_match.as_ref().is_some_and(|tags| !has(tags)) {
+            return Err(Problem::new(
+                Code::ConditionFailed,
+                format!("the value has another version: {version}"),
+            ));
+        }
+        Ok(if self.if_none_match.as_ref().is_some_and(has) {
+            (StatusCode::NOT_MODIFIED, entity_tag(version)).into_response()
+        } else {
+            (entity_tag(version), value).into_response()
+        })
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for ReadCondition {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let list = |name| {
+            let lines =
+                parts.headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+            Some(Vec::from_iter(lines).join(",")).filter(|tags| !tags.trim().is_empty())
+        };
+        Ok(ReadCondition { if_match: list(IF_MATCH), if_none_match: list(IF_NONE_MATCH) })
+    }
+}
+
+/// Reads an `ETag`. Shells eat the quotes, and proxies that compress add `W/` or `-gzip`.
+fn version_in(tag: &str) -> Option<Index> {
+    tag.trim().trim_start_matches("W/").trim_matches('"').trim_end_matches("-gzip").parse().ok().map(Index)
 }
 
 /// A fencing token, as the header `Atomix-Fence` and grants have it: the id of the lock, a dot, and the token.

@@ -74,18 +74,13 @@ pub(crate) fn repeatable(mut routes: Routes, shared: &Arc<Shared>) -> Routes {
 }
 
 /// Returns whether a request is a write with a key.
-pub(crate) fn is_keyed<B>(request: &axum::http::Request<B>) -> bool {
+pub(super) fn is_keyed<B>(request: &axum::http::Request<B>) -> bool {
     !request.method().is_safe() && request.headers().contains_key(KEY)
-}
-
-/// Refuses a request before the cluster has seen it.
-pub(crate) fn refusal(is_keyed: bool, problem: Problem) -> Response {
-    if is_keyed { undecided(problem) } else { problem.into_response() }
 }
 
 /// Answers a request about whose key the cluster has not decided. It may be a repeat, so *not done* could be
 /// wrong. Only a request that is wrong in itself is *not done* at each server.
-fn undecided(problem: Problem) -> Response {
+pub(super) fn undecided(problem: Problem) -> Response {
     if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
         return problem.into_response();
     }
@@ -103,7 +98,7 @@ async fn with_key(State(shared): State<Arc<Shared>>, request: Request, next: Nex
 
 async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Response> {
     let (mut parts, body) = request.into_parts();
-    let caller = Caller::from_request_parts(&mut parts, &()).await?;
+    let mut caller = Caller::from_request_parts(&mut parts, &()).await?;
     let key = key_of(&parts)?.to_owned();
     let body = Bytes::from(json::read(body, shared).await?);
     // The body counts once, also if the handler runs twice or reads none.
@@ -111,11 +106,12 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
         room.take(&body)?;
     }
     let keyed = keyed_request(&caller, &key, &parts, &body);
-    parts.extensions.insert(keyed.clone());
+    caller.keyed = Some(keyed.clone());
+    parts.extensions.insert(caller.clone());
     // The second run follows if the key turns out to have the receipt of a write.
     for is_replay in [false, true] {
         let run = next.clone().run(Request::from_parts(parts.clone(), Body::from(body.clone())));
-        let mut response = keyed.scope(IS_REPLAY.scope(is_replay, run)).await;
+        let mut response = IS_REPLAY.scope(is_replay, run).await;
         let finding = match (keyed.finding(), response.extensions_mut().remove::<Writes>()) {
             (Some(finding), _) => finding,
             (None, Some(Writes::Nothing)) => return Ok(response),

@@ -1,8 +1,9 @@
 //! JSON in bodies of requests and responses.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use atomix::json::{repeated_key, too_long_integer};
+use atomix::json::{has_long_number, repeated_key, too_long_integer};
 use atomix::resource::encoding::Any;
 use atomix::resource::text::brief;
 use axum::body::{Body, HttpBody};
@@ -10,29 +11,16 @@ use axum::extract::{FromRequest, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize, Serializer, ser};
-use serde_json::value::RawValue;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
-use utoipa::ToSchema;
 
 use super::room::Room;
+use super::whole_number;
 use crate::gateway::Shared;
+pub(crate) use crate::json::Data;
 use crate::problem::{Code, Problem, Result};
-
-/// Any JSON value.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
-#[serde(transparent)]
-#[schema(value_type = Value)]
-pub(crate) struct Data(pub(crate) Any);
-
-/// Also prints what JSON lacks, such as a map whose keys are lists.
-impl Serialize for Data {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        RawValue::from_string(self.0.to_string()).map_err(ser::Error::custom)?.serialize(serializer)
-    }
-}
 
 /// A body of JSON. In a request, its `Content-Type` does not count, because `curl -d` sends that of a form.
 pub(crate) struct Json<T>(pub(crate) T);
@@ -65,16 +53,15 @@ impl<T: Serialize> IntoResponse for Json<T> {
 
 /// Parses JSON. Refuses what would be stored as something else than was written.
 pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
-    // The exact check is slow, and no integer of fewer than 19 digits is too long.
-    let has_long_number =
-        text.as_bytes().split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() >= 19);
-    if has_long_number && let Some(integer) = too_long_integer(text) {
+    if has_long_number(text)
+        && let Some(integer) = too_long_integer(text)
+    {
         return Err(Problem::malformed(format!(
-            "the integer {} has more than 64 bits: send text",
+            "the integer {} has more than 128 bits: send text",
             brief(integer)
         )));
     }
-    let parsed = serde_json::from_str(text).map_err(|error| {
+    let parsed = with_whole_numbers(text).map_err(|error| {
         let remedy = if error.is_data() { "" } else { "; send JSON, in which text has double quotes" };
         Problem::malformed(format!("{what} can't be read: {error}{remedy}"))
     })?;
@@ -85,6 +72,29 @@ pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
         return Err(Problem::malformed(format!("{what} has the key \"{}\" twice: remove one", brief(key))));
     }
     Ok(parsed)
+}
+
+/// Parses JSON, and takes `1500.0` where an integer belongs, as JSON Schema does. Floats in data stay floats.
+fn with_whole_numbers<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    /// No body has more fields that are integers.
+    const INTEGERS: usize = 32;
+    let mut text = Cow::Borrowed(text);
+    for _ in 0..INTEGERS {
+        let error = match serde_json::from_str(&text) {
+            Err(error) if error.is_data() => error,
+            parsed => return parsed,
+        };
+        // The error is reported right behind the value that does not fit.
+        let line: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
+        let Some((head, rest)) = text.split_at_checked(line + error.column()) else { return Err(error) };
+        let before = head.trim_end_matches(|c: char| c.is_ascii_digit() || ".eE+-".contains(c));
+        let number = &head[before.len()..];
+        let Some(integer) = whole_number(number).filter(|_| number.contains(['.', 'e', 'E'])) else {
+            return Err(error);
+        };
+        text = format!("{before}{integer}{rest}").into();
+    }
+    serde_json::from_str(&text)
 }
 
 /// Reads a body within the gateway's limits.

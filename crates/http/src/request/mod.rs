@@ -5,6 +5,7 @@ pub(crate) mod idempotency;
 pub(crate) mod json;
 mod origin;
 mod params;
+mod refusal;
 mod room;
 
 use std::net::SocketAddr;
@@ -18,9 +19,12 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-pub(crate) use self::conditions::{Condition, ConditionHeaders, Fence, FenceHeader, entity_tag, single};
+pub(crate) use self::conditions::{
+    Condition, ConditionHeaders, Fence, FenceHeader, ReadCondition, entity_tag, single,
+};
 pub(crate) use self::origin::Hosts;
-pub(crate) use self::params::{At, NoParams, Params};
+pub(crate) use self::params::{At, NoParams, Params, whole_number};
+pub(crate) use self::refusal::RefusalForm;
 use self::room::Room;
 use crate::callers::Caller;
 use crate::gateway::Shared;
@@ -44,16 +48,16 @@ pub struct Peer {
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
     let room = Arc::new(Room::new(shared.clone()));
-    let is_keyed = idempotency::is_keyed(&request);
+    let form = RefusalForm::of(&request);
     let mut response = match with_caller(shared, request).await {
         Ok(mut request) => {
             request.extensions_mut().insert(room.clone());
             next.run(request).await
         }
-        Err(problem) => idempotency::refusal(is_keyed, problem),
+        Err(problem) => form.refuse(problem),
     };
     if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {
-        response = problem.of_read().into_response();
+        response = form.refuse(problem.of_read());
     }
     let resource_policy = HeaderName::from_static("cross-origin-resource-policy");
     let headers =
@@ -84,9 +88,16 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     Ok(request)
 }
 
+/// Returns whether `Authorization` has a login that browsers send by themselves. A proxy has asked for it, and
+/// has passed it on.
+fn is_for_a_proxy(header: &HeaderValue) -> bool {
+    let scheme = header.as_bytes().trim_ascii().split(|byte| *byte == b' ').next().unwrap_or_default();
+    ["basic", "digest", "negotiate", "ntlm"].iter().any(|known| scheme.eq_ignore_ascii_case(known.as_bytes()))
+}
+
 /// As in the cluster, a token takes the place of a certificate.
 fn guest(request: &Request, peer: &Peer) -> Result<Guest> {
-    let mut shown = request.headers().get_all(AUTHORIZATION).iter();
+    let mut shown = request.headers().get_all(AUTHORIZATION).iter().filter(|header| !is_for_a_proxy(header));
     let Some(header) = shown.next() else {
         return Ok(peer
             .certificate

@@ -87,7 +87,8 @@ fn may_be_foreign_stream(request: &Request) -> bool {
     let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
     // Android's WebView adds this header by itself, with the name of its app, which has a dot.
     let is_from_page = headers.get("x-requested-with").is_some_and(|value| !value.as_bytes().contains(&b'.'));
-    let has_added_header = headers.contains_key(AUTHORIZATION) || is_from_page;
+    let has_token = headers.get(AUTHORIZATION).is_some_and(|header| !super::is_for_a_proxy(header));
+    let has_added_header = has_token || is_from_page;
     is_browser && request.uri().path().contains("/events/") && !has_added_header
 }
 

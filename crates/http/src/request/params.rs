@@ -2,10 +2,12 @@
 
 use atomix::ResourceError;
 use atomix::resource::is_valid_path;
+use atomix::resource::text::brief;
 use axum::extract::{FromRequestParts, Query, RawPathParams};
 use axum::http::request::Parts;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::value::{self, MapDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use utoipa::IntoParams;
 
 use crate::problem::{Problem, Result};
@@ -42,7 +44,94 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
         if !is_text(parts.uri.query().unwrap_or_default()) {
             return Err(Problem::malformed("the query is not UTF-8: percent-encode the bytes of UTF-8"));
         }
-        Query::try_from_uri(&parts.uri).map(|Query(params)| Params(params)).map_err(Problem::malformed)
+        let Query::<Vec<(String, String)>>(pairs) =
+            Query::try_from_uri(&parts.uri).map_err(Problem::malformed)?;
+        let parameters = pairs.iter().map(|(name, text)| (&**name, Parameter { name, text }));
+        let params = T::deserialize(MapDeserializer::new(parameters));
+        params.map(Params).map_err(|error| Problem::malformed(format!("the query can't be read: {error}")))
+    }
+}
+
+/// Returns the integer that a number stands for. Programs that compute a time also write `1500.0` or `1e3`.
+pub(crate) fn whole_number(text: &str) -> Option<i128> {
+    /// Above this, a float may have been rounded.
+    const EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    let float = || text.parse::<f64>().ok().filter(|float| float.fract() == 0.0 && float.abs() < EXACT);
+    text.parse().ok().or_else(|| float().map(|float| float as i128))
+}
+
+/// One parameter of a query, as the usual languages write it.
+struct Parameter<'a> {
+    name: &'a str,
+    text: &'a str,
+}
+
+impl Parameter<'_> {
+    fn wrong(&self, wanted: &str) -> value::Error {
+        value::Error::custom(format!("`{}` is `{}`: write {wanted}", self.name, brief(self.text)))
+    }
+
+    fn name_in(&self, error: value::Error) -> value::Error {
+        value::Error::custom(format!("`{}`: {error}", self.name))
+    }
+}
+
+impl IntoDeserializer<'_> for Parameter<'_> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+macro_rules! as_integer {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
+            self.deserialize_i64(visitor)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Parameter<'_> {
+    type Error = value::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
+        visitor.visit_str(self.text).map_err(|error| self.name_in(error))
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
+        let flag = self.text.to_ascii_lowercase().parse().map_err(|_| self.wrong("true or false"))?;
+        visitor.visit_bool(flag)
+    }
+
+    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
+        let number = whole_number(self.text).ok_or_else(|| self.wrong("a whole number"))?;
+        let visited = match (u64::try_from(number), i64::try_from(number)) {
+            (Ok(number), _) => visitor.visit_u64(number),
+            (_, Ok(number)) => visitor.visit_i64(number),
+            _ => return Err(self.wrong("a whole number of at most 64 bits")),
+        };
+        visited.map_err(|error| self.name_in(error))
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, value::Error> {
+        visitor.visit_enum(self.text.into_deserializer()).map_err(|error| self.name_in(error))
+    }
+
+    as_integer!(deserialize_i8 deserialize_i16 deserialize_i32 deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
+
+    serde::forward_to_deserialize_any! {
+        f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct seq tuple tuple_struct map struct
+        identifier ignored_any
     }
 }
 

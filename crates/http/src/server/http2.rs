@@ -4,13 +4,14 @@ use std::convert::Infallible;
 use std::error::Error as _;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use axum::extract::ConnectInfo;
 use axum::http::Request;
 use bytes::{Buf as _, Bytes};
-use futures_util::future::OptionFuture;
+use futures_util::future::{Either, OptionFuture};
 use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
@@ -22,6 +23,7 @@ use tower_service::Service as _;
 use super::activity::Activity;
 use super::connection::reach;
 use super::meters::Limit;
+use super::service::{is_probe, no_room};
 use super::wire::Stream;
 use crate::Peer;
 
@@ -67,25 +69,38 @@ pub(super) async fn converse(
     stream: Box<dyn Stream>,
     peer: Peer,
     last_request: Option<SystemTime>,
-    activity: &Activity,
+    activity: &Arc<Activity>,
 ) {
     let context = &activity.context;
     // The connection may carry streams at any time, so it never gives way to another one. But strangers must
-    // not occupy all places.
+    // not occupy all places: without a certificate, a connection keeps its place after a call that has succeeded.
     let is_stranger = peer.is_https && peer.certificate.is_none();
-    if !is_stranger && activity.begin_request(false).is_err() {
-        return context.meters.refused(Limit::Requests);
-    }
+    let has_room = || is_stranger || activity.begin_request(false).is_ok();
+    has_room();
     let service = service_fn(|mut request: Request<Incoming>| {
         let begin = Instant::now();
         request.extensions_mut().insert(peer.clone());
         if let Some(address) = peer.address {
             request.extensions_mut().insert(ConnectInfo(address));
         }
-        let routed = context.router.clone().call(request);
+        let is_probe = is_probe(activity, &request);
+        let routed = if is_probe || has_room() {
+            Either::Left(context.router.clone().call(request))
+        } else {
+            Either::Right(std::future::ready(Ok(no_room(activity, &request))))
+        };
         let context = context.clone();
+        // A request's task may outlast its connection, and must not keep the connection's place.
+        let on_trial = (is_stranger && !is_probe).then(|| Arc::downgrade(activity));
         async move {
             let response = routed.await?;
+            if let Some(activity) = on_trial.and_then(|activity| activity.upgrade())
+                && response.status().is_success()
+                && response.headers().get("grpc-status").is_none_or(|code| code == "0")
+            {
+                // Without room, it goes on giving way.
+                _ = activity.begin_request(false);
+            }
             context.meters.answered(response.status(), begin.elapsed());
             Ok::<_, Infallible>(response)
         }

@@ -11,11 +11,13 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectionLimits {
-    /// Most open connections: 10,000, and at most a quarter of the process's limit of open files. A further
+    /// Most open connections: 10,000, and at most [`file_percent`](Self::file_percent) of the open files. A further
     /// one replaces the connection that has been without a request for longest.
     ///
     /// A sixteenth of them carries only probes, so that other requests can still be refused with a reason.
     pub connections: usize,
+    /// Share of the process's limit of open files that connections may take: 25 %.
+    pub file_percent: u8,
     /// Most unfinished TLS handshakes: 1,024. A further one replaces the oldest.
     pub handshakes: usize,
     /// Longest time of a TLS handshake: 10 s.
@@ -45,6 +47,7 @@ impl Default for ConnectionLimits {
     fn default() -> Self {
         ConnectionLimits {
             connections: 10_000,
+            file_percent: 25,
             handshakes: 1_024,
             handshake_time: Duration::from_secs(10),
             head_bytes: 64 << 10,
@@ -67,7 +70,9 @@ impl ConnectionLimits {
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         #[cfg(not(unix))]
         let files = None::<u64>;
-        let share = files.and_then(|files| usize::try_from(files / 4).ok()).unwrap_or(usize::MAX);
+        let share = files
+            .and_then(|files| usize::try_from(u128::from(files) * u128::from(self.file_percent) / 100).ok())
+            .unwrap_or(usize::MAX);
         self.connections.min(share).clamp(2, tokio::sync::Semaphore::MAX_PERMITS)
     }
 }

@@ -39,6 +39,7 @@ use std::{fmt, io};
 pub use atomix::tls::Https;
 use axum::Router;
 use axum::extract::Request;
+use axum::http::HeaderMap;
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use tokio::sync::{Semaphore, watch};
@@ -48,8 +49,11 @@ pub use self::limits::ConnectionLimits;
 use self::meters::Meters;
 use self::places::Places;
 use crate::problem::{Code, Problem};
-use crate::request::idempotency;
+use crate::request::RefusalForm;
 use crate::{Gateway, request};
+
+/// Answers a request with these headers that finds no room.
+type Refusal = fn(&HeaderMap) -> Response;
 
 /// What all connections of a server share.
 struct Context {
@@ -58,6 +62,7 @@ struct Context {
     has_http2: bool,
     limits: ConnectionLimits,
     probes: Vec<String>,
+    refusal: Option<Refusal>,
     places: Places,
     /// Turns for the work of a TLS handshake.
     signing: Arc<Semaphore>,
@@ -100,6 +105,7 @@ impl Server {
             gateway: None,
             limits: ConnectionLimits::default(),
             probes: Vec::new(),
+            refusal: None,
             name: "http".into(),
         }
     }
@@ -135,6 +141,7 @@ pub struct ServerBuilder {
     gateway: Option<Gateway>,
     limits: ConnectionLimits,
     probes: Vec<String>,
+    refusal: Option<Refusal>,
     name: String,
 }
 
@@ -148,7 +155,8 @@ impl ServerBuilder {
     /// Also serves HTTP/2, as gRPC needs it: after ALPN, and to callers without TLS that begin with it.
     ///
     /// Such a connection counts as one request for as long as it lasts. It carries 16,384 at a time, so the
-    /// router must limit their memory. With TLS, one without a certificate gives way to new connections.
+    /// router must limit their memory. With TLS, one without a certificate gives way to new connections. So does one
+    /// that has found no room, and carries only probes.
     #[cfg(feature = "http2")]
     pub fn http2(mut self) -> Self {
         self.has_http2 = true;
@@ -176,6 +184,13 @@ impl ServerBuilder {
         self
     }
 
+    /// Sets the answer to a request that finds no room, for a router with its own form of errors.
+    #[doc(hidden)]
+    pub fn refusal(mut self, refusal: Refusal) -> Self {
+        self.refusal = Some(refusal);
+        self
+    }
+
     /// Sets the label `listener` of the server's metrics. The default is `http`.
     pub fn name(mut self, name: &str) -> Self {
         self.name = name.into();
@@ -190,7 +205,7 @@ impl ServerBuilder {
     /// # Panics
     /// Outside of a tokio runtime with I/O and timers.
     pub fn start(self, router: Router) -> io::Result<Server> {
-        let ServerBuilder { listener, https, has_http2, gateway, limits, probes, name } = self;
+        let ServerBuilder { listener, https, has_http2, gateway, limits, probes, refusal, name } = self;
         let https = match (https, gateway.as_ref().and_then(|gateway| gateway.shared.reception.tls())) {
             (None, Some(tls)) => Some(Https::new(tls).map_err(io::Error::other)?),
             (https, _) => https,
@@ -207,6 +222,7 @@ impl ServerBuilder {
             places: Places::new(&limits),
             limits,
             probes,
+            refusal,
             signing: Arc::new(Semaphore::new(handshake::AT_ONCE)),
             meters: Meters::new(&name),
             is_stopping: is_stopping.subscribe(),
@@ -226,5 +242,5 @@ impl Gateway {
 
 /// Returns the problem `unavailable`, for a request that arrives before its gateway exists.
 pub fn unavailable(request: &Request, detail: impl fmt::Display) -> Response {
-    idempotency::refusal(idempotency::is_keyed(request), Problem::new(Code::Unavailable, detail))
+    RefusalForm::of(request).refuse(Problem::new(Code::Unavailable, detail))
 }

@@ -20,7 +20,7 @@ use super::activity::{Activity, Phase};
 use super::meters::Limit;
 use crate::Peer;
 use crate::problem::{Code, Problem};
-use crate::request::idempotency::{is_keyed, refusal};
+use crate::request::RefusalForm;
 
 /// Bytes in the buffers at which a body pauses. So a reader that stands still holds about one chunk.
 const BUFFERED_BYTES: usize = 4 << 10;
@@ -38,9 +38,8 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         let begin = Instant::now();
         let activity = self.activity.clone();
-        let is_probe = activity.context.probes.iter().any(|path| path == request.uri().path());
-        let is_keyed = is_keyed(&request);
-        let routed = activity.begin_request(is_probe).map(|()| {
+        let begun = activity.begin_request(is_probe(&activity, &request));
+        let routed = begun.map_err(|_| no_room(&activity, &request)).map(|()| {
             request.extensions_mut().insert(self.peer.clone());
             if let Some(address) = self.peer.address {
                 request.extensions_mut().insert(ConnectInfo(address));
@@ -51,7 +50,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         Box::pin(async move {
             let response = match routed {
                 Ok(routed) => routed.await?,
-                Err(_) => no_room(&activity, is_keyed),
+                Err(refusal) => ([(CONNECTION, HeaderValue::from_static("close"))], refusal).into_response(),
             };
             activity.context.meters.answered(response.status(), begin.elapsed());
             Ok(response.map(|body| Answer { body, activity }))
@@ -59,12 +58,18 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     }
 }
 
-fn no_room(activity: &Activity, is_keyed: bool) -> Response<Body> {
+pub(super) fn is_probe(activity: &Activity, request: &Request<Incoming>) -> bool {
+    activity.context.probes.iter().any(|path| path == request.uri().path())
+}
+
+pub(super) fn no_room(activity: &Activity, request: &Request<Incoming>) -> Response<Body> {
     activity.context.meters.refused(Limit::Requests);
+    if let Some(refusal) = activity.context.refusal {
+        return refusal(request.headers());
+    }
     let most = activity.context.places.most_requests;
     let detail = format!("this server has room for {most} requests and streams: try again, or use another");
-    ([(CONNECTION, HeaderValue::from_static("close"))], refusal(is_keyed, Problem::new(Code::Limit, detail)))
-        .into_response()
+    RefusalForm::of(request).refuse(Problem::new(Code::Limit, detail))
 }
 
 /// The body of a response. It produces bytes only as fast as the socket takes them.

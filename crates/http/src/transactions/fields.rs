@@ -145,7 +145,8 @@ impl Fields<'_> {
     pub(super) fn integer<T: FromStr + Display>(&self, name: &str, range: RangeInclusive<T>) -> Parsed<T> {
         let json = self.get(name)?;
         let wanted = || format!("a whole number from {} to {}", range.start(), range.end());
-        self.literal(name)?.trim().parse().map_err(|_| wrong(name, json, &wanted()))
+        let number = crate::request::whole_number(self.literal(name)?.trim());
+        number.and_then(|number| number.to_string().parse().ok()).ok_or_else(|| wrong(name, json, &wanted()))
     }
 
     /// Returns a field as the user has typed it, without the quotes of a text.

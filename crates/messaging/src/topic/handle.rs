@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use atomix_resource::encoding::{EncodingError, decode_value};
+use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
     Bytes, Consistency, Effect, Handle, HasEffect, ResourceError, ResourceHandle, Resubscribing, Session,
@@ -120,6 +121,12 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// [`ResourceError::Deleted`]; *not done*.
     pub fn subscriptions(&self) -> impl Future<Output = Result<u64, ResourceError>> + Send + use<T> {
         self.handle.query(&Subscriptions {}, Consistency::Linearizable).reply()
+    }
+}
+
+impl<T> Keyable for DistributedTopic<T> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        DistributedTopic { handle: self.handle.keyed(request), ..self.clone() }
     }
 }
 

@@ -73,7 +73,7 @@ where
             }
             other => other,
         })?;
-        crate::receipts::without_key(async { check(handle.clone()).await }).await?;
+        check(handle.clone()).await?;
         handle.check_again(move |later| {
             let outcome = check(later);
             Box::pin(async move {

@@ -74,7 +74,10 @@ impl Permissions {
         !self.rules.is_empty()
     }
 
-    pub(crate) fn client_of(&self, token: &AccessToken) -> Option<&str> {
+    /// Returns the client that a token stands for.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_of(&self, token: &AccessToken) -> Option<&str> {
         self.tokens.get(&hash(token)).map(|token| token.client.as_str())
     }
 

@@ -1,9 +1,6 @@
-//! Runs on clients: gives the key of a request to the write that a handle submits for it.
+//! Runs on clients: gives the key of a request to the write of a handle or a transaction.
 
-use std::cell::RefCell;
 use std::fmt;
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use atomix_protocol::Index;
@@ -15,9 +12,16 @@ use super::table::{KEPT_FOR, MOST_BYTES};
 use super::wire::{Hash, Keyed, LEVEL, NOTE_BYTES, Verdict, hash};
 use crate::error::ResourceError;
 
-thread_local! {
-    /// The request whose future this thread is polling.
-    static CURRENT: RefCell<Option<KeyedRequest>> = const { RefCell::new(None) };
+/// A handle whose write can have an idempotency key.
+pub trait Keyable {
+    /// Returns a handle whose command gets the key. Watches, requests for grants and releases get none.
+    ///
+    /// A further write may follow one that has left no receipt. Otherwise it is not sent, and fails as
+    /// *unknown*. A write with a key does not wait for the client's next session.
+    ///
+    /// The reply to a repeat lacks the value that a write of a map or a value has replaced.
+    #[must_use]
+    fn keyed(&self, request: &KeyedRequest) -> Self;
 }
 
 /// What the servers have found for a key.
@@ -65,17 +69,6 @@ impl KeyedRequest {
         KeyedRequest(Arc::new(Shared { key: hash(key), fingerprint, progress: Mutex::default() }))
     }
 
-    /// Runs a future whose write gets the key: one command of a handle, or one transaction. Openings,
-    /// watches, requests for grants and releases get none. Nor do tasks that the future spawns.
-    ///
-    /// A further write may follow one that has left no receipt. Otherwise it is not sent, and fails as
-    /// *unknown*. A write with a key does not wait for the client's next session.
-    ///
-    /// The reply to a repeat lacks the value that a write of a map or a value has replaced.
-    pub async fn scope<F: Future>(&self, future: F) -> F::Output {
-        with_current(Some(self.clone()), future).await
-    }
-
     /// Sets the bytes that the receipt of the next write keeps. It keeps none of more than [`NOTE_BYTES`].
     pub fn set_note(&self, note: Bytes) {
         self.progress().note = if note.len() <= NOTE_BYTES { note } else { Bytes::new() };
@@ -110,18 +103,6 @@ impl KeyedRequest {
         }
     }
 
-    /// Returns the request in whose scope the caller runs.
-    pub(crate) fn current() -> Option<Self> {
-        CURRENT.try_with(|current| current.borrow().clone()).ok().flatten()
-    }
-
-    /// Returns whether the caller runs in the [scope](KeyedRequest::scope) of a request.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_in_scope() -> bool {
-        Self::current().is_some()
-    }
-
     /// Begins a write.
     pub(crate) fn attempt(&self) -> Attempt {
         let mut progress = self.progress();
@@ -140,29 +121,6 @@ impl fmt::Debug for KeyedRequest {
     }
 }
 
-/// Runs a future whose commands are not the write of a request.
-pub(crate) async fn without_key<F: Future>(future: F) -> F::Output {
-    with_current(None, future).await
-}
-
-async fn with_current<F: Future>(request: Option<KeyedRequest>, future: F) -> F::Output {
-    /// Restores the outer request, also after a panic.
-    struct Outer(Option<KeyedRequest>);
-
-    impl Drop for Outer {
-        fn drop(&mut self) {
-            CURRENT.set(self.0.take());
-        }
-    }
-
-    let mut future = pin!(future);
-    poll_fn(|cx| {
-        let _outer = Outer(CURRENT.replace(request.clone()));
-        future.as_mut().poll(cx)
-    })
-    .await
-}
-
 /// Returns `None` if the verdict leaves the key open.
 fn finding_of(verdict: Verdict) -> Option<Finding> {
     match verdict {
@@ -179,7 +137,7 @@ fn finding_of(verdict: Verdict) -> Option<Finding> {
 /// One write of a request.
 #[derive(Clone)]
 pub(crate) struct Attempt {
-    pub(crate) request: KeyedRequest,
+    request: KeyedRequest,
     /// `false` if an earlier write may have a receipt. This one would get the reply of that one.
     is_allowed: bool,
 }

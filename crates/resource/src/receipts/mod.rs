@@ -16,8 +16,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::client::{Attempt, without_key};
-pub use self::client::{Finding, KeyedRequest};
+pub(crate) use self::client::Attempt;
+pub use self::client::{Finding, Keyable, KeyedRequest};
 pub(crate) use self::table::Receipts;
 pub use self::table::{KEPT_FOR, MOST_BYTES};
 pub use self::wire::{LEVEL, NOTE_BYTES};

@@ -71,7 +71,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
-    fn cluster_restored(&mut self, skipped: u64);
+    fn cluster_restored(&mut self, first: atomix_protocol::Index, skipped: u64);
     fn is_idle(&self) -> bool;
     fn participants(&self, list: &mut Participants);
     fn has_written(&self, command: u16) -> bool;
@@ -117,8 +117,11 @@ impl<R: Resource> Machine for R {
         run::<R, _>(|| self.deletion_asked(cx, force))
     }
 
-    fn cluster_restored(&mut self, skipped: u64) {
-        run::<R, _>(|| Resource::cluster_restored(self, skipped));
+    fn cluster_restored(&mut self, first: atomix_protocol::Index, skipped: u64) {
+        run::<R, _>(|| match R::HOOKS.restored_at {
+            Some(restored_at) => restored_at(self, first, skipped),
+            None => Resource::cluster_restored(self, skipped),
+        });
     }
 
     fn is_idle(&self) -> bool {

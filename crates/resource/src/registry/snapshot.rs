@@ -164,10 +164,14 @@ impl State {
     }
 
     /// Tells all resources that a new cluster begins with this state. A stopped one runs no code.
-    pub(crate) fn cluster_restored(&mut self, skipped: u64) -> Result<(), RestoreError> {
+    pub(crate) fn cluster_restored(
+        &mut self,
+        first: atomix_protocol::Index,
+        skipped: u64,
+    ) -> Result<(), RestoreError> {
         for id in self.alive.clone().iter().filter(|id| !self.stopped.contains_key(*id)) {
             let Some(slot) = self.resources.get_mut(id) else { continue };
-            guarded(|| unshared(&mut slot.machine).cluster_restored(skipped)).map_err(|message| {
+            guarded(|| unshared(&mut slot.machine).cluster_restored(first, skipped)).map_err(|message| {
                 RestoreError(format!(
                     "the code of {} panicked at the notice of the restore: {message}",
                     slot.path

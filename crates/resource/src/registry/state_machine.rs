@@ -277,7 +277,7 @@ impl StateMachine for Registry {
     }
 
     fn cluster_restored(&mut self, last: Index, first: Index) -> Result<(), RestoreError> {
-        self.state.cluster_restored(first.since(last))
+        self.state.cluster_restored(first, first.since(last))
     }
 
     fn for_local_reads(&self) -> Option<&dyn Any> {

@@ -63,6 +63,8 @@ pub struct Hooks<R: Resource> {
     /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after
     /// an expiry.
     pub session_closes: Option<fn(&mut R, SessionId)>,
+    /// Takes the place of [`Resource::cluster_restored`]. It also gets the first index of the new log.
+    pub restored_at: Option<fn(&mut R, Index, u64)>,
     /// Returns the numbers of a queue at a time, for metrics and `atomix doctor`. It must not panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
     /// [`Hooks::IN_PIECES`] for a kind whose state can be large. It takes the place of [`Resource::restore`].
@@ -89,6 +91,7 @@ impl<R: Resource> Hooks<R> {
         judge_token: |_, _| None,
         opened_unused: None,
         session_closes: None,
+        restored_at: None,
         queue_gauges: |_, _| None,
         read_in_pieces: None,
     };

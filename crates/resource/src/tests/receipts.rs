@@ -6,14 +6,14 @@ use super::*;
 use crate::permissions::Permissions;
 use crate::permissions::op::{Add, Rule};
 use crate::receipts::wire::{Keyed, Verdict, hash};
-use crate::receipts::{Finding, KEPT_FOR, KeyedRequest, LEVEL, MOST_BYTES, NOTE_BYTES};
+use crate::receipts::{Finding, KEPT_FOR, Keyable, KeyedRequest, LEVEL, MOST_BYTES, NOTE_BYTES};
 
 fn request(key: &str) -> KeyedRequest {
     KeyedRequest::new(&[key.as_bytes()], &[b"request"])
 }
 
 fn draw(request: &KeyedRequest, desk: &Handle<Desk>) -> Result<(Index, u64), ResourceError> {
-    ready(request.scope(async { desk.command(&Draw).await }))
+    ready(desk.keyed(request).command(&Draw))
 }
 
 fn bare() -> Bare {
@@ -45,7 +45,7 @@ fn m11_a_repeat_in_another_session_gets_the_first_index_and_reply() {
     assert_eq!(repeat.finding(), Some(Finding::Replayed(Bytes::new())));
     assert_ne!(draw(&request("other"), &desk).unwrap().1, drawn.1);
     for _ in 0..3 {
-        assert!(ready(request("sit").scope(async { desk.command(&Sit).await })).unwrap().1);
+        assert!(ready(desk.keyed(&request("sit")).command(&Sit)).unwrap().1);
     }
     assert_eq!(look(&desk).waiting, []);
 }
@@ -59,7 +59,7 @@ fn m11_a_key_shows_no_reply_to_another_request_resource_or_operation() {
     let (other_path, other_operation) = (request("k"), request("k"));
     assert!(draw(&other_request, &desk).unwrap_err().is_not_done());
     assert!(draw(&other_path, &open_desk(&session, "/b")).unwrap_err().is_not_done());
-    assert!(ready(other_operation.scope(async { desk.command(&Sit).await })).unwrap_err().is_not_done());
+    assert!(ready(desk.keyed(&other_operation).command(&Sit)).unwrap_err().is_not_done());
     for request in [other_request, other_path, other_operation] {
         assert_eq!(request.finding(), Some(Finding::Reused));
     }
@@ -102,7 +102,7 @@ fn m11_a_closed_key_takes_no_write() {
     assert_eq!(close("k", "/a"), Finding::Recorded);
     assert_eq!([close("k", "/a"), close("k", "/b")], [Finding::Noted(note.clone()), Finding::Reused]);
     let late = request("k");
-    assert!(ready(late.scope(async { desk.command(&Sit).await })).unwrap_err().is_not_done());
+    assert!(ready(desk.keyed(&late).command(&Sit)).unwrap_err().is_not_done());
     assert_eq!(late.finding(), Some(Finding::Noted(note.clone())));
     assert!(look(&desk).seated.is_empty());
 
@@ -115,12 +115,13 @@ fn m11_only_a_transaction_that_is_done_leaves_a_receipt() {
     let session = Loopback::new(registry()).session();
     let desk = open_desk(&session, "/a");
     let commit = |request: &KeyedRequest, expected: &Desk| {
-        ready(request.scope(async {
+        ready(async {
             let txn = Transaction::new();
+            txn.set_key(request);
             desk.within(&txn).require("look", &Look, expected);
             let is_seated = desk.within(&txn).effect("sit", &Sit);
             Ok::<_, TransactionError>((txn.commit().await?, is_seated.get()?))
-        }))
+        })
     };
     let empty = look(&desk);
     let first = request("k");
@@ -206,7 +207,7 @@ fn m11_a_reader_leaves_no_receipt() {
 fn m11_an_earlier_server_refuses_a_key_alike_or_stops() {
     let desk = open_desk(&Loopback::new(registry().as_of(LEVEL, 0)).session(), "/a");
     let request = request("k");
-    let result = ready(request.scope(async { desk.command(&Sit).await }));
+    let result = ready(desk.keyed(&request).command(&Sit));
     assert!(matches!(result, Err(ResourceError::NotUnderstood { .. })), "{result:?}");
     assert_eq!((request.finding(), look(&desk).seated.len()), (Some(Finding::Unsupported), 0));
 

@@ -12,7 +12,7 @@ use super::wire::{Call, Cause, Commit, Condition, Effect, Expectation, Failure, 
 use crate::client::call::own_reply;
 use crate::client::handle::delivered;
 use crate::error::ResourceError;
-use crate::receipts::{Attempt, KeyedRequest};
+use crate::receipts::Attempt;
 
 /// Most requests of one commit that follow a value which has other bytes, but is equal for the program.
 const MOST_COMPARISONS: usize = 64;
@@ -26,10 +26,10 @@ impl Draft {
         if self.error.is_none() {
             self.protect_enclosing()?;
         }
-        self.submit_for(KeyedRequest::current())
+        self.send()
     }
 
-    fn submit_for(&self, keyed: Option<KeyedRequest>) -> Result<Option<Submitted>, TransactionError> {
+    fn send(&self) -> Result<Option<Submitted>, TransactionError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
@@ -52,7 +52,7 @@ impl Draft {
         } else {
             Request::Commit(Commit { conditions, effects: self.effects.iter().map(effect).collect() })
         };
-        let attempt = keyed.filter(|_| !self.effects.is_empty()).map(|keyed| keyed.attempt());
+        let attempt = self.keyed.as_ref().filter(|_| !self.effects.is_empty()).map(|keyed| keyed.attempt());
         let completion = match &attempt {
             Some(attempt) => self.targets.submit_keyed(request, attempt),
             None => self.targets.submit(request, self.bytes),
@@ -81,7 +81,7 @@ impl Draft {
                 Ok(replies) => return self.complete(index, replies).await,
                 Err(failure) if comparisons < MOST_COMPARISONS && self.accept_equal_value(&failure) => {
                     comparisons += 1;
-                    submitted = self.submit_for(attempt.map(|attempt| attempt.request))?;
+                    submitted = self.send()?;
                 }
                 Err(failure) => {
                     self.reads.index = index;

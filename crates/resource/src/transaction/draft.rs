@@ -65,6 +65,8 @@ pub(super) struct Draft {
     pub(super) effects: Vec<DraftEffect>,
     /// By the path, because two handles can have one resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,
+    /// The request whose idempotency key the commit carries.
+    pub(super) keyed: Option<crate::receipts::KeyedRequest>,
     /// Number of the last part.
     pub(super) parts: usize,
     /// About the length of the command.

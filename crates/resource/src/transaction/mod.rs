@@ -114,6 +114,12 @@ impl Transaction {
         Self::default()
     }
 
+    /// Gives the commit an idempotency key, as [`Keyable`](crate::receipts::Keyable) does for a command.
+    #[doc(hidden)]
+    pub fn set_key(&self, request: &crate::receipts::KeyedRequest) {
+        self.draft.lock().keyed = Some(request.clone());
+    }
+
     /// Runs a closure that reads, decides and writes, and commits its transaction. Returns the closure's
     /// value.
     ///

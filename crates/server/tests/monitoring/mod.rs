@@ -124,7 +124,11 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     for file in ["deploy/grafana.json", "deploy/alerts.yml"] {
         let text = document(file).replace("_seconds_bucket", "_seconds");
         assert!(metrics_in(&text).count() > 5, "{file} uses metrics");
-        metrics_in(&text).for_each(|name| assert!(listed.contains(name), "{file} uses {name}"));
+        let of_etcd = document("etcd.md");
+        for name in metrics_in(&text) {
+            let is_of_etcd = name.starts_with("atomix_etcd_") && of_etcd.contains(name);
+            assert!(listed.contains(name) || is_of_etcd, "{file} uses {name}");
+        }
     }
 }
 

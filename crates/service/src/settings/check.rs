@@ -23,6 +23,8 @@ pub(super) const FOR_SEEDS: [&str; 6] =
 pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// The settings for a certificate of the HTTP address.
 pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
+/// The settings for TLS at etcd's address: its own certificate, and then its clients.
+const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-default-client"];
 /// Most servers that form a cluster.
 const VOTERS: usize = 7;
 /// Shortest session timeout that a server grants.
@@ -134,9 +136,33 @@ impl Layers {
         }
     }
 
+    fn check_etcd_tls(&self, settings: &Flags) -> Result {
+        let (pair, of_clients) = ETCD_TLS.split_at(2);
+        if settings.etcd_cert.is_some() != settings.etcd_key.is_some() {
+            return Err(self.missing(pair[usize::from(settings.etcd_cert.is_some())], pair));
+        }
+        if settings.tls_ca.is_none() && of_clients.iter().any(|name| self.given.contains_key(name)) {
+            return Err(self.missing("tls-ca", of_clients));
+        }
+        if settings.require_auth && settings.etcd_default_client.is_some() {
+            let problem = "any caller would get the rights of this client: remove one of the two settings";
+            return Err(self.refuse(&["etcd-default-client", "require-auth"], problem));
+        }
+        // The check of the cluster's own files reports their problems.
+        let files = settings.tls_ca.as_ref().zip(settings.tls_cert.as_ref().zip(settings.tls_key.as_ref()));
+        let files = files.map(|(ca, (certificate, key))| TlsFiles::new(ca).identity(certificate, key));
+        let transport = plain_transport()?;
+        let tls = files
+            .and_then(|files| TlsTransport::new(transport, files).ok())
+            .filter(|tls| !tls.server_names().is_empty());
+        let given = Vec::from_iter(ETCD_TLS.into_iter().filter(|name| self.given.contains_key(name)));
+        settings.etcd_https(tls.as_ref()).map(drop).map_err(|error| self.refuse(&given, &error.to_string()))
+    }
+
     fn check_etcd(&self, settings: &Flags) -> Result {
         let Some(address) = &settings.etcd_listen else {
             let dependent = ["etcd-advertise", "etcd-quota", "etcd-retention"];
+            let dependent = [&dependent[..], &ETCD_TLS].concat();
             let is_needed = dependent.iter().any(|name| self.given.contains_key(name));
             return if is_needed { Err(self.missing("etcd-listen", &dependent)) } else { Ok(()) };
         };
@@ -151,6 +177,7 @@ impl Layers {
                 return Err(self.refuse(&["etcd-listen", name], problem));
             }
         }
+        self.check_etcd_tls(settings)?;
         // In etcd, zero turns these off.
         let zeros = [
             ("etcd-quota", settings.etcd_quota == Some(0)),
@@ -256,6 +283,27 @@ impl Layers {
         };
         let advice = format!("issue one with `atomix cert server {own}`");
         Err(self.refuse(&["tls-cert"], &format!("the certificate is {problem}: {advice}")))
+    }
+}
+
+impl Flags {
+    /// Returns the certificates for etcd's address. `None` without TLS.
+    ///
+    /// # Errors
+    /// If a file or a name can't be used.
+    pub fn etcd_https(&self, cluster: Option<&TlsTransport>) -> std::result::Result<Option<Https>, TlsError> {
+        let mut https = match (self.etcd_cert.as_ref().zip(self.etcd_key.as_ref()), cluster) {
+            (Some((certificate, key)), _) => Https::with_certificate(cluster, certificate, key)?,
+            (None, Some(cluster)) => Https::new(cluster)?,
+            (None, None) => return Ok(None),
+        };
+        if let Some(file) = &self.etcd_client_ca {
+            https = https.client_ca(file)?;
+        }
+        if let Some(name) = &self.etcd_default_client {
+            https = https.default_client(name)?;
+        }
+        Ok(Some(https))
     }
 }
 

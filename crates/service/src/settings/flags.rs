@@ -127,8 +127,8 @@ pub struct Flags {
     /// [default: info]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
-    /// Address for etcd's clients, in a build with the feature etcd. With TLS, they need certificates of the
-    /// cluster
+    /// Address for etcd's clients, in a build with the feature etcd. With TLS, they need a certificate or a
+    /// login
     #[arg(long, value_name = "HOST:PORT", value_parser = etcd_address, help_heading = "etcd's API")]
     pub etcd_listen: Option<String>,
     /// Address that etcd's clients find in the list of members [default: --etcd-listen, with the advertised
@@ -141,6 +141,20 @@ pub struct Flags {
     /// Compact the history of etcd's keys when it is older than this [default: only clients compact]
     #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = "etcd's API")]
     pub etcd_retention: Option<Duration>,
+    /// Certificate for TLS at --etcd-listen, such as that of an earlier etcd. A changed file needs no restart
+    /// [default: that of --tls-cert]
+    #[arg(long, value_name = "FILE", help_heading = "etcd's API")]
+    pub etcd_cert: Option<PathBuf>,
+    /// Key of that certificate
+    #[arg(long, value_name = "FILE", help_heading = "etcd's API")]
+    pub etcd_key: Option<PathBuf>,
+    /// Also accept client certificates of the CAs in this file at --etcd-listen. The common name is the client's
+    /// name
+    #[arg(long, value_name = "FILE", help_heading = "etcd's API")]
+    pub etcd_client_ca: Option<PathBuf>,
+    /// In a cluster with TLS, let etcd's clients without a certificate or login count as this client
+    #[arg(long, value_name = "NAME", help_heading = "etcd's API")]
+    pub etcd_default_client: Option<String>,
     /// Use TLS for all connections, and trust the CA certificates in this file
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_ca: Option<PathBuf>,

@@ -107,6 +107,15 @@ pub trait Session: Send + Sync + 'static {
         usize::MAX
     }
 
+    /// Sets whether another process counts on the session's grants, and may outlive this client. Meanwhile the
+    /// client leaves the session to its timeout instead of closing it, also when its runtime stops.
+    #[doc(hidden)]
+    fn set_outlived(&self, _is_outlived: bool) {}
+
+    /// Begins to close the session, without a wait. An outlived one sends nothing from now on.
+    #[doc(hidden)]
+    fn begin_closing(&self) {}
+
     /// Returns the time limit of commands and queries. `None` without a limit.
     #[doc(hidden)]
     fn operation_timeout(&self) -> Option<Duration> {

@@ -467,6 +467,14 @@ impl Session for CoreSession {
         self.shared.lock().core.missing_right().cloned()
     }
 
+    fn set_outlived(&self, is_outlived: bool) {
+        self.shared.lock().core.set_outlived(is_outlived);
+    }
+
+    fn begin_closing(&self) {
+        self.shared.close();
+    }
+
     fn cluster(&self) -> Option<ClusterId> {
         self.shared.lock().core.cluster()
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use atomix_resource::fencing::Fencing;
+use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::{
     CallError, Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, ValueWatch, WatchEvent,
     open,
@@ -164,6 +165,12 @@ assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
             LongEvent::Value(value) => WatchEvent::Value(value),
             LongEvent::Deleted => WatchEvent::End,
         })
+    }
+}
+
+impl Keyable for DistributedLong {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        DistributedLong { writer: self.writer.keyed(request), ..self.clone() }
     }
 }
 

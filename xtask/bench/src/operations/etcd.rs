@@ -71,6 +71,12 @@ fn store(stage: Stage, size: u32) -> Scene {
         .command(2, "delete of a fifth of the keys", me, only((DELETE, fifth, false)))
         .gives(FIRST)
         .because("the history gets a deletion for each key, at most 25,000");
+    scene.command(13, "LeaderChanged", me, ());
+    scene.command(14, "put, with the higher limit", me, (only(put(it, 0)), QUOTA)).gives(FIRST);
+    scene
+        .command(15, "delete of all keys", me, only((DELETE, &all, false)))
+        .gives(FIRST)
+        .because("the history gets a deletion for each key, at most a million");
     scene.command(3, "Compact", me, (i64::from(2 * count), QUOTA)).gives(FIRST);
     scene.command(4, "Grant", me, (0_i64, HOUR, QUOTA)).gives(FIRST);
     scene.command(5, "Revoke", me, lease).gives(FIRST);
@@ -94,6 +100,7 @@ fn import(stage: Stage, size: u32) -> Scene {
     }
     scene.command(9, "BeginImport, again", me, ()).gives(FIRST);
     scene.command(10, "Import", me, batch(count)).gives(FIRST);
+    scene.command(16, "ImportMany", me, batch(count)).gives(FIRST);
     scene.command(11, "FinishImport", me, (import, 2_i64)).gives(FIRST);
     scene
 }

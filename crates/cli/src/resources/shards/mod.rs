@@ -72,7 +72,7 @@ async fn owner(ResourceQuery { at, json }: ResourceQuery, key: String, number: O
     let data = or_unreadable(owner.data());
     if json {
         let json = json!({
-            "shard": status::shard_json(owner.shard()),
+            "shard": atomix_http::json::shard_json(owner.shard()),
             "member": owner.member(),
             "session": owner.session(),
             "token": owner.token(),

@@ -1,14 +1,15 @@
 //! `atomix shards status`.
 
 use atomix::resource::encoding::{Any, decode_value};
-use atomix::shards::{Inspection, MemberStatus, Presence, ShardId};
+use atomix::shards::{Inspection, MemberStatus, Presence};
+use atomix_http::json::ShardStatus;
 use serde_json::{Value, json};
 
 use super::AnyShards;
 use crate::args::{ResourceQuery, StatusQuery};
 use crate::exit::{Result, bail, say};
 use crate::output::table::{Table, or_dash};
-use crate::output::text::{as_json, name, or_unreadable, shown};
+use crate::output::text::{name, or_unreadable, shown};
 use crate::resources::tasks::forms::rough;
 
 /// Most shards without an owner that the text names.
@@ -68,41 +69,8 @@ fn text(found: &Inspection) -> String {
     format!("{text}\n\n{}", table.to_string().trim_end())
 }
 
-pub(super) fn shard_json(shard: &ShardId) -> Value {
-    match shard {
-        ShardId::Number(number) => json!(number),
-        ShardId::Name(name) => json!(name),
-    }
-}
-
 fn status_json(found: &Inspection) -> Value {
-    let members = found.members.iter().map(|member| {
-        let (state, session, left) = match member.presence {
-            Presence::Active(session) => ("active", Some(session), None),
-            Presence::Absent(left) => ("absent", None, u64::try_from(left.as_millis()).ok()),
-            Presence::Leaving => ("leaving", None, None),
-        };
-        json!({
-            "name": member.name,
-            "state": state,
-            "session": session,
-            "grace_left_ms": left,
-            "assigned": member.assigned,
-            "owned": member.owned,
-            "stopping": member.stopping,
-            "standbys": member.standbys,
-            "suspension": member.suspension,
-            "data": data(member).as_ref().map(as_json),
-        })
-    });
-    let unowned =
-        found.unowned.iter().map(|(shard, member)| json!({ "shard": shard_json(shard), "member": member }));
-    json!({
-        "shards": found.shards,
-        "owned": found.owned,
-        "stopping": found.stopping,
-        "resizing": found.is_resizing,
-        "members": Value::from_iter(members),
-        "unowned": Value::from_iter(unowned),
-    })
+    // Only data of an unusual depth fails.
+    serde_json::to_value(ShardStatus::from(found))
+        .unwrap_or_else(|error| json!({ "error": error.to_string() }))
 }

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use atomix::collections::queue::{AttemptError, Returned, TaskInfo, TaskState};
+use atomix::collections::queue::{AttemptError, TaskInfo, TaskState};
 use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
+pub(crate) use atomix_http::json::milliseconds;
+use atomix_http::json::{TaskFacts, reason};
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -19,10 +21,6 @@ pub(super) const HEADS: [&str; 9] =
 
 /// Units of durations with their milliseconds, from the greatest down.
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-
-pub(crate) fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// Formats a duration as a flag takes it: `90s`.
 pub(crate) fn exact(time: Duration) -> String {
@@ -47,16 +45,6 @@ pub(crate) fn rough(time: Duration) -> String {
 /// Formats a time as in RFC 3339, in UTC.
 pub(super) fn utc(time: SystemTime) -> String {
     Timestamp::try_from(time).unwrap_or(Timestamp::MAX).to_string()
-}
-
-pub(super) fn reason(returned: Option<Returned>) -> &'static str {
-    match returned {
-        Some(Returned::GivenBack | Returned::Cancelled) => "given back",
-        Some(Returned::Failed) => "failed",
-        Some(Returned::SessionEnded) => "session ended",
-        Some(Returned::TooSlow) => "too slow",
-        _ => "unreadable",
-    }
 }
 
 fn state(task: &Task) -> String {
@@ -143,31 +131,16 @@ pub(super) fn as_text(task: &Task) -> String {
 
 /// Returns all that is known of a task, as one line of JSON.
 pub(super) fn as_json(task: &Task) -> String {
-    let error = |error: &AttemptError| {
-        let age = milliseconds(error.age);
-        let reason = reason(Some(error.reason));
-        json!({ "attempt": error.attempt, "age_ms": age, "reason": reason, "text": error.text })
-    };
     let state = match task.state {
         TaskState::Dead => "dead",
         TaskState::InHand => "in_hand",
         _ => "waiting",
     };
-    let details = json!({
-        "state": state,
-        "unreadable": task.is_unreadable,
-        "age_ms": task.age.map(milliseconds),
-        "due_in_ms": (task.state == TaskState::Waiting).then(|| milliseconds(task.delay)),
-        "running_ms": task.running_for.map(milliseconds),
-        "attempts": task.attempts,
-        "reason": task.returned.is_some().then(|| reason(task.returned)),
-        "priority": task.priority,
-        "key": task.key,
-        "group": task.group,
-        "headers": task.headers,
-        "tick": task.tick.map(utc),
-        "errors": Vec::from_iter(task.errors.iter().map(error)),
-    });
+    let mut details = json!(TaskFacts::from(task));
+    // The HTTP API was released with other names or forms for these.
+    details["state"] = json!(state);
+    details["due_in_ms"] = json!((task.state == TaskState::Waiting).then(|| milliseconds(task.delay)));
+    details["tick"] = json!(task.tick.map(utc));
     // A task may hold what `serde_json` can't, such as keys that are not text. So it is printed as by other
     // commands.
     let value = task.task.as_ref().map_or("null".into(), |value| field(value, true));

@@ -118,7 +118,7 @@ pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool)
         return at.find(async |tasks: AnyTasks| each(&tasks, TaskState::Dead, print).await).await;
     }
     for dead in at.find(async |tasks: AnyTasks| Ok(tasks.dead().await?)).await? {
-        let reason = forms::reason(dead.returned);
+        let reason = atomix_http::json::reason(dead.returned);
         let id = dead.id;
         let attempts = dead.attempts;
         let task = field(&dead.task?, *json);

@@ -5,7 +5,7 @@ use std::path::Path;
 use atomix::resource::encoding::Any;
 use serde_json::error::Category;
 
-use atomix::json::too_long_integer;
+use atomix::json::{restore_integers, too_long_integer};
 
 use crate::exit::{Result, bail, failure};
 use crate::output::text::{JSON_BYTES, excerpt};
@@ -34,7 +34,7 @@ pub(super) fn parse(text: &str) -> Result<Any> {
             "the transaction is empty: give its JSON as the argument, with --file, or on standard input"
         );
     }
-    let json = serde_json::from_str(text)
+    let mut json = serde_json::from_str(text)
         .map_err(|error| failure!(Usage, "the transaction is not JSON: {error}; {}", remedy(text, &error)))?;
     // The parser would round such a number.
     if let Some(integer) = too_long_integer(text) {
@@ -42,9 +42,10 @@ pub(super) fn parse(text: &str) -> Result<Any> {
         let integer = excerpt(integer);
         bail!(
             Usage,
-            "the integer {integer} in line {line} has more than 64 bits: use text, as in \"{integer}\""
+            "the integer {integer} in line {line} has more than 128 bits: use text, as in \"{integer}\""
         );
     }
+    restore_integers(&mut json, text);
     Ok(json)
 }
 
@@ -110,7 +111,7 @@ mod tests {
             ("{\"a\": 007}", "write a number"),
             ("{\"a\": 1e999}", "write a number"),
             ("{}\n{}", "one transaction"),
-            ("{\"a\":\n18446744073709551616}", "in line 2 has more than 64 bits"),
+            ("{\"a\":\n340282366920938463463374607431768211456}", "in line 2 has more than 128 bits"),
         ] {
             let failure = parse(text).unwrap_err();
             assert!(failure.exit == Exit::Usage && failure.message.contains(words), "{text}: {failure}");

@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 pub use atomix_resource::Versioned;
 use atomix_resource::fencing::{Fencing, FencingToken};
+use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
     Consistency, Effect, Handle, Lifetime, PerSession, ResourceError, Session, Sharing, limits, open,
@@ -501,6 +502,16 @@ impl<K, V> From<MapBackend> for DistributedMap<K, V> {
             lifetime: Lifetime::default(),
             types: PhantomData,
         }
+    }
+}
+
+impl<K, V> Keyable for DistributedMap<K, V> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        let backend = match &self.backend {
+            MapBackend::Table(table) => MapBackend::Table(table.keyed(request)),
+            MapBackend::Legacy(map) => MapBackend::Legacy(map.keyed(request)),
+        };
+        DistributedMap { backend, ..self.clone() }
     }
 }
 

@@ -7,7 +7,6 @@ use std::borrow::Borrow;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
-use atomix_resource::receipts::KeyedRequest;
 use atomix_resource::{Consistency, ResourceError};
 use bytes::Bytes;
 use serde::Serialize;
@@ -65,9 +64,7 @@ assert_eq!(map.get("a").await?, Some(1));
     fn submit_set(&self, key: Bytes, value: Bytes) -> WriteFuture<()> {
         let table = match &self.backend {
             // The repeat of a keyed request may come from another handle, and must have the same operation.
-            MapBackend::Table(table) if !self.lifetime.keeps_deadline && !KeyedRequest::is_in_scope() => {
-                Some(table)
-            }
+            MapBackend::Table(table) if !self.lifetime.keeps_deadline && !table.is_keyed() => Some(table),
             _ => None,
         };
         if let Some(table) = table.filter(|_| self.set_support.is_known.load(Relaxed)) {

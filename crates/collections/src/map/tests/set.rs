@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_coordination::DistributedLock;
 use atomix_resource::fencing::Fencing as _;
-use atomix_resource::receipts::{Finding, KeyedRequest};
+use atomix_resource::receipts::{Finding, Keyable, KeyedRequest};
 use atomix_resource::{Registry, Ttl};
 use atomix_testkit::loopback::{Loopback, ready};
 
@@ -74,7 +74,7 @@ fn another_handle_can_repeat_a_keyed_set() {
     }
     let set = |map: &DistributedMap<u8, String>| {
         let request = KeyedRequest::new(&[b"key"], &[]);
-        ready(request.scope(async { map.set(&0, "b").await })).unwrap();
+        ready(map.keyed(&request).set(&0, "b")).unwrap();
         request.finding()
     };
     assert_eq!(set(&warm), Some(Finding::Recorded));

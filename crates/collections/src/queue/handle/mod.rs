@@ -18,6 +18,7 @@ use std::time::Duration;
 use atomix_resource::encoding::{Any, EncodingError, decode_value};
 use atomix_resource::fencing::Fencing;
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
+use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::{
     Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, open,
 };
@@ -280,6 +281,12 @@ fn read_after<T: DeserializeOwned>(effect: Effect, value: &Bytes) -> Result<T, Q
             Err(_) => ResourceError::with_effect_of(&reason).into(),
         }
     })
+}
+
+impl<T> Keyable for DistributedQueue<T> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        DistributedQueue { writer: self.writer.keyed(request), ..self.clone() }
+    }
 }
 
 impl<T> ResourceHandle for DistributedQueue<T> {

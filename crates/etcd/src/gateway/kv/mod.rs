@@ -10,7 +10,7 @@ pub(super) use self::steps::span;
 use super::call::{Call, in_background};
 use super::local::View;
 use super::{Result, refusals, room};
-use crate::store::op::{Compact, Done, Output, Refusal, Remove, Write};
+use crate::store::op::{Compact, Done, Output, Refusal, Remove, RemoveMany, Write, WriteMany};
 use crate::store::txn::{Detail, Step, Txn};
 use crate::store::{Budget, Finished};
 use crate::wire::messages::{
@@ -83,11 +83,7 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
             }
         };
     }
-    let (index, done) = if txn.has_puts() {
-        call.caller.command(&Write { txn: txn.clone(), quota: call.shared.quota }).await?
-    } else {
-        call.caller.command(&Remove { txn: txn.clone() }).await?
-    };
+    let (index, done) = write(call, txn).await?;
     call.shared.written.notify_one();
     let done = done?;
     let finished = match complete(done) {
@@ -107,6 +103,25 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
             format!("the write was done, but its reply is lost: {}", error.message()),
         )
     })
+}
+
+/// Sends a transaction that writes. The first command is one that servers of 0.1.2 have too.
+async fn write(call: &Call, txn: &Txn) -> Result<(atomix::Index, std::result::Result<Done, Refusal>)> {
+    let (caller, quota) = (&call.caller, call.shared.quota);
+    let usual = if txn.has_puts() {
+        caller.command(&Write { txn: txn.clone(), quota }).await?
+    } else {
+        caller.command(&Remove { txn: txn.clone() }).await?
+    };
+    if !matches!(usual.1, Err(Refusal::TooManyKeys | Refusal::LeaseFull)) {
+        return Ok(usual);
+    }
+    let large = if txn.has_puts() {
+        caller.command_if_known(&WriteMany { txn: txn.clone(), quota }).await?
+    } else {
+        caller.command_if_known(&RemoveMany { txn: txn.clone() }).await?
+    };
+    large.ok_or_else(refusals::too_many_keys_for_earlier_servers)
 }
 
 /// Returns the results of a command, or the command's reply if it has deferred a read.

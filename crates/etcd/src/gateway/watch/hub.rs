@@ -67,10 +67,15 @@ impl Hub {
                 () = self.needed.notified() => continue,
             };
             let Ok(view) = view else { return };
-            let mut table = self.table.lock();
-            if table.watches > 0 {
-                table.advance(view);
-            }
+            self.advance(view);
+        }
+    }
+
+    /// Takes a copy, unless the hub has a later one.
+    pub(in crate::gateway) fn advance(&self, view: View) {
+        let mut table = self.table.lock();
+        if table.watches > 0 {
+            table.advance(view);
         }
     }
 }

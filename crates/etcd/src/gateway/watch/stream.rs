@@ -140,7 +140,12 @@ impl Stream {
                 let revision = self.call.shared.local.reach(atomix::Index::ZERO).await?.revision;
                 self.push(WatchResponse { canceled: true, ..self.response(request.watch_id, revision) });
             }
-            Some(request) => self.owes_progress |= request.progress_request.is_some(),
+            Some(WatchRequest { progress_request: Some(_), .. }) => {
+                // Progress must not lie below a write that this gateway has acknowledged.
+                self.call.shared.hub.advance(self.call.shared.local.present().await?);
+                self.owes_progress = true;
+            }
+            Some(_) => {}
         }
         Ok(())
     }

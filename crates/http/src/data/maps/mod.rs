@@ -7,7 +7,7 @@ use atomix::resource::encoding::Any;
 use atomix::resource::text::brief;
 use atomix::{DistributedMap, MapError, Version};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
@@ -17,7 +17,7 @@ use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json, parse};
-use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, Params, entity_tag};
+use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, Params, ReadCondition};
 
 type Map = DistributedMap<Any, Any>;
 
@@ -62,7 +62,11 @@ struct Put {
 }
 
 fn key_of(text: &str, is_json: Option<bool>) -> Result<Any> {
-    if is_json == Some(true) { parse("the key", text) } else { Ok(Any::Text(text.into())) }
+    if is_json == Some(true) {
+        parse("the key", text).map(|Data(key)| key)
+    } else {
+        Ok(Any::Text(text.into()))
+    }
 }
 
 fn absent(path: &str, key: &Any) -> Problem {
@@ -80,6 +84,16 @@ fn problem(error: MapError) -> Problem {
     }
 }
 
+async fn refuse_twin(map: &Map, path: &str, key: &Any) -> Result<()> {
+    let Some(twin) = crate::json::twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
+    let (key, twin) = (brief(key), brief(twin));
+    let detail = format!(
+        "not done: {path} has the key {twin}, and this would add the text {key} beside it: \
+        add `json_key=true`, or `json_key=false` if you mean the text"
+    );
+    Err(Problem::new(Code::Refused, detail))
+}
+
 async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -> Result<(Version, bool)> {
     let when = match condition {
         Condition::None => When::Always,
@@ -91,16 +105,23 @@ async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -
 }
 
 /// Returns the value of a key.
-#[utoipa::path(get, path = "/v1/maps/entry/{*path}", tag = "maps", params(At, Get), responses(
+#[utoipa::path(get, path = "/v1/maps/entry/{*path}", tag = "maps", params(At, Get, ReadCondition), responses(
     (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
+    (status = 304, description = "The `ETag` is one of `If-None-Match`"),
+    (status = 412, description = "The `ETag` is none of `If-Match`"),
     (status = 404, description = "The key has no value"),
 ))]
-async fn get_entry(caller: Caller, At(path): At, Params(params): Params<Get>) -> Result<Response> {
+async fn get_entry(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Get>,
+    condition: ReadCondition,
+) -> Result<Response> {
     let key = &key_of(&params.key, params.json_key)?;
     let consistency = consistency(params.consistency);
     let get = |map: Map| async move { Ok(map.with_consistency(consistency).get_versioned(key).await?) };
-    let entry = caller.client().await?.find(&path, get).await?.flatten().ok_or_else(|| absent(&path, key))?;
-    Ok((entity_tag(entry.version), Json(Data(entry.value))).into_response())
+    let entry = caller.find(&path, get).await?.flatten().ok_or_else(|| absent(&path, key))?;
+    condition.answer(entry.version, Json(Data(entry.value)))
 }
 
 /// Sets the value of a key. Creates the map if there is none.
@@ -108,6 +129,7 @@ async fn get_entry(caller: Caller, At(path): At, Params(params): Params<Get>) ->
     params(At, Put, ConditionHeaders, FenceHeader), responses(
     (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
     (status = 201, description = "The key is new", body = Written, headers(("ETag" = String))),
+    (status = 409, description = "The key is new, `json_key` is missing, and the map has the same key as JSON"),
     (status = 412, description = "The condition does not hold"),
 ))]
 async fn put_entry(
@@ -120,11 +142,15 @@ async fn put_entry(
 ) -> Result<Response> {
     let key = key_of(&params.key, params.json_key)?;
     let ttl = time_to_live(params.ttl_ms)?;
-    let put = |map: Map| {
+    let (key, value, path) = (&key, &value, &path);
+    let put = |map: Map| async move {
+        if params.json_key.is_none() {
+            refuse_twin(&map, path, key).await?;
+        }
         let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
-        write(fenced(map, fence), &key, Some(&value), condition)
+        write(fenced(map, fence), key, Some(value), condition).await
     };
-    caller.client().await?.create(&path, put).await.map(written)
+    caller.create(path, put).await.map(written)
 }
 
 /// Removes a key.
@@ -143,7 +169,7 @@ async fn remove_entry(
 ) -> Result<StatusCode> {
     let key = key_of(&params.key, params.json_key)?;
     let remove = |map: Map| write(fenced(map, fence), &key, None, condition);
-    let had_value = match caller.client().await?.find(&path, remove).await? {
+    let had_value = match caller.find(&path, remove).await? {
         Some((_, had_value)) => had_value,
         None => condition.of_missing()?,
     };
@@ -157,7 +183,7 @@ async fn remove_entry(
 ))]
 async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>) -> Result<Json<Lifetime>> {
     let key = &key_of(&params.key, params.json_key)?;
-    let ttl = caller.client().await?.find(&path, |map: Map| async move { Ok(map.ttl(key).await?) }).await?;
+    let ttl = caller.find(&path, |map: Map| async move { Ok(map.ttl(key).await?) }).await?;
     ttl.and_then(Lifetime::of).map(Json).ok_or_else(|| absent(&path, key))
 }
 
@@ -183,6 +209,6 @@ async fn set_entry_ttl(
             None => map.persist(key).await.map_err(problem),
         }
     };
-    let has_value = caller.client().await?.find(&path, renew).await? == Some(true);
+    let has_value = caller.find(&path, renew).await? == Some(true);
     if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, key)) }
 }

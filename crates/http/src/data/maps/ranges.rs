@@ -128,7 +128,7 @@ async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>
     }
     let bounds = range.bounds()?;
     let read = |map: Map| read_page(map, &range, bounds.clone(), limit);
-    Ok(Json(caller.client().await?.find(&path, read).await?.unwrap_or_default()))
+    Ok(Json(caller.find(&path, read).await?.unwrap_or_default()))
 }
 
 async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
@@ -183,7 +183,7 @@ async fn clear_map(
         return Err(Problem::malformed("this removes all entries: confirm it with `all=true`"));
     }
     let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };
-    caller.client().await?.find(&path, clear).await.map(|_| StatusCode::NO_CONTENT)
+    caller.find(&path, clear).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

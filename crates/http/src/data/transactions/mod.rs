@@ -67,12 +67,11 @@ async fn run_transaction(
     caller: Caller,
     _: NoParams,
     fence: Option<Fence>,
-    keyed: Option<Extension<KeyedRequest>>,
     Json(Data(json)): Json<Data>,
 ) -> Result<Response> {
     let plan = parse(&json)?;
     let written = plan.first_effect().map(|place| place.path.clone());
-    let keyed = keyed.as_ref().map(|Extension(keyed)| keyed).filter(|_| written.is_some());
+    let keyed = caller.keyed.as_ref().filter(|_| written.is_some());
     let response = match (Run { plan: &plan, fence, keyed }).until_decided(&caller).await {
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
@@ -164,6 +163,9 @@ impl<'a> Run<'a> {
 
     /// Adds what the headers demand. The receipt keeps the reads, because a repeat can't read that state.
     fn complete(&self, txn: &Transaction, reads: &[Answer]) {
+        if let Some(keyed) = self.keyed {
+            txn.set_key(keyed);
+        }
         if let Some(Fence(token)) = &self.fence {
             txn.require_held(token);
         }

@@ -262,9 +262,9 @@ impl Visit {
 
     /// Promises a grant, unless it is lost.
     fn promise_entry(&self, number: u64, entry: &mut Entry) -> Option<Grant> {
-        // A client revokes its validity before it asks to close. So in this order, either the line stops that
-        // request, or the promise is empty.
-        self.session.line.guard(true);
+        // A client revokes its validity before it asks to close. So in this order, either it does not ask, or
+        // the promise is empty.
+        self.session.cluster.set_outlived(true);
         let horizon = self.horizon();
         entry.note_loss(&*self.session.cluster);
         let held = entry.held.as_mut().filter(|_| entry.loss.is_none())?;

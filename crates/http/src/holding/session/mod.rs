@@ -2,7 +2,6 @@
 
 mod acquiring;
 mod grants;
-mod line;
 mod places;
 mod table;
 
@@ -22,7 +21,6 @@ use self::acquiring::Request;
 pub(super) use self::acquiring::{Asked, Wish};
 use self::grants::Grants;
 pub(super) use self::grants::Renewal;
-use self::line::Line;
 pub(super) use self::table::SessionHeader;
 pub(crate) use self::table::Sessions;
 use super::held::Kind;
@@ -60,7 +58,6 @@ impl Name {
 struct Session {
     identity: String,
     ttl: Duration,
-    line: Line,
     client: Arc<Client>,
     /// The session in the cluster. Its clock counts suspension.
     cluster: Arc<dyn atomix::Session>,
@@ -91,19 +88,18 @@ fn ended(cause: impl Display) -> Problem {
 
 impl Session {
     async fn connect(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Self> {
-        let line = Line::new(caller.transport());
         let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
         let label = &reported.label;
         let separator = if label.is_empty() { "" } else { ": " };
-        let builder = caller.builder()?.transport(Arc::new(line.clone()));
-        let builder =
-            builder.session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR)).operation_timeout(NO_DEADLINE);
+        let builder = caller
+            .builder()?
+            .session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR))
+            .operation_timeout(NO_DEADLINE);
         let builder = builder.on_behalf_of(reported).label(format!("HTTP{from}{separator}{label}"));
         let atomix = builder.connect(caller.shared.reception.servers()).await?;
         Ok(Session {
             identity: caller.identity(),
             ttl,
-            line,
             cluster: atomix.session().await?,
             client: Arc::new(Client::new(atomix)),
             state: Mutex::default(),
@@ -149,7 +145,7 @@ impl Session {
         let now = self.cluster.now();
         if self.cluster.end().is_some() {
             // The cluster keeps the grants for the session's timeout, unless the client gives them back.
-            self.line.cut_if_guarded();
+            self.leave_if_promised(&state);
             self.end(&mut state);
         } else if state.visits == 0 && state.alive_until <= now {
             state.grants.abandon_all();
@@ -160,26 +156,34 @@ impl Session {
         }
         state.requests.retain(|_, request| request.unwanted_at().is_none_or(|time| now < time));
         let next_loss = state.grants.sweep(&*self.cluster, self.ttl);
-        self.line.guard(state.grants.has_guards());
+        self.cluster.set_outlived(state.grants.has_guards());
         let unwanted = state.requests.values().filter_map(Request::unwanted_at);
         let expiry = Some(state.alive_until).filter(|time| now < *time);
         unwanted.chain(next_loss).chain(expiry).chain([now + UPKEEP]).min()
     }
 
-    /// Gives everything back. The caller has asked for that, all promises have passed, or the line is cut.
+    /// Ends the client while it has guards, so that their releases reach no server. A caller outlives the gateway,
+    /// and goes on counting on its grants.
+    fn leave_if_promised(&self, state: &State) {
+        if state.grants.has_guards() {
+            self.cluster.begin_closing();
+        }
+    }
+
+    /// Gives everything back. The caller has asked for that, all promises have passed, or the client has ended.
     fn end(&self, state: &mut State) {
         state.has_ended = true;
         state.requests.clear();
         state.grants = Grants::default();
-        self.line.guard(false);
+        self.cluster.set_outlived(false);
         self.changed.notify_one();
     }
 }
 
 impl Drop for Session {
-    /// The guards are dropped after this, so their releases reach no server.
+    /// The guards are dropped after this.
     fn drop(&mut self) {
-        self.line.cut_if_guarded();
+        self.leave_if_promised(&self.state.lock());
     }
 }
 

@@ -29,6 +29,7 @@ use super::opening::{LEVEL_TIMEOUT, Opening};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing};
+use crate::receipts::{Keyable, KeyedRequest};
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
 
@@ -169,6 +170,13 @@ impl<R: Resource> Handle<R> {
     #[doc(hidden)]
     pub fn for_fencing(&self) -> Self {
         Handle::new(self.untyped.for_fencing(self.untyped.fence))
+    }
+
+    /// Returns whether the handle's write has an [idempotency key](Keyable).
+    #[must_use]
+    #[doc(hidden)]
+    pub fn is_keyed(&self) -> bool {
+        self.untyped.keyed.is_some()
     }
 
     /// Returns this handle as that of another kind, which has the same operations and events.
@@ -380,6 +388,12 @@ impl<R: Resource> Handle<R> {
     #[must_use]
     pub fn encoder(&self) -> Encoder {
         self.untyped.encoder
+    }
+}
+
+impl<R: Resource> Keyable for Handle<R> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        Handle::new(self.untyped.keyed(request))
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct UntypedHandle {
     pub(super) encoder: Encoder,
     /// The token that commands carry.
     pub(super) fence: Option<FencingToken>,
+    /// The request whose idempotency key a write carries.
+    pub(super) keyed: Option<KeyedRequest>,
     /// Whether commands use reserved room.
     pub(super) is_reserved: bool,
     pub(super) sharing: Sharing,
@@ -88,6 +90,7 @@ impl UntypedHandle {
             path,
             encoder,
             fence: None,
+            keyed: None,
             is_reserved: false,
             sharing,
             may_be_deferred,
@@ -105,6 +108,10 @@ impl UntypedHandle {
 
     pub(super) fn reserved(&self) -> Self {
         UntypedHandle { is_reserved: true, ..self.clone() }
+    }
+
+    pub(super) fn keyed(&self, request: &KeyedRequest) -> Self {
+        UntypedHandle { keyed: Some(request.clone()), ..self.clone() }
     }
 
     pub(super) fn for_fencing(&self, fence: Option<FencingToken>) -> Self {
@@ -267,10 +274,10 @@ impl UntypedHandle {
         self.await_reply(request, completion, instance)
     }
 
-    /// Submits a command with the key of the present request. `None` if there is no such request, or if the
-    /// command is no write of the program.
+    /// Submits a command with the handle's key. `None` without a key, or if the command is no write of the
+    /// program.
     fn keyed_call(&self, command: &Request<'_>, form: Option<Form>) -> Option<UntypedCall> {
-        let request = KeyedRequest::current()?;
+        let request = self.keyed.as_ref()?;
         if self.is_reserved || !command.is_write() {
             return None;
         }
@@ -326,6 +333,7 @@ impl Clone for UntypedHandle {
             instance_ref: self.instance_ref.clone(),
             client: self.client.clone(),
             path: self.path.clone(),
+            keyed: self.keyed.clone(),
             enclosing: self.enclosing.and_running(),
             ..*self
         }

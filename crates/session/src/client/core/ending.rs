@@ -42,6 +42,21 @@ impl Core {
         self.advance(now);
     }
 
+    /// Sets whether another process counts on the session's grants, and may outlive this client. Closing then sends
+    /// nothing more: the cluster ends the session by its timeout, as after a crash.
+    #[doc(hidden)]
+    pub fn set_outlived(&mut self, is_outlived: bool) {
+        self.is_outlived = is_outlived;
+    }
+
+    /// Ends a session that is outlived and closing, before it sends anything else.
+    pub(super) fn leave_to_timeout(&mut self) {
+        if self.is_outlived && self.closing.is_some() && !self.state.is_final() {
+            self.contacts.revoke();
+            self.finish(SessionEnd::Closed);
+        }
+    }
+
     pub(super) fn go_on_closing(&mut self, now: LocalTime) {
         let Some(closing) = &mut self.closing else {
             return;

@@ -72,6 +72,8 @@ pub struct Core {
     reader_failures: u32,
     reader_use: ReaderUse,
     scouts: Scouts,
+    /// See [`Core::set_outlived`].
+    is_outlived: bool,
     /// The last link id used.
     last_link: u64,
     /// Main links given up because their server did not respond, since a leader last confirmed a keep-alive.
@@ -153,6 +155,7 @@ impl Core {
             reader_failures: 0,
             reader_use: ReaderUse::default(),
             scouts: Scouts::default(),
+            is_outlived: false,
             last_link: 0,
             unresponsive_links: 0,
             confirmation_time: None,
@@ -412,6 +415,7 @@ impl Core {
 
     /// Does everything that is due.
     fn advance(&mut self, now: LocalTime) {
+        self.leave_to_timeout();
         if self.state.is_final() {
             return;
         }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
+use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
     Apply, Bytes, Consistency, Effect, Handle, Index, Lifetime, ResourceError, ResourceHandle, Session,
@@ -410,6 +411,12 @@ where
 
 fn read<T: DeserializeOwned>(value: Option<&Bytes>) -> Result<Option<T>, ValueError> {
     value.map(|value| decode_value(value).map_err(ValueError::Unreadable)).transpose()
+}
+
+impl<T> Keyable for DistributedValue<T> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        DistributedValue { handle: self.handle.keyed(request), ..self.clone() }
+    }
 }
 
 impl<T> ResourceHandle for DistributedValue<T> {

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Refusal, Requests};
+use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::{Handle, ResourceError, ResourceHandle, Session, Sharing, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -241,7 +242,13 @@ impl<T> DistributedTaskQueue<T> {
     }
 
     pub(in crate::queue) fn handle(&self) -> &Handle<Queue> {
-        self.requests().handle()
+        &self.queue.writer
+    }
+}
+
+impl<T> Keyable for DistributedTaskQueue<T> {
+    fn keyed(&self, request: &KeyedRequest) -> Self {
+        DistributedTaskQueue { queue: self.queue.keyed(request), ..self.clone() }
     }
 }
 

@@ -141,3 +141,15 @@ fn s11_a_read_that_times_out_frees_the_reply_behind_it() {
     rig.pass();
     assert_eq!(rig.reported(), ["failure", "reply 1 at 11"]);
 }
+
+#[test]
+fn l25_an_outlived_session_is_left_to_its_timeout() {
+    for is_outlived in [false, true] {
+        let mut rig = Rig::connected();
+        rig.core.set_outlived(is_outlived);
+        rig.submit(5);
+        rig.core.close_at_once(rig.now);
+        assert_eq!(rig.requests().len(), if is_outlived { 0 } else { 2 });
+        assert_eq!(rig.core.valid_until(), LocalTime::ZERO);
+    }
+}

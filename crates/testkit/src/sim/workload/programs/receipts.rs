@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::receipts::{Finding, KEPT_FOR, KeyedRequest};
+use atomix_resource::receipts::{Finding, KEPT_FOR, Keyable, KeyedRequest};
 use atomix_resource::{Bytes, Transaction};
 use atomix_variables::DistributedLong;
 
@@ -49,7 +49,7 @@ impl User {
                         .then_some(None)
                         .ok_or(Stop::Failed);
                 }
-                match request.scope(add_one(&number, key)).await {
+                match add_one(&number, key, &request).await {
                     Err(_) if matches!(request.finding(), Some(Finding::Noted(_))) => Ok(None),
                     sum => sum.map(Some),
                 }
@@ -93,11 +93,12 @@ impl User {
 }
 
 /// Adds with a command, or with a transaction. All requests with one key choose alike.
-async fn add_one(number: &DistributedLong, key: u64) -> Result<i64, Stop> {
+async fn add_one(number: &DistributedLong, key: u64, request: &KeyedRequest) -> Result<i64, Stop> {
     if key.is_multiple_of(2) {
-        return Ok(number.add_and_get(1).await?);
+        return Ok(number.keyed(request).add_and_get(1).await?);
     }
     let txn = Transaction::new();
+    txn.set_key(request);
     let sum = number.within(&txn).add(1);
     txn.commit().await?;
     Ok(sum.get()?)

@@ -2,26 +2,24 @@
 //!
 //! A contender puts the key `NAME/LEASE`, with the lease in hex. The key with the oldest creation holds.
 
+mod queue;
+
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use tonic::{Code, Status};
 
+use self::queue::contend;
 use super::call::{Call, in_background};
 use super::local::View;
 use super::requests::Requests;
 use super::watch::Subscriber;
-use super::{Result, kv, leases, refusals};
-use crate::store::txn::{
-    Block, Condition, Delete, Detail, Entry, NO_LEASE, Operand, Put, Read, Relation, Span, Step, Txn,
-};
+use super::{Result, kv};
+use crate::store::txn::{Block, Condition, Delete, Entry, Operand, Put, Relation, Span, Step, Txn};
 use crate::store::{Finished, Position};
 use crate::wire::messages::{
-    CampaignRequest, CampaignResponse, HeaderOnly, LeaderKey, LeaderRequest, LeaderResponse,
-    LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
+    CampaignRequest, CampaignResponse, HeaderOnly, LeaderKey, LeaderRequest, LeaderResponse, LockRequest,
+    LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
 };
-
-/// Seconds of the lease that a contender without one gets, as in etcd.
-const DEFAULT_LEASE: i64 = 60;
 
 pub(super) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse> {
     let (revision, held) = contend(&call, request.name, request.lease, None).await?;
@@ -157,88 +155,4 @@ async fn changed(call: &Call, spans: impl IntoIterator<Item = Span>, after: i64)
         }
         subscriber.woken().await;
     }
-}
-
-/// A key in the queue. Dropping the place withdraws the key, unless its call has got the lock.
-struct Place {
-    key: LeaderKey,
-    waiter: Option<Call>,
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        if let (Some(call), Ok(runtime)) = (self.waiter.take(), tokio::runtime::Handle::try_current()) {
-            // If this fails, the key stays until its lease ends.
-            runtime.spawn(withdraw(call, self.key.clone()));
-        }
-    }
-}
-
-/// Deletes a key that still waits. A key at the head stays, because its client may have called again at
-/// another server, and hold the lock by now.
-async fn withdraw(call: Call, LeaderKey { name, key, rev, .. }: LeaderKey) -> Result<Finished> {
-    let is_head = Condition {
-        span: contenders(&name),
-        relation: Relation::Greater,
-        operand: Operand::Created(rev - 1),
-    };
-    let mut txn = if_created(key.clone(), rev, vec![Step::Nested(1)], vec![]);
-    txn.blocks.push(Block { conditions: vec![is_head], success: vec![], failure: vec![deletion(key)] });
-    run(&call, &txn).await
-}
-
-/// Joins the queue of a name, and waits for its head. Returns a revision at which the key held.
-async fn contend(call: &Call, name: Bytes, lease: i64, value: Option<Bytes>) -> Result<(i64, LeaderKey)> {
-    let span = contenders(&name);
-    // The task goes on if the caller leaves, so that a key is never created without its `Place`.
-    let joining = tokio::spawn(join(call.clone(), name, lease, value));
-    let mut place = joining.await.map_err(|_| refusals::stopped())??;
-    let (key, created) = (place.key.key.clone(), place.key.rev);
-    loop {
-        let view = call.caller.latest().await?;
-        let revision = view.revision;
-        if view.keys.get(&key).is_none_or(|entry| entry.created != created) {
-            return Err(Status::unknown("mutex: session is expired"));
-        }
-        let span = span.clone();
-        let find = move || {
-            view.keys
-                .present(&span)
-                .filter(|entry| entry.created < created)
-                .max_by_key(|entry| entry.created)
-                .cloned()
-        };
-        let Some(ahead) = in_background(find).await? else {
-            place.waiter = None;
-            return Ok((revision, place.key.clone()));
-        };
-        changed(call, [Span::Key(ahead.key.clone()), Span::Key(key.clone())], revision).await?;
-    }
-}
-
-async fn join(call: Call, name: Bytes, mut lease: i64, value: Option<Bytes>) -> Result<Place> {
-    if lease == NO_LEASE {
-        lease = leases::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_LEASE, id: NO_LEASE }).await?.id;
-    }
-    let sign = if lease < 0 { "-" } else { "" };
-    let key = Bytes::from([&name[..], format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
-    let read = Step::Read(Read::of(Span::Key(key.clone()), Detail::Keys));
-    // A candidate that is in the queue already keeps its place, and gets the new value.
-    let write = put(key.clone(), value.clone(), lease);
-    let differs = |value| Condition {
-        span: Span::Key(key.clone()),
-        relation: Relation::NotEqual,
-        operand: Operand::Value(value),
-    };
-    let again = value.map(|value| Block {
-        conditions: vec![differs(value)],
-        success: vec![write.clone()],
-        failure: vec![],
-    });
-    let mut txn = if_created(key.clone(), 0, vec![write], vec![Step::Nested(1), read]);
-    txn.blocks.push(again.unwrap_or_default());
-    let finished = run(&call, &txn).await?;
-    let existing = finished.pages.last().and_then(|(_, page)| page.entries.first());
-    let rev = existing.map_or(finished.revision, |entry| entry.created);
-    Ok(Place { waiter: Some(call), key: LeaderKey { name, key, rev, lease } })
 }

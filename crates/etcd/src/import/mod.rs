@@ -1,29 +1,24 @@
 //! Copies a running etcd into an empty key space.
 
+mod source;
+mod target;
+
 use std::collections::BTreeSet;
-use std::error::Error as _;
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, mem};
 
-use atomix::resource::{Apply, Handle, Operation};
-use atomix::{Atomix, NotDone, ResourceError};
-use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use atomix::Atomix;
 use thiserror::Error;
-use tokio::time::timeout;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
-use tonic::{Code, Status};
 
-use crate::gateway::StoreHandle;
-use crate::store::op::{self, BeginImport, FinishImport, Refusal};
-use crate::store::txn::{Entry, NO_LEASE, Record};
-use crate::store::{MOST_KEYS, Store};
-use crate::wire::client::{Client, is_too_long};
-use crate::wire::messages::{
-    AuthenticateRequest, AuthenticateResponse, DELETE, Empty, Event, KeyValue, LeaseLeasesResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, WatchCreateRequest,
-    WatchRequest, WatchResponse,
+use self::source::{
+    all_from, count, has_users, only_leases_ended, read_leases, read_page, unreadable, with_causes,
 };
+use self::target::{Target, command, is_open};
+use crate::gateway::StoreHandle;
+use crate::store::op::{BeginImport, FinishImport};
+use crate::wire::client::Client;
+use crate::wire::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest};
 use crate::{PATH, QUOTA};
 
 /// Most keys in a page of the source. The first page is small, and the pages then grow while their values
@@ -65,6 +60,7 @@ pub struct Import {
     user: Option<AuthenticateRequest>,
     quota: u64,
     allows_changes: bool,
+    allows_open_cluster: bool,
 }
 
 /// How far an [`Import`] is.
@@ -91,6 +87,8 @@ pub struct Imported {
     pub source_revision: i64,
     /// The revision at which the key space continues. It is above all revisions of the source.
     pub revision: i64,
+    /// Whether the source has users. They are not copied, and neither are their passwords and roles.
+    pub has_users: bool,
 }
 
 /// Why an [`Import`] has failed.
@@ -113,6 +111,12 @@ pub enum ImportError {
         /// The source's revision at the end.
         present: i64,
     },
+    /// The source has users, and this cluster would let each caller read and write the keys.
+    #[error(
+        "etcd protects its keys with users and passwords, but this cluster would serve them to any caller \
+        that it admits: first give the clients rules at {PATH} with `atomix permit`"
+    )]
+    OpenCluster,
     /// The key space has refused the copy.
     #[error("{0}")]
     Refused(String),
@@ -125,7 +129,14 @@ impl Import {
     /// Returns an import from the etcd at `source`, which is `HOST:PORT` or a URL. Of a list, it uses the
     /// first.
     pub fn from_etcd(source: impl Into<String>) -> Self {
-        Import { source: source.into(), tls: None, user: None, quota: QUOTA, allows_changes: false }
+        Import {
+            source: source.into(),
+            tls: None,
+            user: None,
+            quota: QUOTA,
+            allows_changes: false,
+            allows_open_cluster: false,
+        }
     }
 
     /// Connects to the source with TLS, and trusts these CA certificates in PEM.
@@ -158,11 +169,18 @@ impl Import {
         self
     }
 
+    /// Copies a source with users also into a cluster without rules, in which any caller can use the keys.
+    pub fn despite_open_cluster(mut self) -> Self {
+        self.allows_open_cluster = true;
+        self
+    }
+
     /// Copies the source. Calls `report` after each page. For values above 1 MiB, `atomix` needs
     /// [`COMMAND_BYTES`](crate::COMMAND_BYTES).
     ///
     /// # Errors
-    /// If the source can't be read or has changed, the key space is not empty, or the cluster fails.
+    /// If the source can't be read or has changed, the key space is not empty, or the cluster fails. Also if the
+    /// source has users, and the cluster has no rules.
     pub async fn run(
         self,
         atomix: &Atomix,
@@ -170,6 +188,10 @@ impl Import {
     ) -> Result<Imported, ImportError> {
         let source = self.connect().await?;
         let (revision, all_keys) = count(&source).await?;
+        let has_users = self.user.is_some() || has_users(&source).await;
+        if has_users && !self.allows_open_cluster && is_open(atomix).await? {
+            return Err(ImportError::OpenCluster);
+        }
         // Without their holders, leases soon end. So they are read first.
         let leases = read_leases(&source).await?;
         let StoreHandle(store) = atomix.get(PATH).await?;
@@ -209,6 +231,7 @@ impl Import {
             leases: target.leases.len() as u64,
             source_revision: revision,
             revision: continues,
+            has_users,
         })
     }
 
@@ -245,162 +268,4 @@ impl fmt::Debug for Import {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Import").field("source", &self.source).finish_non_exhaustive()
     }
-}
-
-const RANGE: &str = "/etcdserverpb.KV/Range";
-
-fn all_from(key: &'static [u8]) -> RangeRequest {
-    RangeRequest {
-        key: Bytes::from_static(key),
-        range_end: Bytes::from_static(b"\0"),
-        ..RangeRequest::default()
-    }
-}
-
-/// Reads a page, with fewer keys than requested if it would be too long.
-async fn read_page(source: &Client, mut request: RangeRequest) -> Result<RangeResponse, ImportError> {
-    let bounded = source.clone().reply_bytes(LONGEST_PAGE);
-    while request.limit > 1 {
-        match bounded.call(RANGE, request.clone()).await {
-            Err(error) if is_too_long(&error) => request.limit = (request.limit / 4).max(1),
-            page => return page.map_err(unreadable),
-        }
-    }
-    source.call(RANGE, request).await.map_err(unreadable)
-}
-
-/// Returns the source's present revision, and its number of keys.
-async fn count(source: &Client) -> Result<(i64, u64), ImportError> {
-    let request = RangeRequest { count_only: true, ..all_from(b"\0") };
-    let response: RangeResponse = source.call(RANGE, request).await.map_err(unreadable)?;
-    Ok((response.header.map_or(0, |header| header.revision), response.count.unsigned_abs()))
-}
-
-/// Returns the id and the granted seconds of each lease.
-async fn read_leases(source: &Client) -> Result<Vec<(i64, i64)>, ImportError> {
-    let list: LeaseLeasesResponse =
-        source.call("/etcdserverpb.Lease/LeaseLeases", Empty {}).await.map_err(unreadable)?;
-    let ids = Vec::from_iter(list.leases.iter().map(|lease| lease.id));
-    let reports = stream::iter(ids).map(|id| inspect(source, id)).buffered(64);
-    reports.map_ok(|report| (report.id, report.granted_ttl)).try_collect().await
-}
-
-async fn inspect(source: &Client, id: i64) -> Result<LeaseTimeToLiveResponse, ImportError> {
-    let request = LeaseTimeToLiveRequest { id, keys: false };
-    source.call("/etcdserverpb.Lease/LeaseTimeToLive", request).await.map_err(unreadable)
-}
-
-/// Returns whether all changes in these revisions are the ends of leases.
-async fn only_leases_ended(source: &Client, first: i64, last: i64) -> Result<bool, Status> {
-    let list: LeaseLeasesResponse = source.call("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?;
-    let alive = BTreeSet::from_iter(list.leases.iter().map(|lease| lease.id).chain([NO_LEASE]));
-    let create = WatchCreateRequest {
-        range_end: "\0".into(),
-        start_revision: first,
-        prev_kv: true,
-        ..Default::default()
-    };
-    let request = WatchRequest { create_request: Some(create), ..Default::default() };
-    let mut responses =
-        source.stream::<WatchResponse>("/etcdserverpb.Watch/Watch", stream::iter([request])).await?;
-    let has_expired = |event: &Event| {
-        event.kind == DELETE && event.prev_kv.as_ref().is_some_and(|kv| !alive.contains(&kv.lease))
-    };
-    while let Ok(response) = timeout(CONNECT_TIME, responses.message()).await {
-        let Some(response) = response?.filter(|response| !response.canceled) else { break };
-        if !response.events.iter().all(has_expired) {
-            break;
-        }
-        if response
-            .events
-            .last()
-            .and_then(|event| event.kv.as_ref())
-            .is_some_and(|kv| kv.mod_revision >= last)
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn unreadable(status: Status) -> ImportError {
-    let remedy = match status.code() {
-        Code::OutOfRange => ": stop the clients and the automatic compaction of etcd, and import again",
-        _ => "",
-    };
-    let cause = status.source().map_or_else(|| status.message().to_owned(), with_causes);
-    ImportError::Source(format!("{cause}{remedy}"))
-}
-
-/// Returns an error with its innermost cause. The outer ones say only "transport error".
-fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
-    let innermost = std::iter::successors(error.source(), |&cause| cause.source()).last();
-    innermost.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
-}
-
-/// The key space during an import.
-struct Target {
-    store: Handle<Store>,
-    import: u64,
-    quota: u64,
-    leases: BTreeSet<i64>,
-}
-
-impl Target {
-    async fn add(&mut self, page: Vec<KeyValue>) -> Result<(), ImportError> {
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        for KeyValue { key, value, create_revision: created, mod_revision: modified, version, lease } in page
-        {
-            let entry = Entry::from(Record { key, value, created, modified, version, lease });
-            if !batch.is_empty() && (batch.len() == BATCH_KEYS || bytes + entry.bytes() > BATCH_BYTES) {
-                self.send(Vec::new(), mem::take(&mut batch)).await?;
-                bytes = 0;
-            }
-            bytes += entry.bytes();
-            batch.push(entry);
-        }
-        self.send(Vec::new(), batch).await
-    }
-
-    async fn send(&mut self, mut leases: Vec<(i64, i64)>, entries: Vec<Entry>) -> Result<(), ImportError> {
-        self.leases.extend(leases.iter().map(|(id, _)| *id));
-        for id in entries.iter().map(|entry| entry.lease).filter(|id| *id != NO_LEASE) {
-            // A lease that has ended since the copied revision gets the shortest time.
-            leases.extend(self.leases.insert(id).then_some((id, 0)));
-        }
-        command(&self.store, &op::Import { import: self.import, leases, entries, quota: self.quota }).await
-    }
-}
-
-async fn command<T, O: Operation<Reply = Result<T, Refusal>>>(
-    store: &Handle<Store>,
-    command: &O,
-) -> Result<T, ImportError>
-where
-    Store: Apply<O>,
-    Result<T, Refusal>: serde::de::DeserializeOwned,
-{
-    let problem = match store.command(command).await {
-        Ok((_, Ok(reply))) => return Ok(reply),
-        Ok((_, Err(Refusal::NotEmpty))) => {
-            format!(
-                "clients have used this cluster's key space: to replace it, first run `atomix delete {PATH} --force`"
-            )
-        }
-        Ok((_, Err(Refusal::ImportReplaced))) => "another import has begun since: let that one finish".into(),
-        Ok((_, Err(Refusal::NoSpace))) => {
-            "the keys exceed the quota: raise it for the servers and the import".into()
-        }
-        Ok((_, Err(Refusal::LeaseFull))) => {
-            format!("a lease has more than {MOST_KEYS} keys: spread them over several")
-        }
-        Ok((_, Err(refusal))) => format!("the source has sent what no etcd has: {refusal:?}"),
-        Err(ResourceError::NotDone(NotDone::TooLarge)) => {
-            "a value is too large: values of up to 1.5 MiB need `--max-command-bytes 1664KiB` at all servers"
-                .into()
-        }
-        Err(error) => return Err(ImportError::Cluster(error.into())),
-    };
-    Err(ImportError::Refused(problem))
 }

@@ -1,0 +1,140 @@
+//! The probes of load balancers and orchestrators. They need no certificate.
+
+use atomix_http::Peer;
+use axum::body::Body;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::{Stream, StreamExt as _, stream};
+use serde_json::json;
+use tonic::Status;
+
+use super::call::Call;
+use super::cluster::{ending, version};
+use super::forms::Form;
+use super::requests::{Requests, answer_stranger};
+use super::{Result, Shared, refusals};
+use crate::wire::messages::{HealthRequest, HealthResponse};
+
+/// The states of gRPC's health service.
+const SERVING: i32 = 1;
+const NOT_SERVING: i32 = 2;
+const SERVICE_UNKNOWN: i32 = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Probe {
+    Version,
+    /// The process works.
+    Live,
+    /// The server's own copy can be read.
+    Copy,
+    /// Linearizable reads work. A full store is ready, because renewals and the compaction must still reach it.
+    Ready,
+    /// Writes work too.
+    Healthy,
+    Grpc,
+}
+
+pub(super) const PROBES: &[(&str, Probe)] = &[
+    ("/version", Probe::Version),
+    ("/livez", Probe::Live),
+    ("/livez/serializable_read", Probe::Live),
+    ("/readyz", Probe::Ready),
+    ("/readyz/linearizable_read", Probe::Ready),
+    ("/readyz/serializable_read", Probe::Copy),
+    ("/readyz/data_corruption", Probe::Copy),
+    // Unlike a learner of etcd, each member with a copy serves all calls.
+    ("/readyz/non_learner", Probe::Copy),
+    ("/health", Probe::Healthy),
+    ("/grpc.health.v1.Health/Check", Probe::Grpc),
+];
+
+pub(super) async fn answer(probe: Probe, shared: &Shared, peer: &Peer, uri: &Uri, body: Body) -> Response {
+    match probe {
+        Probe::Version => version(),
+        Probe::Live => liveness(shared),
+        Probe::Copy | Probe::Ready | Probe::Healthy => health(probe, shared, peer, uri.query()).await,
+        Probe::Grpc => {
+            let check = async |request| match state(shared, &request) {
+                SERVICE_UNKNOWN => Err(Status::not_found("unknown service")),
+                status => Ok(HealthResponse { status }),
+            };
+            answer_stranger(Form::Grpc, body, check).await
+        }
+    }
+}
+
+/// As in etcd, a server without a leader still serves. Kubernetes takes this probe for liveness too.
+fn state(shared: &Shared, request: &HealthRequest) -> i32 {
+    if !request.service.is_empty() {
+        SERVICE_UNKNOWN
+    } else if ending(&shared.cluster.statuses.borrow()).is_some() || *shared.is_stopping.borrow() {
+        NOT_SERVING
+    } else {
+        SERVING
+    }
+}
+
+/// Reports the state of gRPC's health service, and then each change.
+pub(super) fn watch(
+    call: Call,
+    requests: Requests<HealthRequest>,
+) -> impl Stream<Item = Result<HealthResponse>> {
+    requests.take(1).flat_map(move |request| {
+        let shared = call.shared.clone();
+        stream::try_unfold((shared.cluster.statuses.clone(), None), move |(mut statuses, last)| {
+            let (shared, request) = (shared.clone(), request.clone());
+            async move {
+                let request = request?;
+                while last == Some(state(&shared, &request)) {
+                    statuses.changed().await.map_err(|_| refusals::stopped())?;
+                }
+                let status = state(&shared, &request);
+                Ok(Some((HealthResponse { status }, (statuses, Some(status)))))
+            }
+        })
+    })
+}
+
+/// A server whose disk has failed still runs, and reports that.
+fn liveness(shared: &Shared) -> Response {
+    if shared.cluster.statuses.borrow().role == "stopped" {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the server has stopped\n").into_response();
+    }
+    Response::new("ok\n".into())
+}
+
+/// Only a caller with a certificate learns the details of an end, which may name files.
+async fn health(probe: Probe, shared: &Shared, peer: &Peer, query: Option<&str>) -> Response {
+    let is_stranger = peer.is_https && peer.certificate.is_none();
+    let ended = || {
+        let status = shared.cluster.statuses.borrow();
+        let ending = ending(&status)?;
+        Some(if is_stranger { ending.into() } else { format!("{ending}:{}", status.notice) })
+    };
+    let reason = match ended() {
+        Some(reason) => reason,
+        None => why_unhealthy(probe, shared, query).await,
+    };
+    let status = if reason.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let body = json!({ "health": reason.is_empty().to_string(), "reason": reason });
+    (status, Form::Json.respond(body.to_string().into())).into_response()
+}
+
+/// Returns why a probe fails. The text is empty if it passes.
+async fn why_unhealthy(probe: Probe, shared: &Shared, query: Option<&str>) -> String {
+    let has = |option| query.unwrap_or_default().split('&').any(|given| given == option);
+    let is_local = probe == Probe::Copy || has("serializable=true") || has("exclude=linearizable_read");
+    let view = match shared.cluster.leaderless_for() {
+        _ if is_local => shared.local.present().await,
+        Some(_) => Err(refusals::no_leader()),
+        None => shared.callers.own.latest().await,
+    };
+    let needs_room = probe == Probe::Healthy && !has("exclude=NOSPACE");
+    match view {
+        Err(_) if shared.cluster.leaderless_for().is_some() => "RAFT NO LEADER".into(),
+        Err(error) => format!("RANGE ERROR:{}", error.message()),
+        Ok(view) if view.check_open().is_err() => "IMPORT NOT FINISHED".into(),
+        Ok(view) if needs_room && view.check_room(shared.quota).is_err() => "ALARM NOSPACE".into(),
+        Ok(_) => String::new(),
+    }
+}

@@ -1,0 +1,117 @@
+//! The commands that fill the key space.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use atomix::permissions::Rule;
+use atomix::resource::{Apply, Handle, Operation};
+use atomix::{Atomix, NotDone, ResourceError};
+
+use super::{BATCH_BYTES, BATCH_KEYS, ImportError};
+use crate::PATH;
+use crate::store::op::{self, Refusal};
+use crate::store::txn::{Entry, NO_LEASE, Record};
+use crate::store::{MANY_KEYS, MOST_KEYS, Store};
+use crate::wire::messages::KeyValue;
+
+/// The key space during an import.
+pub(super) struct Target {
+    pub(super) store: Handle<Store>,
+    pub(super) import: u64,
+    pub(super) quota: u64,
+    pub(super) leases: BTreeSet<i64>,
+}
+
+impl Target {
+    pub(super) async fn add(&mut self, page: Vec<KeyValue>) -> Result<(), ImportError> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        for KeyValue { key, value, create_revision: created, mod_revision: modified, version, lease } in page
+        {
+            let entry = Entry::from(Record { key, value, created, modified, version, lease });
+            if !batch.is_empty() && (batch.len() == BATCH_KEYS || bytes + entry.bytes() > BATCH_BYTES) {
+                self.send(Vec::new(), mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+            bytes += entry.bytes();
+            batch.push(entry);
+        }
+        self.send(Vec::new(), batch).await
+    }
+
+    pub(super) async fn send(
+        &mut self,
+        mut leases: Vec<(i64, i64)>,
+        entries: Vec<Entry>,
+    ) -> Result<(), ImportError> {
+        self.leases.extend(leases.iter().map(|(id, _)| *id));
+        for id in entries.iter().map(|entry| entry.lease).filter(|id| *id != NO_LEASE) {
+            // A lease that has ended since the copied revision gets the shortest time.
+            leases.extend(self.leases.insert(id).then_some((id, 0)));
+        }
+        let (import, quota) = (self.import, self.quota);
+        let batch = op::Import { import, leases, entries, quota };
+        match self.store.command(&batch).await {
+            // Entries that are there already do no harm.
+            Ok((_, Err(Refusal::LeaseFull))) => {
+                let op::Import { leases, entries, .. } = batch;
+                command(&self.store, &op::ImportMany { import, leases, entries, quota }).await
+            }
+            outcome => explain(outcome),
+        }
+    }
+}
+
+pub(super) async fn command<T, O: Operation<Reply = Result<T, Refusal>>>(
+    store: &Handle<Store>,
+    command: &O,
+) -> Result<T, ImportError>
+where
+    Store: Apply<O>,
+    Result<T, Refusal>: serde::de::DeserializeOwned,
+{
+    explain(store.command(command).await)
+}
+
+fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError>) -> Result<T, ImportError> {
+    let problem = match outcome {
+        Ok((_, Ok(reply))) => return Ok(reply),
+        Ok((_, Err(Refusal::NotEmpty))) => {
+            format!(
+                "clients have used this cluster's key space: to replace it, first run `atomix delete {PATH} --force`"
+            )
+        }
+        Ok((_, Err(Refusal::ImportReplaced))) => "another import has begun since: let that one finish".into(),
+        Ok((_, Err(Refusal::NoSpace))) => {
+            "the keys exceed the quota: raise it for the servers and the import".into()
+        }
+        Ok((_, Err(Refusal::LeaseFull))) => {
+            format!("a lease has more than {MANY_KEYS} keys: spread them over several")
+        }
+        Err(ResourceError::NotUnderstood { .. }) => {
+            format!("a lease has more than {MOST_KEYS} keys: finish the upgrade of the cluster first")
+        }
+        Ok((_, Err(refusal))) => format!("the source has sent what no etcd has: {refusal:?}"),
+        Err(ResourceError::NotDone(NotDone::TooLarge)) => {
+            "a value is too large: values of up to 1.5 MiB need `--max-command-bytes 1664KiB` at all servers"
+                .into()
+        }
+        Err(error) => return Err(ImportError::Cluster(error.into())),
+    };
+    Err(ImportError::Refused(problem))
+}
+
+/// Returns whether the cluster has no rules, or one that gives the keys to anonymous callers.
+pub(super) async fn is_open(atomix: &Atomix) -> Result<bool, atomix::Error> {
+    let listing = async { Ok(atomix.permissions().await?.list().await?) };
+    let opens_keys = |rule: &Rule| {
+        let below = PATH.strip_prefix(rule.prefix.trim_end_matches('/'));
+        rule.client == "anonymous" && below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    match listing.await {
+        Ok(listing) => Ok(listing.rules.is_empty() || listing.rules.iter().any(opens_keys)),
+        // Only rules forbid something.
+        Err(atomix::Error::Resource(ResourceError::NotDone(NotDone::Forbidden))) => Ok(false),
+        Err(error) => Err(error),
+    }
+}

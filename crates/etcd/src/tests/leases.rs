@@ -1,0 +1,42 @@
+//! Leases through a change of leader, and with many keys.
+
+use super::*;
+use crate::store::MOST_KEYS;
+
+#[tokio::test]
+async fn a_new_leader_gives_a_lease_time_for_its_renewal() {
+    let (mut cluster, doors) = start::<3>().await;
+    let leader = cluster.leader().await.unwrap();
+    let etcd = &doors[(leader + 1) % 3].etcd;
+    let grant = LeaseGrantRequest { id: 7, ttl: 15 };
+    etcd.0.call::<LeaseResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
+    let wait_for = async |holds: fn(i64) -> bool| loop {
+        let request = LeaseTimeToLiveRequest { id: 7, keys: false };
+        let lease =
+            etcd.0.call::<LeaseTimeToLiveResponse>("/etcdserverpb.Lease/LeaseTimeToLive", request).await;
+        match lease.map(|lease| lease.ttl) {
+            Ok(-1) => panic!("the lease has ended"),
+            Ok(left) if holds(left) => return,
+            _ => tokio::time::sleep(Duration::from_millis(20)).await,
+        }
+    };
+    wait_for(|left| left <= 10).await;
+    cluster.freeze(leader).unwrap();
+    wait_for(|left| left > 10).await;
+}
+
+#[tokio::test]
+async fn a_lease_and_a_deletion_may_have_more_keys_than_earlier_servers_allow() {
+    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    etcd.grant(7).await;
+    // Each KiB of a key counts as another key.
+    let key = |number: usize| format!("{number}{}", "k".repeat(1_000 << 10));
+    let keys = MOST_KEYS / 1_000 + 1;
+    let mut last = 0;
+    for number in 0..keys {
+        last = etcd.put_with(&key(number), "", 7).await.unwrap();
+    }
+    let request = DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let deleted: DeleteRangeResponse = etcd.0.call("/etcdserverpb.KV/DeleteRange", request).await.unwrap();
+    assert_eq!((deleted.deleted, revision(deleted.header)), (keys as i64, last + 1));
+}

@@ -1,0 +1,45 @@
+//! The JSON that the HTTP API and the command line share. Where their released names differ, each adds its own.
+
+mod clients;
+mod data;
+mod shards;
+mod tasks;
+
+use std::time::Duration;
+
+use atomix::doctor::Finding;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub use self::clients::{ClusterClient, ClusterParticipant, SessionFacts};
+pub use self::data::{Data, twin_in};
+pub use self::shards::{ShardStatus, shard_json};
+pub use self::tasks::{TaskFacts, reason};
+
+/// Returns the whole milliseconds of a duration.
+#[must_use]
+pub fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Something that is wrong, with its remedy.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DoctorFinding {
+    /// `critical`, `warning` or `advice`.
+    severity: String,
+    /// A name for scripts, such as `slow-disk`.
+    subject: String,
+    problem: String,
+    remedy: String,
+}
+
+impl From<&Finding> for DoctorFinding {
+    fn from(Finding { severity, subject, problem, remedy, .. }: &Finding) -> Self {
+        DoctorFinding {
+            severity: severity.to_string(),
+            subject: subject.to_string(),
+            problem: problem.clone(),
+            remedy: remedy.clone(),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Tasks.
+
+use std::collections::BTreeMap;
+
+use atomix::queue::{Returned, TaskInfo};
+use atomix::resource::encoding::Any;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::milliseconds;
+
+/// What has happened to a task.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TaskFacts {
+    /// Attempts so far, with one that is under way.
+    attempts: u32,
+    /// Why the task has last returned to its queue.
+    reason: Option<&'static str>,
+    /// Whether it waits for a Rust worker that can decode it.
+    unreadable: bool,
+    /// The last five errors, oldest first.
+    errors: Vec<TaskError>,
+    key: Option<String>,
+    group: Option<String>,
+    headers: BTreeMap<String, String>,
+    priority: i8,
+    /// Time since the submission.
+    age_ms: Option<u64>,
+    /// Time for which a worker has had it.
+    running_ms: Option<u64>,
+}
+
+/// Why an attempt has not done its task.
+#[derive(Debug, Serialize, ToSchema)]
+struct TaskError {
+    attempt: u32,
+    /// Time since the end of the attempt.
+    age_ms: u64,
+    /// `failed`, `given back`, `session ended`, `too slow` or `unreadable`.
+    reason: &'static str,
+    text: String,
+}
+
+impl From<&TaskInfo<Any>> for TaskFacts {
+    fn from(task: &TaskInfo<Any>) -> Self {
+        let errors = task.errors.iter().map(|error| TaskError {
+            attempt: error.attempt,
+            age_ms: milliseconds(error.age),
+            reason: reason(Some(error.reason)),
+            text: error.text.clone(),
+        });
+        TaskFacts {
+            attempts: task.attempts,
+            reason: task.returned.is_some().then(|| reason(task.returned)),
+            unreadable: task.is_unreadable,
+            errors: errors.collect(),
+            key: task.key.clone(),
+            group: task.group.clone(),
+            headers: task.headers.clone(),
+            priority: task.priority,
+            age_ms: task.age.map(milliseconds),
+            running_ms: task.running_for.map(milliseconds),
+        }
+    }
+}
+
+/// Returns why a task has returned, in words.
+#[must_use]
+pub fn reason(returned: Option<Returned>) -> &'static str {
+    match returned {
+        Some(Returned::GivenBack | Returned::Cancelled) => "given back",
+        Some(Returned::Failed) => "failed",
+        Some(Returned::SessionEnded) => "session ended",
+        Some(Returned::TooSlow) => "too slow",
+        _ => "unreadable",
+    }
+}
