@@ -113,3 +113,34 @@ interface Task {
 }
 
 type TaskCounts = Record<"due" | "delayed" | "unreadable" | "in_hand" | "dead", number> & { paused: boolean };
+
+interface TaskSchedule {
+  name: string;
+  times: string;
+  last_tick_ms: number | null;
+}
+
+interface GroupMember {
+  id: string;
+  is_alive: boolean;
+  data: RawJson;
+}
+
+interface ShardMember {
+  name: string;
+  state: string;
+  grace_left_ms: number | null;
+  assigned: number;
+  owned: number;
+  stopping: number;
+  suspension: string | null;
+  data: RawJson;
+}
+
+interface ShardStatus {
+  shards: number;
+  owned: number;
+  resizing: boolean;
+  members: ShardMember[];
+  unowned: { shard: string | number }[];
+}

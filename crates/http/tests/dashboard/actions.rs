@@ -1,6 +1,7 @@
 //! What an operator does in the dashboard.
 
-use atomix::Loss;
+use atomix::queue::Failure;
+use atomix::{DistributedTaskQueue, Loss};
 use axum::Router;
 
 use super::browser::{Browser, ENTER, ESCAPE, TAB};
@@ -87,4 +88,81 @@ async fn a_token_opens_its_own_folder_below_a_prefix() {
     browser.click(".bar button:last-child").await;
     browser.until(&format!("{asks} && sessionStorage.length <= 1")).await;
     browser.close(&[401, 403]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn an_entry_is_edited_and_deleted_only_in_the_version_that_was_shown() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let entry = "/v1/maps/entry/prices?key=7&json_key=true";
+    http.put(&format!("{entry}&ttl_ms=600000"), 30).await.ok();
+    let browser = Browser::open(&http, "/#/resources?path=/prices").await;
+    browser.click("[aria-label='Edit entry 7']").await;
+    browser.click("dialog textarea").await;
+    browser.press("5").await;
+    browser.click("dialog .tools button:last-child").await;
+    browser.until("shows('The entry is saved.') && shows('305') && !$('dialog')").await;
+    assert_eq!(http.get(entry).await.ok(), 305);
+    assert!(http.get("/v1/maps/ttl/prices?key=7&json_key=true").await.ok()["ttl_ms"].is_u64());
+
+    browser.click("[aria-label='Delete entry 7']").await;
+    browser.shows("Delete this entry?").await;
+    http.put(entry, 41).await.ok();
+    browser.click("dialog .tools button:last-child").await;
+    browser.shows("client has changed or removed the entry").await;
+    browser.press(ESCAPE).await;
+    browser.until("!$('dialog') && all('td').some((cell) => cell.textContent === '41')").await;
+    browser.click("[aria-label='Delete entry 7']").await;
+    browser.click("dialog .tools button:last-child").await;
+    browser.shows("The map is empty.").await;
+    browser.close(&[412]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn a_queue_is_paused_and_its_dead_tasks_are_discarded() {
+    let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
+    for task in 0..3 {
+        tasks.submit(&task).await.unwrap();
+        tasks.take().await.unwrap().fail(Failure::permanent(Failure::new("no address"))).await.unwrap();
+    }
+    let browser = Browser::open(&http, "/#/tasks?path=/mail").await;
+    let act = async |label: &str, report: &str| {
+        let button = format!("all('button').find((button) => button.textContent === '{label}')");
+        browser.until(&format!("!$('dialog') && {button}")).await;
+        browser.run(&format!("{button}.click()")).await;
+        browser.click("dialog .tools button:last-child").await;
+        browser.shows(report).await;
+    };
+    act("Pause", "workers get no task").await;
+    assert!(tasks.is_paused().await.unwrap());
+    act("Discard", "is discarded.").await;
+    assert_eq!(tasks.counts().await.unwrap().dead, 2);
+    act("Discard all", "The tasks are discarded.").await;
+    act("Resume", "The queue is resumed.").await;
+    assert_eq!((tasks.counts().await.unwrap().dead, tasks.is_paused().await.unwrap()), (0, false));
+    browser.close(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn a_group_shows_the_data_of_its_members_and_the_dead_ones() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    for number in [1, 2] {
+        let opened = http.post("/v1/sessions", r#"{"ttl_ms": 120000}"#).await.ok();
+        let own = http.with("atomix-session", opened["session"].as_str().unwrap());
+        own.put(
+            "/v1/groups/members/web",
+            format!(r#"{{"id": "web-{number}", "data": "10.0.0.{number}:80"}}"#),
+        )
+        .await
+        .ok();
+        if number == 2 {
+            own.delete("/v1/sessions/current").await.ok();
+        }
+    }
+    let browser = Browser::open(&http, "/#/resources?path=/web").await;
+    browser.until("shows('10.0.0.1:80') && shows('web-2') && shows('dead')").await;
+    browser.close(&[]).await;
 }

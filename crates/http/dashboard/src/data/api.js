@@ -10,7 +10,7 @@ const TOKEN_KEY = `atomix token ${BASE.pathname}`;
 const PATIENCE_MS = 25_000;
 
 /** @typedef {Record<string, string | number | null | undefined>} Query */
-/** @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string }} Options */
+/** @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: number }} Options */
 
 /** An error of the API. Status 0 means that no answer has arrived. */
 export class Problem extends Error {
@@ -66,7 +66,7 @@ export function at(route, path) {
  * @param {string} route
  * @param {Options} options
  */
-export async function send(route, { method = "GET", query = {}, signal, lastEventId }) {
+export async function send(route, { method = "GET", query = {}, signal, lastEventId, body, version }) {
   const url = new URL(route, BASE);
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined) url.searchParams.set(name, String(value));
@@ -76,8 +76,10 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
   const headers = new Headers({ "x-requested-with": "atomix-dashboard" });
   if (access.token) headers.set("authorization", `Bearer ${access.token}`);
   if (lastEventId) headers.set("last-event-id", lastEventId);
+  if (version !== undefined) headers.set("if-match", `"${version}"`);
   const response = await fetch(url, {
     method,
+    body,
     headers,
     signal,
     // Without `no-store`, a browser lets equal requests wait for each other.

@@ -22,6 +22,8 @@ import { participantTable } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
 import { jsonBlock, jsonCell, message, paragraph, visible } from "../parts/text.js";
 import { href } from "../route.js";
+import { entryActions } from "./entries.js";
+import { groupView, shardsView } from "./groups.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
@@ -37,6 +39,8 @@ const VIEWS = new Map([
   ["value", (path) => stateView("values", path)],
   ["long", (path) => stateView("numbers", path)],
   ["topic", topicView],
+  ["group", (path) => [groupView(path), participantView(path)]],
+  ["shards", shardsView],
   ["set", sampleView],
   ["multimap", sampleView],
   ["permissions", () => card("Rules", null, empty(message("`atomix permit list` prints them.")))],
@@ -143,11 +147,11 @@ function mapView(path) {
   const entries = (found) => {
     if (found.entries.length === 0)
       return [empty(prefix ? "No key begins with this." : "The map is empty."), buttons(null)];
-    const rows = found.entries.map(({ key, value, version }) => ({
-      key,
-      cells: [jsonCell(key), jsonCell(value), version],
+    const rows = found.entries.map((entry) => ({
+      key: entry.key,
+      cells: [jsonCell(entry.key), jsonCell(entry.value), entry.version, entryActions(path, entry)],
     }));
-    return [table("entries", ["Key", "Value", "#Version"], rows), buttons(found.next)];
+    return [table("entries", ["Key", "Value", "#Version", "!Actions"], rows), buttons(found.next)];
   };
   return liveCard("Entries", stream, filterField("Keys that begin with", keys), loaded(poll, entries));
 }

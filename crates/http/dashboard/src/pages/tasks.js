@@ -1,6 +1,6 @@
 // The page of task queues, with the errors of their tasks.
 
-import { at, call } from "../data/api.js";
+import { at } from "../data/api.js";
 import { useCatalog } from "../data/catalog.js";
 import { useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
@@ -14,13 +14,22 @@ import {
   firstRows,
   loaded,
   NAME_A_FOLDER,
+  notice,
   pageHead,
   scopeField,
+  table,
   usePages,
 } from "../parts/blocks.js";
-import { confirm } from "../parts/dialog.js";
 import { jsonCell, paragraph, text, visible } from "../parts/text.js";
 import { href } from "../route.js";
+import {
+  askToDiscard,
+  askToDiscardAll,
+  askToPause,
+  askToResume,
+  askToRevive,
+  askToReviveAll,
+} from "./queue_actions.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
@@ -100,19 +109,38 @@ function queue(path, chosen) {
       tab("dead", "Dead", dead),
     ];
     return [
-      paused && h("p.muted", {}, "The queue is paused: workers get no task."),
+      paused && notice("warn", "The queue is paused: workers get no task."),
       h("nav.tabs", { "aria-label": "States" }, tabs),
       present === "dead" &&
         dead > 1 &&
         h(
-          "p",
+          "div.tools.padded",
           {},
           button("Revive all", () => askToReviveAll(path, dead)),
+          button("Discard all", () => askToDiscardAll(path, dead)),
         ),
       taskList(path, present),
     ];
   });
-  return card(paragraph(visible(path), "mono"), null, body);
+  const isPaused = poll.data?.paused ?? false;
+  const toggle =
+    poll.data && button(isPaused ? "Resume" : "Pause", () => (isPaused ? askToResume : askToPause)(path));
+  return [card(paragraph(visible(path), "mono"), toggle, body), schedules(path)];
+}
+
+/** @param {string} path */
+function schedules(path) {
+  /** @type {Poll<{ schedules: TaskSchedule[] }>} */
+  const poll = useRoute(at("tasks/schedules", path), 5000);
+  const rows = (poll.data?.schedules ?? []).map(({ name, times, last_tick_ms }) => ({
+    key: name,
+    cells: [
+      text(name, "mono"),
+      text(times),
+      last_tick_ms === null ? "never" : new Date(last_tick_ms).toLocaleString(),
+    ],
+  }));
+  return rows.length > 0 && card("Schedules", null, table("schedules", ["Name", "Times", "Last tick"], rows));
 }
 
 /**
@@ -161,8 +189,10 @@ function taskItem(path, task) {
         paragraph(error.text, "mono"),
       ),
     );
-  const revive =
-    task.state === "dead" && button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` });
+  const actions = task.state === "dead" && [
+    button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` }),
+    button("Discard", () => askToDiscard(path, task), { name: `Discard task ${id}` }),
+  ];
   return h(
     "li",
     { key: id },
@@ -171,49 +201,11 @@ function taskItem(path, task) {
       {},
       h("strong", {}, `Task ${id}`),
       text(about.filter(Boolean).join(" · "), "muted small"),
-      revive,
+      actions,
     ),
     jsonCell(task.data),
     last,
     earlier.length > 0 &&
       h("details", {}, h("summary.muted.small", {}, counted(earlier.length, "earlier error")), earlier),
   );
-}
-
-/**
- * @param {string} path
- * @param {Task} task
- */
-function askToRevive(path, { id, data, errors }) {
-  confirm({
-    title: `Revive task ${id}?`,
-    subject: [
-      ["Queue", paragraph(visible(path), "mono")],
-      ["Task", paragraph(data, "mono", 300)],
-      ["Last error", paragraph(errors.at(-1)?.text ?? "none", "", 300)],
-    ],
-    consequence: "The task returns to its place with all its attempts, and a worker runs it again.",
-    verb: "Revive",
-    run: async () => {
-      await call(at("tasks/revive", path), { method: "POST", query: { id } });
-      return `Task ${id} waits again.`;
-    },
-  });
-}
-
-/**
- * @param {string} path
- * @param {number} dead
- */
-function askToReviveAll(path, dead) {
-  confirm({
-    title: `Revive ${counted(dead, "dead task")}?`,
-    subject: [["Queue", paragraph(visible(path), "mono")]],
-    consequence: "Each task returns to its place with all its attempts, unless another task has its key.",
-    verb: "Revive all",
-    run: async () => {
-      await call(at("tasks/revive", path), { method: "POST", query: { all: "true" } });
-      return "The tasks wait again.";
-    },
-  });
 }

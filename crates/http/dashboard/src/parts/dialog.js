@@ -15,6 +15,7 @@ import { message } from "./text.js";
  * @typedef {object} Question
  * @property {string} title
  * @property {[string, View][]} subject
+ * @property {{ label: string, text: string }} [field] a text that the operator edits in place
  * @property {string} consequence
  * @property {string} verb
  * @property {() => Promise<string>} run returns the report of a success
@@ -70,6 +71,16 @@ function close() {
   document.querySelector("dialog")?.close();
 }
 
+/** @param {{ label: string, text: string }} field */
+function editor(field) {
+  /** @param {{ target: HTMLTextAreaElement }} event */
+  const oninput = ({ target }) => {
+    field.text = target.value;
+  };
+  const props = { "aria-label": field.label, value: field.text, rows: 10, spellcheck: "false", oninput };
+  return h("textarea.mono", props);
+}
+
 /** @param {Asked} asked */
 function content(asked) {
   const { question, isRunning, error } = asked;
@@ -77,6 +88,7 @@ function content(asked) {
   return [
     h("h2", { id: "question" }, question.title),
     facts(question.subject),
+    question.field && editor(question.field),
     h("p.muted", { id: "consequence" }, question.consequence),
     h("div", { role: "alert" }, error && notice("bad", message(explain(error)))),
     h(

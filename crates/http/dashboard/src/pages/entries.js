@@ -1,0 +1,110 @@
+// Editing and deleting one entry of a map. Both happen only if it still has the version that was shown.
+
+import { at, call, Problem } from "../data/api.js";
+import { indented } from "../data/json.js";
+import { h } from "../dom.js";
+import { button } from "../parts/blocks.js";
+import { confirm } from "../parts/dialog.js";
+import { paragraph, visible } from "../parts/text.js";
+
+/** @typedef {EntryPage["entries"][number]} Entry */
+
+/**
+ * @param {string} path
+ * @param {Entry} entry
+ */
+export function entryActions(path, entry) {
+  const key = visible(entry.key, 80);
+  return h(
+    "div.tools",
+    {},
+    button("Edit", () => askToEdit(path, entry), { name: `Edit entry ${key}` }),
+    button("Delete", () => askToDelete(path, entry), { name: `Delete entry ${key}` }),
+  );
+}
+
+/**
+ * @param {string} path
+ * @param {Entry} entry
+ * @returns {[string, import("../dom.js").View][]}
+ */
+function subject(path, { key, version }) {
+  return [
+    ["Map", paragraph(visible(path), "mono")],
+    ["Key", paragraph(visible(key), "mono")],
+    ["Version", paragraph(String(version))],
+  ];
+}
+
+/**
+ * @param {string} path
+ * @param {Entry} entry
+ * @param {import("../data/api.js").Options} options
+ */
+async function write(path, { key, version }, options) {
+  const query = { key, json_key: "true", ...options.query };
+  try {
+    await call(at("maps/entry", path), { ...options, query, version });
+  } catch (error) {
+    if (!(error instanceof Problem && error.code === "condition-failed")) throw error;
+    const detail =
+      "another client has changed or removed the entry, so nothing was done: close this, and look again";
+    throw new Problem({ status: 412, detail, effect: "not-done" });
+  }
+}
+
+/**
+ * Returns the time that an entry has left. A write without it would let the entry stay for ever.
+ * @param {string} path
+ * @param {Entry} entry
+ * @returns {Promise<number | null>}
+ */
+async function timeToLive(path, { key }) {
+  try {
+    const { ttl_ms } = await call(at("maps/ttl", path), { query: { key, json_key: "true" } });
+    return ttl_ms === null ? null : Math.max(ttl_ms, 1);
+  } catch (error) {
+    // The write reports a missing entry. A map of the first release has no such times.
+    if (error instanceof Problem && error.isFinal) return null;
+    throw error;
+  }
+}
+
+/**
+ * @param {string} path
+ * @param {Entry} entry
+ */
+function askToEdit(path, entry) {
+  const field = { label: "Value as JSON", text: indented(entry.value) };
+  confirm({
+    title: "Edit this entry?",
+    subject: subject(path, entry),
+    field,
+    consequence:
+      "Programs must still be able to read the value, so keep its fields and types. Its time to live stays. " +
+      "The whole text is saved: don't edit a value with NaN, infinity, or keys that are tuples or structs.",
+    verb: "Save",
+    run: async () => {
+      const query = { ttl_ms: await timeToLive(path, entry) };
+      await write(path, entry, { method: "PUT", query, body: field.text });
+      return "The entry is saved.";
+    },
+  });
+}
+
+/**
+ * @param {string} path
+ * @param {Entry} entry
+ */
+function askToDelete(path, entry) {
+  confirm({
+    title: "Delete this entry?",
+    subject: [...subject(path, entry), ["Value", paragraph(entry.value, "mono", 300)]],
+    consequence: "Its value is lost for good.",
+    verb: "Delete",
+    run: async () => {
+      await write(path, entry, { method: "DELETE" });
+      return "The entry is deleted.";
+    },
+  });
+}
