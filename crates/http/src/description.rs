@@ -82,6 +82,9 @@ fn completed(mut document: Value) -> Value {
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     document["security"] = json!([{ "token": [] }, {}]);
     allow_null_data(&mut document);
+    for (name, part) in [("Task", "TaskFacts"), ("ClusterSession", "SessionFacts")] {
+        flatten(&mut document["components"]["schemas"], name, part);
+    }
     let fields = &mut document["components"]["schemas"]["Problem"]["properties"];
     fields["grant"] =
         json!({ "type": "integer", "description": "After a refused release, the number that holds." });
@@ -114,6 +117,20 @@ fn allow_null_data(schema: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(allow_null_data),
         _ => {}
     }
+}
+
+/// utoipa describes a struct with a flattened part as `allOf`. Generated clients must keep the one released type.
+fn flatten(schemas: &mut Value, name: &str, part: &str) {
+    let mut part = schemas.as_object_mut().and_then(|schemas| schemas.remove(part)).unwrap_or_default();
+    let mut whole = schemas[name]["allOf"][1].take();
+    whole["description"] = schemas[name]["description"].take();
+    if let (Value::Object(own), Value::Object(more)) = (&mut whole["properties"], part["properties"].take()) {
+        own.extend(more);
+    }
+    if let (Value::Array(own), Value::Array(more)) = (&mut whole["required"], part["required"].take()) {
+        own.extend(more);
+    }
+    schemas[name] = whole;
 }
 
 /// Gives each error the schema of a problem, also those that a route names itself.

@@ -46,7 +46,7 @@ const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-
 const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";
-const HTTP: &str = "async-trait axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
+const HTTP: &str = "axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
 const SERVICE: &str =
     "axum clap metrics-exporter-prometheus strsim thiserror tokio toml tower-service tracing";
@@ -84,7 +84,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
     ("atomix", AllBut("cli etcd http service sim storage-redb testkit tests xtask"), Full(DRIVER)),
-    ("http", Only("atomix protocol transport"), Full(HTTP)),
+    ("http", Only("atomix"), Full(HTTP)),
     ("etcd", Only("atomix http"), Full(ETCD)),
     ("service", Only("atomix http"), Full(SERVICE)),
     ("cli", Only("atomix etcd http service"), Any),

@@ -79,6 +79,8 @@ def lead(case: Any, is_plain: bool) -> None:
         named = prepare(OPERATED.get(aspect, "maps"), "", "GET", path)
         named["id"] = open_session() if aspect == "session" else None
         path = os.environ["SET_PATH"] if aspect == "sample" else path
+    elif noun == "shards":
+        named, path = {}, os.environ["SHARDS_PATH"]
     else:
         named = prepare(noun, aspect, case.method.upper(), path)
     if "{path}" in operation.path:
