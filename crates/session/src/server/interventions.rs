@@ -31,6 +31,13 @@ pub enum Intervention {
         /// Greatest token of the revoked grants.
         token: Index,
     },
+    /// An operator has ended a session. The table gives the session up.
+    Ended {
+        /// The operator's session.
+        operator: SessionId,
+        /// The ended session.
+        session: SessionId,
+    },
     /// A session has missed the deadline of a hand-over, so the resource has revoked its grants.
     Overdue {
         /// The holder.
@@ -39,13 +46,6 @@ pub enum Intervention {
         path: String,
         /// Greatest token of the revoked grants.
         token: Index,
-    },
-    /// An operator has ended a session. The table gives the session up.
-    Ended {
-        /// The operator's session.
-        operator: SessionId,
-        /// The ended session.
-        session: SessionId,
     },
 }
 
