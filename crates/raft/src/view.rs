@@ -212,6 +212,16 @@ impl Raft {
         self.as_leader().is_some_and(|leader| leader.is_working(&self.server, now, member))
     }
 
+    /// Whether a follower has not answered this leader yet, and does not count as silent yet either.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaits_first_answers(&self, now: LocalTime) -> bool {
+        let timeout = self.server.config.election_timeout.0;
+        self.as_leader().is_some_and(|leader| {
+            leader.progress.values().any(|it| !it.answered && now.since(it.contact) < timeout)
+        })
+    }
+
     /// Whether a member holds enough of this leader's log to become a voter.
     #[doc(hidden)]
     #[must_use]

@@ -62,7 +62,16 @@ impl ChangeRequest {
         let heard = raft.plan_since(node.now, &self.change, round);
         let presumed = raft.plan(node.now, &self.change);
         let is_late = self.deadline <= node.now;
+        let is_operator = matches!(self.purpose, Purpose::Plan { .. } | Purpose::Change { .. });
+        let lacks_answers = matches!(
+            presumed.refused,
+            Some(ChangeRefused::NoQuorum { .. } | ChangeRefused::NotCaughtUp { .. })
+        );
+        // Right after an election, the leader knows too little to refuse a change.
+        let is_early =
+            (lacks_answers && raft.awaits_first_answers(node.now)) || node.unnoted_configuration().is_some();
         match self.purpose {
+            _ if is_operator && is_early && !is_late => None,
             // A plan also shows how many voters answer, so it waits for each of them.
             Purpose::Plan { .. } => (heard == presumed || is_late).then_some(Ok(heard)),
             _ if heard.refused == presumed.refused => Some(Ok(heard)),

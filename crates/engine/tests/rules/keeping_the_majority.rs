@@ -56,6 +56,29 @@ fn r7_a_healthy_voter_keeps_its_vote_just_after_another_has_stopped() {
 }
 
 #[test]
+fn r7_a_new_leader_waits_for_the_first_answer_of_a_voter_that_a_change_needs() {
+    let (mut world, servers) = cluster(3);
+    let [former, next, slow] = servers[..] else { unreachable!() };
+    let (former_id, next_id) = (world.id(former), world.id(next));
+    world.cut(next, slow);
+    let desk = world.desk(former);
+    assert_eq!(
+        world.ordered(desk, 1, ManageAction::Transfer(Some(next_id))),
+        ManageOutcome::Transferred(next_id)
+    );
+    world.run(Duration::from_millis(20));
+
+    let (_, change) = world.change_at_leader(|change| change.remove = vec![former_id]);
+    let desk = world.desk(next);
+    world.order(desk, 2, ManageAction::Change(change));
+    world.run(Duration::from_millis(10));
+    world.heal();
+    world.until("the answer", |world| world.outcome(desk, 2).is_some());
+    let outcome = world.outcome(desk, 2);
+    assert!(matches!(outcome, Some(ManageOutcome::Changed(_))), "{outcome:?}");
+}
+
+#[test]
 fn r7_a_plan_does_not_count_a_voter_that_has_just_stopped() {
     let (mut world, servers) = cluster(3);
     let id = world.id(servers[1]);
