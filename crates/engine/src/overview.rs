@@ -108,6 +108,8 @@ impl Viewer<'_> {
         if let Some(traffic) = self.leader.traffic(self.node, session) {
             summary.silence = Some(self.node.now.since(traffic.heard));
             summary.requests_per_second = traffic.rate(self.node.now);
+        } else if let Some(last_request) = self.node.machine.last_delegated_request(session) {
+            summary.silence = Some(self.now.since(last_request));
         }
         Some(summary)
     }

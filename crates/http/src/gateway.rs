@@ -76,7 +76,7 @@ impl Gateway {
 
     /// Ends all streams and waits, so that a server can stop gracefully. Later requests are *not done*.
     ///
-    /// What callers hold stays theirs until its validity has passed.
+    /// Callers keep their sessions, and go on at another gateway.
     pub fn stop(&self) {
         self.shared.is_stopping.send_replace(true);
     }

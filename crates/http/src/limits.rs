@@ -22,8 +22,8 @@ pub struct Limits {
     pub operation_time: Duration,
     /// Most callers with different tokens or certificates: 1,024. Each has a session in the cluster.
     pub callers: usize,
-    /// Most sessions of callers: 1,024, and half of that for one token or certificate. Each has a connection
-    /// and a session in the cluster.
+    /// Most sessions of callers that this gateway has opened: 1,024, and half of that for one token or
+    /// certificate. Each is a session in the cluster.
     pub sessions: usize,
     /// Most grants that one session holds or waits for: 1,024.
     pub session_grants: usize,

@@ -114,6 +114,8 @@ features! {
     /// Task queues slow failing workers down, and keep configured settings. A transaction that completes a task
     /// can use its key and its place.
     TaskQueues: "(0.1.3 task queues)", V0_1_3, Registry;
+    /// The cluster keeps the sessions of a gateway's callers, and any gateway serves them.
+    Delegation: "(0.1.3 delegated sessions)", V0_1_3, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

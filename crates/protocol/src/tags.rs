@@ -16,3 +16,4 @@ pub const FIND_TROUBLES: u8 = 56;
 pub const READING: u8 = 60;
 pub const FIND_KIND: u8 = 61;
 pub const TRANSACTION_SUPPORT: u8 = 62;
+pub const DELEGATION: u8 = 63;

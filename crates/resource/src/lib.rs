@@ -101,6 +101,8 @@
 extern crate self as atomix_resource;
 
 mod client;
+#[doc(hidden)]
+pub mod delegation;
 pub mod encoding;
 mod error;
 pub mod fencing;

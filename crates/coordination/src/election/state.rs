@@ -2,6 +2,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use atomix_resource::delegation::Standing;
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Refusal, Verdict, Wait};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
@@ -52,7 +53,8 @@ impl Resource for Election {
     const KIND: &'static str = "std/election";
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
     type Operations = ElectionOperations;
     type Configuration = ();
     type Event = ElectionEvent;
@@ -109,6 +111,10 @@ impl Resource for Election {
 
 /// The hooks.
 impl Election {
+    fn standing(&self, request: Caller) -> Standing {
+        self.candidates.standing(request, |()| true)
+    }
+
     fn state_size(&self) -> StateSize {
         let candidates = self.candidates.tokens().count() + self.candidates.queue().len();
         StateSize::new(candidates, self.data.bytes()).with_requests(candidates + self.watchers.len())

@@ -39,7 +39,8 @@ guard.unlock().await?;
 "#)]
 
 mod handle;
-pub(crate) mod operations;
+#[doc(hidden)]
+pub mod operations;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use atomix_resource::delegation::Standing;
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
@@ -23,7 +24,8 @@ impl Resource for Lock {
     const KIND: &'static str = "std/lock";
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
     type Operations = LockOperations;
     type Configuration = ();
     type Event = GrantEvent<()>;
@@ -41,6 +43,10 @@ impl Resource for Lock {
 
 /// The hooks.
 impl Lock {
+    fn standing(&self, request: Caller) -> Standing {
+        self.0.standing(request, |shares| *shares == ALL)
+    }
+
     fn state_size(&self) -> StateSize {
         self.0.size()
     }

@@ -85,7 +85,10 @@ impl Leader {
     /// in the term of the decision.
     fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.duties.silent.front() {
-            self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;
+            // A delegated session has no client that could be heard. The state machine ends it.
+            if node.machine.last_delegated_request(session).is_none() {
+                self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;
+            }
             self.duties.silent.pop_front();
         }
         Ok(())

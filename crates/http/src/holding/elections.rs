@@ -4,17 +4,15 @@ use atomix::DistributedLeaderElection as Election;
 use atomix::coordination::election::{LeaderWatch, LeaderWithData};
 use axum::http::StatusCode;
 use axum::response::Response;
-use futures_util::FutureExt;
 use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::held::{Grant, Held, Kind};
-use super::locks::granted;
+use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session::{Asked, Name, SessionHeader, Visit, Wish};
-use super::{Options, Release, Wait, release};
+use super::visit::{SessionHeader, Visit};
+use super::{Options, Release, Wait, contend, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
 use crate::gateway::Routes;
@@ -52,17 +50,6 @@ impl ElectedLeader {
     }
 }
 
-async fn stand(election: Election, data: Option<&Data>) -> Result<Asked> {
-    let mut candidacy = match data {
-        Some(Data(data)) => election.on_election_with(data).await?,
-        None => election.on_election().await?,
-    };
-    // The reply to the candidacy has told the client whether it leads.
-    let leadership = candidacy.next().now_or_never().transpose()?;
-    let wait = async move { Ok(Held::Leadership(candidacy.next().await?)) };
-    Ok(Asked::or_wait(leadership.map(Held::Leadership), wait))
-}
-
 /// Makes the session a candidate, and waits until it leads. A repetition returns the grant under a new
 /// number, or keeps the candidate's place.
 #[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Wait, SessionHeader),
@@ -75,12 +62,8 @@ async fn run_for_leader(
     At(path): At,
     Params(Wait { wait_ms }): Params<Wait>,
     Options(Candidacy { data }): Options<Candidacy>,
-) -> Result<Json<Grant>> {
-    let terms = data.as_ref().map(|data| data.0.to_string()).unwrap_or_default();
-    let (client, at) = (visit.client(), path.clone());
-    let ask = async move { client.create(&at, |election| stand(election, data.as_ref())).await };
-    let name = Name::new(Kind::Leadership, path.clone());
-    granted(visit.acquire(Wish { name, terms, wait_ms }, ask).await?, &path)
+) -> Result<Json<Grant>, Rejection> {
+    contend(&visit, &path, Wanted::Leadership { data: data.map(|data| data.0) }, wait_ms).await
 }
 
 /// Resigns, or withdraws the candidacy.

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::held::{Grant, Held, Kind};
+use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session::{Asked, Name, SessionHeader, Visit, Wish};
+use super::visit::{SessionHeader, Visit};
 use super::{Options, Release, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
@@ -82,33 +82,14 @@ async fn join_group(
         Code::SessionEnded | Code::Lost => Rejection::in_doubt(problem),
         _ => Rejection::from(problem),
     };
-    join(&visit, path, id, data.map_or(Any::Null, |data| data.0)).await.map(Json).map_err(in_doubt)
-}
-
-async fn join(visit: &Visit, path: String, id: Option<String>, data: Any) -> Result<Grant> {
-    let wish =
-        Wish { name: Name::new(Kind::Membership, path.clone()), terms: format!("{id:?}"), wait_ms: None };
-    let (client, at, first_data) = (visit.client(), path.clone(), data.clone());
-    // The handle is not a kept one, because the membership lasts as long as the handle.
-    let ask = async move {
-        let group: Group = client.atomix.get(&at).await?;
-        let member = match id {
-            Some(id) => group.join_as(&id, &first_data).await?,
-            None => group.join_with(&first_data).await?,
-        };
-        Ok(Asked::Granted(Held::Membership(group, member.id().into())))
-    };
-    let is_repeated = visit.has_asked_for(&wish.name);
-    let grant = visit.acquire(wish, ask).await?;
-    let grant = grant.ok_or_else(|| Problem::new(Code::Lost, "the session has left the group meanwhile"))?;
-    if is_repeated {
-        let replace = async {
-            let group: Group = visit.client().atomix.get(&path).await?;
-            Ok(group.set_data(&data).await?)
-        };
-        visit.in_time(replace).await?;
-    }
-    Ok(grant)
+    let wanted = Wanted::Membership { id, data: data.map_or(Any::Null, |data| data.0) };
+    let left = || Problem::new(Code::Lost, "the session has left the group meanwhile");
+    visit
+        .acquire(&path, wanted, None)
+        .await
+        .and_then(|grant| grant.ok_or_else(left))
+        .map(Json)
+        .map_err(in_doubt)
 }
 
 /// Leaves the group.

@@ -1,19 +1,19 @@
 //! Locks, exclusive and shared.
 
+use atomix::DistributedLock;
 use atomix::overview::{Participant, Role};
-use atomix::{DistributedLock, DistributedReadWriteLock};
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::held::{Grant, Held, Kind};
+use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session::{Asked, Name, SessionHeader, Visit, Wish};
-use super::{Release, milliseconds, release};
+use super::visit::{SessionHeader, Visit};
+use super::{Release, contend, milliseconds, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Result};
+use crate::problem::Result;
 use crate::request::json::Json;
 use crate::request::{At, NoParams, Params};
 
@@ -69,36 +69,17 @@ impl Contention {
     }
 }
 
-/// Answers a request for a grant that another client may have.
-pub(super) fn granted(grant: Option<Grant>, path: &str) -> Result<Json<Grant>> {
-    let held = || Problem::new(Code::Held, format!("another client has {path}: ask again, with `wait_ms`"));
-    grant.map(Json).ok_or_else(held)
-}
-
-async fn ask_exclusive(lock: DistributedLock) -> Result<Asked> {
-    let guard = lock.try_lock().await?;
-    Ok(Asked::or_wait(guard.map(Held::Lock), async move { Ok(Held::Lock(lock.lock().await?)) }))
-}
-
-async fn ask_shared(lock: DistributedReadWriteLock) -> Result<Asked> {
-    let guard = lock.try_read().await?;
-    Ok(Asked::or_wait(guard.map(Held::Share), async move { Ok(Held::Share(lock.read().await?)) }))
-}
-
 /// Takes the lock. A repetition returns the grant under a new number, or keeps the place in the queue.
 #[utoipa::path(put, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Acquire, SessionHeader), responses(
     (status = 200, description = "The session holds the lock", body = Grant),
     (status = 409, description = "Another client has the lock. After a wait, the place stays for up to 2 s"),
 ))]
-async fn acquire_lock(visit: Visit, At(path): At, Params(params): Params<Acquire>) -> Result<Json<Grant>> {
-    let is_shared = params.shared == Some(true);
-    let name = Name::new(Kind::Lock, path.clone());
-    let (client, at) = (visit.client(), path.clone());
-    let ask = async move {
-        if is_shared { client.create(&at, ask_shared).await } else { client.create(&at, ask_exclusive).await }
-    };
-    let wish = Wish { name, terms: is_shared.to_string(), wait_ms: params.wait_ms };
-    granted(visit.acquire(wish, ask).await?, &path)
+async fn acquire_lock(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<Acquire>,
+) -> Result<Json<Grant>, Rejection> {
+    contend(&visit, &path, Wanted::Lock { is_shared: params.shared == Some(true) }, params.wait_ms).await
 }
 
 /// Gives the lock back, or the place in its queue.

@@ -1,25 +1,29 @@
 //! Sessions of callers, and what they hold.
 //!
-//! Each session is a client of the cluster, which keeps the caller's guards. An answer *promises* a validity.
-//! Until that has passed, only the caller can make the gateway give a grant back or close the session (L25).
+//! An answer *promises* a validity. Until that has passed, no other client gets the grant, unless the caller gives
+//! it back.
 //!
 //! | module | job |
 //! |---|---|
-//! | `session` | the promises, and the end of grants and sessions |
-//! | `held`, `item` | the guards of all kinds of resources |
-//! | `rejection` | problems with further fields |
+//! | `delegated` | sessions that the cluster keeps |
+//! | `bound` | sessions that this gateway keeps, until an upgrade is final |
+//! | `visit`, `places` | opening a session, and the way of a request to it |
+//! | `grant`, `refusals`, `rejection` | requests and answers |
 //! | the others | routes |
 
+mod bound;
+mod delegated;
 mod elections;
+mod grant;
 mod groups;
-mod held;
-mod item;
 mod locks;
+mod places;
+mod refusals;
 mod rejection;
 mod semaphores;
-mod session;
 mod sessions;
 mod takes;
+mod visit;
 
 use std::sync::Arc;
 
@@ -30,14 +34,18 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use utoipa::IntoParams;
 
-use self::held::Kind;
+use self::grant::{Ending, Grant, Kind, Wanted};
 use self::rejection::Rejection;
-pub(crate) use self::session::Sessions;
-use self::session::{Name, Visit};
+pub(crate) use self::visit::Sessions;
+use self::visit::Visit;
 use crate::gateway::{Routes, Shared};
 use crate::json::milliseconds;
-use crate::problem::{Problem, Result};
+use crate::problem::{Code, Problem, Result};
 use crate::request::json::{self, Json};
+
+/// Longest wait, as a multiple of the time to live. The wait counts towards the validity, and drift takes a
+/// tenth of both. So a grant arrives with at least half of the time to live.
+const WAIT_FACTOR: u32 = 4;
 
 pub(crate) fn routes() -> Routes {
     let exclusive = locks::routes().merge(semaphores::routes()).merge(elections::routes());
@@ -61,6 +69,18 @@ struct Release {
     grant: Option<u64>,
 }
 
+/// Answers a request for a grant that another client may have.
+async fn contend(
+    visit: &Visit,
+    path: &str,
+    wanted: Wanted,
+    wait_ms: Option<u64>,
+) -> Result<Json<Grant>, Rejection> {
+    let grant = visit.acquire(path, wanted, wait_ms).await.map_err(Rejection::of_request)?;
+    let held = || Problem::new(Code::Held, format!("another client has {path}: ask again, with `wait_ms`"));
+    Ok(Json(grant.ok_or_else(held)?))
+}
+
 /// Answers a request to give a grant back, or to wait for it no more.
 async fn release(
     visit: &Visit,
@@ -69,8 +89,8 @@ async fn release(
     grant: Option<u64>,
 ) -> Result<StatusCode, Rejection> {
     match grant {
-        Some(grant) => visit.release(kind, &path, grant).await?,
-        None => visit.withdraw(&Name::new(kind, path))?,
+        Some(grant) => visit.end(kind, &path, grant, Ending::Release).await?,
+        None => visit.withdraw(kind, &path).await?,
     }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::problem::{Code, Problem, Result};
+use super::refusals;
+use crate::problem::Result;
 
-/// The places of all sessions that open, are open, or close.
+/// The places of all sessions that have a connection of this gateway: those that open, and bound ones.
 pub(super) struct Places {
     most: usize,
     taken: Arc<Mutex<Taken>>,
@@ -30,21 +31,23 @@ impl Places {
         Places { most, taken: Arc::default() }
     }
 
-    /// Takes a place. One token or certificate gets half of all, so that it can't lock the others out.
-    /// Anonymous callers have no share, because the empty identity stands for any number of them.
+    /// Returns the maximum number of sessions of all callers, and of one. One token or certificate gets half of all,
+    /// so that it can't lock the others out. Anonymous callers have no share, because the empty identity stands for
+    /// any number of them.
+    pub(super) fn limits(&self, identity: &str) -> (usize, Option<usize>) {
+        (self.most, (!identity.is_empty()).then_some(self.most.div_ceil(2)))
+    }
+
     pub(super) fn take(&self, identity: String) -> Result<Place> {
-        let (most, share) = (self.most, self.most.div_ceil(2));
+        let (most, share) = self.limits(&identity);
         let mut taken = self.taken.lock();
-        if !identity.is_empty() && taken.by_identity.get(&identity).is_some_and(|own| *own >= share) {
-            let detail = format!(
-                "one token or certificate may have {share} of this server's {most} sessions: \
-                close one, or use another server"
-            );
-            return Err(Problem::new(Code::Limit, detail));
+        if let Some(share) = share
+            && taken.by_identity.get(&identity).is_some_and(|own| *own >= share)
+        {
+            return Err(refusals::too_many_own_sessions(share, most));
         }
         if taken.all >= most {
-            let detail = format!("this server has {most} sessions: close one, or use another");
-            return Err(Problem::new(Code::Limit, detail));
+            return Err(refusals::too_many_sessions(most));
         }
         taken.all += 1;
         *taken.by_identity.entry(identity.clone()).or_default() += 1;

@@ -24,6 +24,15 @@ impl Rejection {
         Rejection { problem, fields: json!({"effect": Outcome::Unknown}) }
     }
 
+    /// Returns the rejection of a request for a grant. The caller repeats it whether it has had an effect or not.
+    pub(super) fn of_request(problem: Problem) -> Self {
+        if problem.code == Code::OutcomeUnknown {
+            Rejection::in_doubt(problem.of_read())
+        } else {
+            problem.into()
+        }
+    }
+
     /// Returns the rejection of a report. Only its session knew whether an earlier copy has counted.
     pub(super) fn of_report(self) -> Self {
         match self.problem.code {

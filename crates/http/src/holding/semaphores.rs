@@ -2,17 +2,17 @@
 
 use std::num::NonZeroU32;
 
-use atomix::{DistributedSemaphore, Sharing};
+use atomix::DistributedSemaphore;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
 
-use super::held::{Grant, Held, Kind};
-use super::locks::{Contention, granted};
+use super::grant::{Grant, Kind, Wanted};
+use super::locks::Contention;
 use super::rejection::Rejection;
-use super::session::{Asked, Name, SessionHeader, Visit, Wish};
-use super::{Release, release};
+use super::visit::{SessionHeader, Visit};
+use super::{Release, contend, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::problem::Result;
@@ -43,20 +43,13 @@ struct Acquire {
     (status = 200, description = "The session holds the permits", body = Grant),
     (status = 409, description = "Other clients have the permits, or the semaphore has another number in all"),
 ))]
-async fn acquire_permits(visit: Visit, At(path): At, Params(params): Params<Acquire>) -> Result<Json<Grant>> {
-    let count = params.count.map_or(1, NonZeroU32::get);
-    let permits = params.permits.map(NonZeroU32::get);
-    let (client, at) = (visit.client(), path.clone());
-    let ask = async move {
-        let semaphore: DistributedSemaphore = client.atomix.open(&at, &permits, Sharing::Shared).await?;
-        let held = semaphore.try_acquire(count).await?.map(Held::Permits);
-        Ok(Asked::or_wait(held, async move { Ok(Held::Permits(semaphore.acquire(count).await?)) }))
-    };
-    let name = Name::new(Kind::Permits, path.clone());
-    granted(
-        visit.acquire(Wish { name, terms: count.to_string(), wait_ms: params.wait_ms }, ask).await?,
-        &path,
-    )
+async fn acquire_permits(
+    visit: Visit,
+    At(path): At,
+    Params(params): Params<Acquire>,
+) -> Result<Json<Grant>, Rejection> {
+    let (permits, count) = (params.permits.map(NonZeroU32::get), params.count.map_or(1, NonZeroU32::get));
+    contend(&visit, &path, Wanted::Permits { permits, count }, params.wait_ms).await
 }
 
 /// Gives the permits back, or the place in their queue.

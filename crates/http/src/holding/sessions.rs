@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::session::{Renewal, SessionHeader, Visit};
+use super::grant::Renewal;
+use super::visit::{Opened, SessionHeader, Visit};
 use super::{Options, Sessions, milliseconds};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -45,8 +46,8 @@ struct SessionSettings {
 /// A new session.
 #[derive(Serialize, ToSchema)]
 struct OpenedSession {
-    /// The secret for the header `Atomix-Session`. It works only at this server, and with the same
-    /// credentials.
+    /// The secret for the header `Atomix-Session`. It works at any server, but only with the same
+    /// credentials. Until an upgrade from 0.1.2 is final, it works only at this server.
     session: String,
     /// The number under which operators and other clients see the session.
     number: u64,
@@ -65,7 +66,7 @@ async fn open_session(
     Options(settings): Options<SessionSettings>,
 ) -> Result<(StatusCode, Json<OpenedSession>)> {
     let limits = &caller.shared.limits;
-    let (shortest, longest, patience) = (limits.shortest_ttl, limits.longest_ttl, limits.operation_time);
+    let (shortest, longest) = (limits.shortest_ttl, limits.longest_ttl);
     let ttl = settings.ttl_ms.map_or(DEFAULT_TTL.min(longest).max(shortest), Duration::from_millis);
     if !(shortest..=longest).contains(&ttl) {
         let (shortest, longest) = (milliseconds(shortest), milliseconds(longest));
@@ -80,11 +81,8 @@ async fn open_session(
     reported.program = settings.program.unwrap_or_default();
     reported.host = settings.host.unwrap_or_default();
     reported.pid = settings.pid;
-    let (session, visit) = Sessions::open(caller, ttl, &reported).await?;
-    visit.confirmed(patience).await?;
-    let valid_for_ms = visit.renew().await?.valid_for_ms;
-    let opened =
-        OpenedSession { session, number: visit.cluster_session(), ttl_ms: milliseconds(ttl), valid_for_ms };
+    let Opened { id, number, valid_for_ms } = Sessions::open(&caller, ttl, &reported).await?;
+    let opened = OpenedSession { session: id, number, ttl_ms: milliseconds(ttl), valid_for_ms };
     Ok((StatusCode::CREATED, Json(opened)))
 }
 
@@ -92,7 +90,7 @@ async fn open_session(
 #[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 200, description = "What the session holds, and for how long", body = Renewal),
     (status = 410, description = "The session has ended"),
-    (status = 421, description = "The session is not of this server. Its grants stay until their validity ends"),
+    (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
 ))]
 async fn renew_session(visit: Visit, _: NoParams) -> Result<Json<Renewal>> {
     visit.renew().await.map(Json)
@@ -101,13 +99,11 @@ async fn renew_session(visit: Visit, _: NoParams) -> Result<Json<Renewal>> {
 /// Closes the session, and gives back all that it holds.
 #[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 204, description = "The session has ended"),
-    (status = 421, description = "The session is not of this server. Its grants stay until their validity ends"),
+    (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
 ))]
 async fn close_session(visit: Result<Visit>, _: NoParams) -> Result<StatusCode> {
-    match visit {
-        Ok(visit) => visit.close().await?,
-        Err(problem) if problem.code == Code::SessionEnded => {}
-        Err(problem) => return Err(problem),
+    match async { visit?.close().await }.await {
+        Err(problem) if problem.code != Code::SessionEnded => Err(problem),
+        _ => Ok(StatusCode::NO_CONTENT),
     }
-    Ok(StatusCode::NO_CONTENT)
 }

@@ -1,11 +1,9 @@
 //! Taking items and tasks, and reporting their results.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::queue::Failure;
-use atomix::resource::LocalTime;
-use atomix::{QueueSettings, Session};
+use atomix::queue::op::Retry;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, StatusCode};
@@ -14,22 +12,17 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::held::{Claim, Deadlines, Ending, Grant, Held, Kind, beyond_drift, despite_drift};
-use super::item::Items;
+use super::grant::{Ending, Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session::{Asked, Name, SessionHeader, Visit, Wish};
+use super::visit::{SessionHeader, Visit};
 use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
-use crate::queues::TaskQueue;
 use crate::request::json::Json;
 use crate::request::{At, Params, single};
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const KEY_BYTES: usize = 255;
-/// Bounds of the time for which one request to a queue waits.
-const SHORTEST_ROUND: Duration = Duration::from_millis(100);
-const LONGEST_ROUND: Duration = Duration::from_secs(60);
 
 pub(super) fn routes() -> Routes {
     let items =
@@ -90,82 +83,8 @@ struct TaskFailure {
     retry_after_ms: Option<u64>,
 }
 
-/// A queue, as one of its two handles.
-enum Source {
-    Items(Items),
-    Tasks(TaskQueue),
-}
-
-impl Source {
-    async fn settings(&self) -> Result<QueueSettings> {
-        Ok(match self {
-            Source::Items(items) => items.queue.inspect().await?.settings,
-            Source::Tasks(tasks) => tasks.inspect().await?.settings,
-        })
-    }
-
-    /// Makes one request. The queue does not tell when it has handed an item out, so its patience and its
-    /// time limit count from the request. A request waits for a quarter of them, so that most of both
-    /// remains.
-    async fn take(&self, session: &dyn Session, may_wait: bool) -> Result<Option<Held>> {
-        let before = self.settings().await?;
-        let times = before.get_patience().into_iter().chain(before.get_time_limit());
-        let round = times.min().map_or(LONGEST_ROUND, |time| (time / 4).clamp(SHORTEST_ROUND, LONGEST_ROUND));
-        let wait = if may_wait { round } else { Duration::ZERO };
-        let asked = session.now();
-        let none = Deadlines::default();
-        let held = match self {
-            Source::Items(items) => items.take_for(wait).await?.map(|item| Held::Item(Box::new(item), none)),
-            Source::Tasks(tasks) => {
-                tasks.take_for(wait).await?.map(|task| Held::Task(Claim::new(task), none))
-            }
-        };
-        let Some(mut held) = held else { return Ok(None) };
-        let received = session.now();
-        // An operator may have changed the settings during the wait.
-        let after = self.settings().await?;
-        let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
-            let shortest = time(&before).into_iter().chain(time(&after)).min()?;
-            Some(asked + despite_drift(shortest))
-        };
-        let patience = end(QueueSettings::get_patience);
-        match &mut held {
-            Held::Item(item, deadlines) => {
-                deadlines.patience = patience;
-                let longest = before.get_patience().max(after.get_patience());
-                item.overdue = longest.map(|time| received + beyond_drift(time));
-            }
-            Held::Task(_, deadlines) => {
-                *deadlines = Deadlines { patience, limit: end(QueueSettings::get_time_limit) };
-            }
-            _ => {}
-        }
-        Ok(Some(held))
-    }
-
-    async fn ask(self, session: Arc<dyn Session>) -> Result<Asked> {
-        let held = self.take(&*session, false).await?;
-        Ok(Asked::or_wait(held, async move {
-            loop {
-                if let Some(held) = self.take(&*session, true).await? {
-                    return Ok(held);
-                }
-            }
-        }))
-    }
-}
-
-async fn take(visit: &Visit, name: Name, wait_ms: Option<u64>) -> Result<Response> {
-    let (client, kind, path) = (visit.client(), name.kind, name.path.clone());
-    let ask = async move {
-        let session = client.atomix.session().await?;
-        if kind == Kind::Task {
-            client.create(&path, |tasks| Source::Tasks(tasks).ask(session.clone())).await
-        } else {
-            client.create(&path, |items| Source::Items(items).ask(session.clone())).await
-        }
-    };
-    Ok(match visit.acquire(Wish { name, terms: String::new(), wait_ms }, ask).await? {
+async fn take(visit: &Visit, path: &str, wanted: Wanted, wait: Wait) -> Result<Response, Rejection> {
+    Ok(match visit.acquire(path, wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
         Some(grant) => Json(grant).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
     })
@@ -179,10 +98,9 @@ async fn report(
     InHand { grant }: InHand,
     ending: Ending,
 ) -> Result<StatusCode, Rejection> {
-    let reported = match (visit, ending) {
-        (Err(problem), _) => Err(problem.into()),
-        (Ok(visit), Ending::Release) => visit.release(kind, path, grant).await,
-        (Ok(visit), ending) => visit.finish(kind, path, grant, ending).await,
+    let reported = match visit {
+        Ok(visit) => visit.end(kind, path, grant, ending).await,
+        Err(problem) => Err(problem.into()),
     };
     reported.map(|()| StatusCode::NO_CONTENT).map_err(Rejection::of_report)
 }
@@ -193,8 +111,13 @@ async fn report(
     (status = 200, description = "The item", body = Grant),
     (status = 204, description = "There was no item in time"),
 ))]
-async fn take_item(visit: Visit, At(path): At, Params(wait): Params<Wait>, key: TakeKey) -> Result<Response> {
-    take(&visit, Name { kind: Kind::Item, path, key: Some(key.key) }, wait.wait_ms).await
+async fn take_item(
+    visit: Visit,
+    At(path): At,
+    Params(wait): Params<Wait>,
+    key: TakeKey,
+) -> Result<Response, Rejection> {
+    take(&visit, &path, Wanted::Item { key: key.key }, wait).await
 }
 
 /// Removes an item that the session has taken.
@@ -227,8 +150,13 @@ async fn fail_item(
     (status = 200, description = "The task", body = Grant),
     (status = 204, description = "No task was due in time"),
 ))]
-async fn take_task(visit: Visit, At(path): At, Params(wait): Params<Wait>, key: TakeKey) -> Result<Response> {
-    take(&visit, Name { kind: Kind::Task, path, key: Some(key.key) }, wait.wait_ms).await
+async fn take_task(
+    visit: Visit,
+    At(path): At,
+    Params(wait): Params<Wait>,
+    key: TakeKey,
+) -> Result<Response, Rejection> {
+    take(&visit, &path, Wanted::Task { key: key.key }, wait).await
 }
 
 /// Removes a task that the session has done.
@@ -257,13 +185,13 @@ async fn fail_task(
     Options(body): Options<TaskFailure>,
 ) -> Result<StatusCode, Rejection> {
     let error = Failure::new(body.error.as_deref().unwrap_or("the worker has reported a failure"));
-    let failure = match (body.retry, body.retry_after_ms) {
+    let retry = match (body.retry, body.retry_after_ms) {
         (Some(false), Some(_)) => return Err(Problem::malformed("`retry_after_ms` needs a retry").into()),
-        (Some(false), None) => Failure::permanent(error),
-        (_, Some(delay)) => Failure::retry_after(Duration::from_millis(delay), error),
-        (_, None) => error,
+        (Some(false), None) => Retry::Never,
+        (_, Some(delay)) => Retry::After(delay),
+        (_, None) => Retry::AfterBackoff,
     };
-    report(visit, Kind::Task, &path, params, Ending::Fail(failure)).await
+    report(visit, Kind::Task, &path, params, Ending::Fail(error, retry)).await
 }
 
 /// Returns a task to its place. The attempt does not count.

@@ -1,14 +1,35 @@
 //! Sessions, and what they hold.
 
-mod locks;
-mod members;
-mod promises;
-mod sessions;
-mod takes;
+mod across_gateways;
+
+#[path = "."]
+mod delegated {
+    const MODE: super::Mode = super::Mode::Delegated;
+
+    mod locks;
+    mod members;
+    mod promises;
+    mod sessions;
+    mod takes;
+}
+
+#[path = "."]
+#[expect(clippy::duplicate_mod, reason = "both kinds of sessions must pass the same tests")]
+mod bound {
+    const MODE: super::Mode = super::Mode::Bound;
+
+    mod locks;
+    mod members;
+    mod promises;
+    mod sessions;
+    mod takes;
+}
 
 use std::time::{Duration, Instant};
 
-use atomix_http::Limits;
+use atomix::Cluster;
+use atomix::resource::{Feature, Registry};
+use atomix_http::{GatewayBuilder, Limits};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -30,11 +51,39 @@ async fn session(http: &Http, ttl_ms: u64) -> Http {
     numbered_session(http, ttl_ms).await.0
 }
 
-/// Starts one server, with a gateway that soon gives up on it while it is frozen.
-async fn impatient_world() -> World {
-    let mut limits = Limits::default();
-    limits.operation_time = Duration::from_secs(2);
-    World::with(1, |gateway| gateway.limits(limits)).await
+/// The kind of sessions that a cluster has.
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Delegated,
+    /// Those of a cluster whose upgrade is not final.
+    Bound,
+}
+
+fn without_delegation(registry: Registry) -> Registry {
+    registry.as_of(Feature::Delegation.name(), 0)
+}
+
+impl Mode {
+    async fn world(self, servers: usize) -> World {
+        self.world_with(servers, |gateway| gateway).await
+    }
+
+    async fn world_with(
+        self,
+        servers: usize,
+        settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
+    ) -> World {
+        let cluster = Cluster::dev(servers);
+        let cluster = if self == Mode::Bound { cluster.registry(without_delegation) } else { cluster };
+        World::of(cluster.await.unwrap(), settings).await
+    }
+
+    /// Starts one server, with a gateway that soon gives up on it while it is frozen.
+    async fn impatient_world(self) -> World {
+        let mut limits = Limits::default();
+        limits.operation_time = Duration::from_secs(2);
+        self.world_with(1, |gateway| gateway.limits(limits)).await
+    }
 }
 
 /// Returns the end of a validity, as a caller counts it.

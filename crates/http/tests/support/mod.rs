@@ -30,7 +30,13 @@ impl World {
         servers: usize,
         settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
     ) -> Self {
-        let cluster = Cluster::dev(servers).await.unwrap();
+        Self::of(Cluster::dev(servers).await.unwrap(), settings).await
+    }
+
+    pub(crate) async fn of(
+        cluster: Cluster,
+        settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
+    ) -> Self {
         let atomix = cluster.client().await.unwrap();
         let gateway = settings(Gateway::builder(&atomix)).build();
         let http = serve(gateway.router()).await;

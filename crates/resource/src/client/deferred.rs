@@ -71,7 +71,7 @@ struct Waiter {
 }
 
 /// Returns the state of a kind, or `None` if the leader is too old to tell.
-async fn state_of(session: &dyn Session, kind: &str) -> Result<Option<KindState>, SessionError> {
+pub(crate) async fn state_of(session: &dyn Session, kind: &str) -> Result<Option<KindState>, SessionError> {
     let answer = session.query(FindKind { kind: kind.into() }.encode(), Consistency::Linearizable);
     Ok(FindKind::read_answer(&answer.await?.body))
 }

@@ -27,7 +27,7 @@ use crate::unwritten;
 /// or was upgraded, it takes a moment to commit the levels of its kinds.
 pub(crate) const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the client asks meanwhile. It does not grow, because a new cluster's first calls wait for it.
-const LEVEL_PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceError>> + Send>>;
 

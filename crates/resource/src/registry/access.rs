@@ -73,7 +73,7 @@ impl Registry {
     }
 
     /// Returns the resources that a session has open.
-    fn opened_by(&self, session: SessionId) -> impl Iterator<Item = &Slot> {
+    pub(crate) fn opened_by(&self, session: SessionId) -> impl Iterator<Item = &Slot> {
         let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
         let opened = opened.take_while(move |(owner, ..)| *owner == session);
         opened.filter_map(|(_, resource, _)| self.state.resources.get(resource))
@@ -159,6 +159,7 @@ impl Registry {
                     None => may(Right::Write, &open.path),
                 })
             }
+            Request::Delegation(command) => !is_query && self.allows_delegation(&may, &command),
             Request::Query(query) => match query {
                 Query::Exists(path) => may(Right::Read, &path),
                 Query::List(list) => may(Right::Read, &list.under),
@@ -234,14 +235,22 @@ impl Access for Registry {
     }
 
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool {
-        let Request::Operation { operation, .. } = Request::decode(command) else { return false };
+        let operation = match Request::decode(command) {
+            Request::Operation { operation, .. } => operation,
+            Request::Delegation(command) => return command.keeps_or_frees(),
+            _ => return false,
+        };
         let resource = self.state.instance_of(session, operation.instance);
         let kind = resource.and_then(|resource| self.kinds.get(self.state.resources.get(&resource)?.kind));
         kind.is_some_and(|kind| kind.is_for_readers(operation.number))
     }
 
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage> {
-        let Request::Open { open, .. } = Request::decode(command) else { return None };
+        let (session, open) = match Request::decode(command) {
+            Request::Open { open, .. } => (session, open),
+            Request::Delegation(command) => self.opening_by_delegation(&command)?,
+            _ => return None,
+        };
         let found = self.existing(&open);
         let is_open = open.sharing == Sharing::Shared
             && found.is_some_and(|found| self.state.shared.contains_key(&(session, found)));

@@ -59,6 +59,7 @@ impl Registry {
             ("openings", state.openings.len()),
             ("timers", state.timers.len()),
             ("sessions that are being cleaned up", state.ending.len()),
+            ("delegated sessions", state.delegations.len()),
             ("deleted resources", state.deleted_kinds.len()),
         ];
         let used = tables.into_iter().filter(|(_, count)| *count > 0);

@@ -55,6 +55,7 @@ impl Registry {
                 let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
                 Some(self.kinds.get(slot.kind)?.describe(wire::innermost(operation.number, body).0))
             }
+            Request::Delegation(_) => Some("a request in a delegated session".into()),
             Request::Delete(_) | Request::Resume(_) | Request::Query(_) | Request::Malformed => None,
         }
     }

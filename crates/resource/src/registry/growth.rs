@@ -49,6 +49,7 @@ impl Registry {
             Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
             Request::Commit(open) => Some(self.growth_by_transaction(session, &open.configuration)),
             Request::Keyed(open) => Some(self.growth_by_keyed(session, &open.configuration)),
+            Request::Delegation(command) => Some(self.growth_by_delegation(&command)),
             Request::Delete(_)
             | Request::Resume(_)
             | Request::AnnounceFencing(_)

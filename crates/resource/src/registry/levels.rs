@@ -82,6 +82,7 @@ impl Registry {
                 let levels = inner.map(|inner| self.levels_of(session, &Request::decode(&inner)));
                 levels.into_iter().flatten().chain([existence(&open.kind)]).collect()
             }
+            Request::Delegation(command) => self.levels_of_delegation(command),
             Request::Query(Query::Reading(reading)) => reading.queries().filter_map(of_call).collect(),
             Request::Query(Query::Support(query)) => query.calls().filter_map(of_call).collect(),
             Request::Delete(_) | Request::Resume(_) | Request::Query(_) | Request::Malformed => Vec::new(),

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::releases::Release;
 use super::stopped::{Notification, guarded, is_guarded};
+use crate::delegation::Standing;
 use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
 use crate::encoding::{Encoding, exceeds_limits, without_unknown_fields};
@@ -84,6 +85,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn session_closes(&mut self, session: SessionId);
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
     fn size_change(&self, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
+    fn standing(&self, request: Caller) -> Standing;
     fn version(&self) -> u16;
     fn release(&self) -> Release;
     fn encoding(&self) -> Encoding;
@@ -174,6 +176,10 @@ impl<R: Resource> Machine for R {
         (R::HOOKS.size_change)(self, caller, number, body)
     }
 
+    fn standing(&self, request: Caller) -> Standing {
+        R::HOOKS.standing.map_or(Standing::Gone, |standing| standing(self, request))
+    }
+
     fn version(&self) -> u16 {
         R::VERSION
     }
@@ -236,6 +242,8 @@ pub(crate) struct Kind {
     pub(crate) is_removed_unwritten: bool,
     pub(crate) keeps_configuration: bool,
     pub(crate) notes_closing: bool,
+    /// Whether delegated sessions can hold its grants.
+    pub(crate) has_standings: bool,
     /// Whether the client that creates a resource has a configuration to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
@@ -300,6 +308,7 @@ impl Kind {
             is_removed_unwritten: R::HOOKS.has_written.is_some(),
             keeps_configuration: R::HOOKS.opened_unused.is_some(),
             notes_closing: R::HOOKS.session_closes.is_some(),
+            has_standings: R::HOOKS.standing.is_some(),
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,

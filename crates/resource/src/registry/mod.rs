@@ -162,7 +162,20 @@ impl Registry {
         body: &Bytes,
         checked: Option<TokenCheck>,
     ) -> Reply {
-        let envelope::Operation { instance, number } = operation;
+        let caller = Caller { session, instance: operation.instance, sequence: cx.sequence() };
+        self.command_of(cx, caller, operation.number, body, checked)
+    }
+
+    /// Applies a command as if `caller` had sent it.
+    pub(crate) fn command_of(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        caller: Caller,
+        number: u16,
+        body: &Bytes,
+        checked: Option<TokenCheck>,
+    ) -> Reply {
+        let Caller { session, instance, .. } = caller;
         let Some(resource) = self.state.instance_of(session, instance) else {
             return Reply::refused(OperationStatus::UnknownInstance);
         };
@@ -187,7 +200,6 @@ impl Registry {
                 return Reply::ok(&());
             }
         }
-        let caller = Caller { session, instance, sequence: cx.sequence() };
         let command = Command { caller, number, body: body.clone(), checked };
         let reply = match self.state.apply_command(cx, resource, &command) {
             CallOutcome::Done(reply) => reply,

@@ -43,6 +43,7 @@ const DELETED_KINDS: &str = "deleted kinds";
 const REVOCATIONS: &str = "revocations";
 const RECEIPTS: &str = "receipts";
 const RECEIPT_OWNERS: &str = "receipt owners";
+const DELEGATIONS: &str = "delegations";
 /// Version of all parts but `resource`, which has the version of the resource's state.
 const VERSION: u16 = 1;
 
@@ -102,6 +103,9 @@ impl SnapshotSource for State {
         if let Some(owners) = self.receipts.owners() {
             write_one(RECEIPT_OWNERS, &owners, out)?;
         }
+        if !self.delegations.is_empty() {
+            write_one(DELEGATIONS, &self.delegations, out)?;
+        }
         Ok(())
     }
 }
@@ -145,6 +149,9 @@ impl State {
             let owned = state.receipts.with_owners(read_one(RECEIPT_OWNERS, parts)?);
             state.receipts = owned.ok_or_else(|| RestoreError("not each receipt has one owner".into()))?;
         }
+        if parts.peek()? == Some(DELEGATIONS) {
+            state.delegations = read_one(DELEGATIONS, parts)?;
+        }
         if parts.peek()?.is_some() {
             return Err(RestoreError("bytes are left over after the last part".into()));
         }
@@ -169,6 +176,7 @@ impl State {
         first: atomix_protocol::Index,
         skipped: u64,
     ) -> Result<(), RestoreError> {
+        self.delegations.cut_off_all();
         for id in self.alive.clone().iter().filter(|id| !self.stopped.contains_key(*id)) {
             let Some(slot) = self.resources.get_mut(id) else { continue };
             guarded(|| unshared(&mut slot.machine).cluster_restored(first, skipped)).map_err(|message| {

@@ -17,6 +17,7 @@ use super::releases::Releases;
 use super::sizes::Totals;
 use super::stand_in::LastCall;
 use super::stopped::StopRecord;
+use crate::delegation::Delegations;
 use crate::fencing::Tokens;
 use crate::path::counted_prefixes;
 use crate::permissions;
@@ -62,7 +63,7 @@ pub(crate) struct State {
     /// `resources`.
     pub(crate) permissions: Option<ResourceId>,
     /// The resource that set each pending timer. Invariant: has exactly the pending timers of the session
-    /// table, except those of `revocations`.
+    /// table, except those of `revocations` and `delegations`.
     pub(crate) timers: OrdMap<TimerId, ResourceId>,
     /// Sessions that have ended and are not cleaned up yet. The value is the last resource that has completed
     /// its clean-up.
@@ -82,6 +83,8 @@ pub(crate) struct State {
     pub(crate) revocations: Revocations,
     /// The receipts of commands with a key.
     pub(crate) receipts: Receipts,
+    /// The sessions that gateways have delegated to the cluster.
+    pub(crate) delegations: Delegations,
     /// The agreed releases of a program's own kinds.
     pub(crate) releases: Releases,
     /// The requests that the present transaction completes. Empty between entries.

@@ -4,12 +4,13 @@ use std::any::Any;
 use std::io::Read;
 use std::time::Duration;
 
+use atomix_protocol::client::EndReason;
 use atomix_protocol::envelope::{self, OperationStatus};
 use atomix_protocol::expulsion::Expulsion;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
-use atomix_protocol::{Index, SessionId, codec};
+use atomix_protocol::{ClusterTime, Index, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
     RestoreError, Sizes, Slice, SnapshotSource, StandIn, StateMachine, TimerId, Traced,
@@ -36,6 +37,37 @@ fn malformed() -> Bytes {
     Reply::refused(OperationStatus::Malformed).into_bytes()
 }
 
+impl Registry {
+    /// Does one slice of the clean-up after a session.
+    fn clean_up(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
+        if cx.is_closing() {
+            self.note_closing(session);
+        }
+        self.state.revocations.session_ended(cx.index(), session);
+        // From now on, `Context::has_ended` returns `true` for this session in every resource.
+        let mut cleaned = self.state.ending.get(&session).copied().flatten();
+        self.state.ending.insert(session, cleaned);
+        self.end_delegation(cx, session);
+        for _ in 0..STEPS_PER_SLICE {
+            let Some((resource, instance)) = self.state.first_opened(session) else {
+                self.state.ending.remove(&session);
+                return Slice::Done;
+            };
+            // The resource learns of the end first. Its instances go afterwards.
+            if cleaned == Some(resource) {
+                self.state.remove_instance(instance);
+                continue;
+            }
+            if self.state.notify(cx, resource, Notification::End(session)) == Slice::More {
+                return Slice::More;
+            }
+            cleaned = Some(resource);
+            self.state.ending.insert(session, cleaned);
+        }
+        Slice::More
+    }
+}
+
 impl StateMachine for Registry {
     fn apply(&mut self, cx: &mut EntryContext<'_>, command: &Bytes) -> Bytes {
         let Some(session) = cx.session() else {
@@ -43,7 +75,7 @@ impl StateMachine for Registry {
         };
         self.state.receipts.expire(cx.time());
         self.follow_change(cx.time(), command.len());
-        match Request::decode(command) {
+        let reply = match Request::decode(command) {
             Request::Operation { operation, body, is_marked } => {
                 self.apply_operation(cx, session, operation, &body, is_marked)
             }
@@ -63,14 +95,19 @@ impl StateMachine for Registry {
             Request::Keyed(open) if self.is_on(cx, Feature::Receipts) && is_valid_path(&open.path) => {
                 self.apply_keyed(cx, session, &open)
             }
+            Request::Delegation(command) if self.is_on(cx, Feature::Delegation) => {
+                self.apply_delegation(cx, session, *command).encode()
+            }
             // A server without the feature takes these for openings, and all servers must refuse them alike.
             Request::AnnounceFencing(open)
             | Request::AnnounceRemovals(open)
             | Request::Order(open)
             | Request::Commit(open)
             | Request::Keyed(open) => codec::to_bytes(&self.open(cx, session, &open)),
-            Request::Query(_) | Request::Malformed => malformed(),
-        }
+            Request::Delegation(_) | Request::Query(_) | Request::Malformed => malformed(),
+        };
+        self.follow_events(cx);
+        reply
     }
 
     fn query(&self, cx: &EntryQueryContext<'_>, query: &Bytes) -> Bytes {
@@ -131,6 +168,7 @@ impl StateMachine for Registry {
             | Request::AnnounceFencing(_)
             | Request::AnnounceRemovals(_)
             | Request::Order(_)
+            | Request::Delegation(_)
             | Request::Query(_)
             | Request::Malformed => true,
         }
@@ -151,36 +189,16 @@ impl StateMachine for Registry {
             | Request::Resume(_)
             | Request::Commit(_)
             | Request::Keyed(_)
+            | Request::Delegation(_)
             | Request::Query(_)
             | Request::Malformed => false,
         }
     }
 
     fn session_ended(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
-        if cx.is_closing() {
-            self.note_closing(session);
-        }
-        self.state.revocations.session_ended(cx.index(), session);
-        // From now on, `Context::has_ended` returns `true` for this session in every resource.
-        let mut cleaned = self.state.ending.get(&session).copied().flatten();
-        self.state.ending.insert(session, cleaned);
-        for _ in 0..STEPS_PER_SLICE {
-            let Some((resource, instance)) = self.state.first_opened(session) else {
-                self.state.ending.remove(&session);
-                return Slice::Done;
-            };
-            // The resource learns of the end first. Its instances go afterwards.
-            if cleaned == Some(resource) {
-                self.state.remove_instance(instance);
-                continue;
-            }
-            if self.state.notify(cx, resource, Notification::End(session)) == Slice::More {
-                return Slice::More;
-            }
-            cleaned = Some(resource);
-            self.state.ending.insert(session, cleaned);
-        }
-        Slice::More
+        let slice = self.clean_up(cx, session);
+        self.follow_events(cx);
+        slice
     }
 
     fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
@@ -191,6 +209,20 @@ impl StateMachine for Registry {
         if let Some(resource) = self.state.timers.remove(&timer) {
             self.state.notify(cx, resource, Notification::Timer(timer));
         }
+        self.sweep_delegations(cx, timer);
+        self.follow_events(cx);
+    }
+
+    fn last_delegated_request(&self, session: SessionId) -> Option<ClusterTime> {
+        self.state.delegations.last_request(session)
+    }
+
+    fn take_ended_session(&mut self) -> Option<(SessionId, EndReason)> {
+        self.state.delegations.take_ended()
+    }
+
+    fn leader_changed(&mut self, cx: &mut EntryContext<'_>) {
+        self.state.delegations.reprieve(cx);
     }
 
     fn kinds(&self) -> Vec<KindLevel> {

@@ -18,6 +18,7 @@ use atomix_protocol::tags;
 use atomix_protocol::trouble::FindTroubles;
 use bytes::Bytes;
 
+use crate::delegation::wire::Command;
 use crate::revocation::Progress;
 use crate::transaction::support::wire::SupportQuery;
 use crate::transaction::wire::Reading;
@@ -51,6 +52,8 @@ pub(crate) enum Request {
     Commit(OpenResource),
     /// A command with an idempotency key.
     Keyed(OpenResource),
+    /// Delegates a session, or acts in a delegated one.
+    Delegation(Box<Command>),
     Query(Query),
     Malformed,
 }
@@ -96,6 +99,7 @@ impl Request {
     fn decode_by_tag(bytes: &Bytes) -> Option<Request> {
         let query = match *bytes.first()? {
             tags::RESUME => return Resume::decode(bytes).map(Request::Resume),
+            tags::DELEGATION => return Command::decode(bytes).map(Box::new).map(Request::Delegation),
             tags::LIST => Query::List(List::decode(bytes)?),
             tags::READING => Query::Reading(Reading::decode(bytes)?),
             tags::TRANSACTION_SUPPORT => Query::Support(SupportQuery::decode(bytes)?),

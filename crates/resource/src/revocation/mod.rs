@@ -16,5 +16,5 @@ mod registry;
 mod wire;
 
 pub use self::client::{EndingSession, Handover, Revocation, Revoked, RevokedHolder, end_session, revoke};
-pub(crate) use self::registry::Revocations;
-pub(crate) use self::wire::{Progress, notice_address};
+pub(crate) use self::registry::{Revocations, millis};
+pub(crate) use self::wire::{Progress, notice_address, noticed_instance};

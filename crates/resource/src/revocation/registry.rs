@@ -109,6 +109,7 @@ impl State {
         }
         let Some(timeout) = cx.timeout_of(session) else { return OrderReply::NotOpen };
         self.revocations.expelled.entry(session).or_insert(Expulsion::Ordered);
+        self.delegations.cut_off(cx, session);
         cx.intervene(Intervention::Ended { operator, session });
         let [operator, client] =
             [operator, session].map(|session| Box::new(cx.client_of(session).unwrap_or_default()));
@@ -199,6 +200,7 @@ impl State {
         {
             self.revocations.expelled.insert(session, Expulsion::RevocationIgnored);
             cx.intervene(Intervention::Ignored { session, path: slot.path.to_string(), token: through });
+            self.delegations.cut_off(cx, session);
         }
     }
 
@@ -266,7 +268,7 @@ fn publish_notices(
     }
 }
 
-pub(super) fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 

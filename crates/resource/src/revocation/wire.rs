@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// Tag of an [`OrderReply`]. No reply to an opening begins with it.
 const ORDER_REPLY: u8 = 44;
+/// The bit of a [`notice_address`].
+const NOTICE: u64 = 1 << 62;
 
 /// The command of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +129,12 @@ impl Progress {
 /// Returns the address of the event which tells an instance that a revocation is an operator's. The event
 /// has the greatest revoked token. No instance has that id, so clients of earlier versions ignore it.
 pub(crate) fn notice_address(instance: InstanceId) -> InstanceId {
-    InstanceId((1 << 62) | instance.0)
+    InstanceId(NOTICE | instance.0)
+}
+
+/// Returns the instance of a [`notice_address`]. `None` for another address.
+pub(crate) fn noticed_instance(address: InstanceId) -> Option<InstanceId> {
+    (address.0 & NOTICE != 0).then_some(InstanceId(address.0 & !NOTICE))
 }
 
 #[cfg(test)]

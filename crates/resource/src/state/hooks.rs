@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::context::Caller;
 use super::resource::Resource;
 use super::size::{SizeChange, StateSize};
+use crate::delegation::Standing;
 use crate::fencing::FenceRefusal;
 use crate::own_writes::footprint::{KeysRead, KeysWritten};
 
@@ -67,6 +68,9 @@ pub struct Hooks<R: Resource> {
     pub restored_at: Option<fn(&mut R, Index, u64)>,
     /// Returns the numbers of a queue at a time, for metrics and `atomix doctor`. It must not panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
+    /// Returns what has become of a request. With it, [delegated sessions](crate::delegation) can hold the kind's
+    /// grants. The kind must publish an event to a request that stops waiting, or whose grant is revoked.
+    pub standing: Option<fn(&R, Caller) -> Standing>,
     /// [`Hooks::IN_PIECES`] for a kind whose state can be large. It takes the place of [`Resource::restore`].
     pub read_in_pieces: Option<ReadInPieces<R>>,
 }
@@ -93,6 +97,7 @@ impl<R: Resource> Hooks<R> {
         session_closes: None,
         restored_at: None,
         queue_gauges: |_, _| None,
+        standing: None,
         read_in_pieces: None,
     };
 

@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
+use atomix_protocol::client::EndReason;
 use atomix_protocol::expulsion::Expulsion;
 use atomix_protocol::overview::{ClientInfo, ListParticipants};
 use atomix_protocol::{ClusterTime, Index, InstanceId, Sequence, SessionId, codec, limits};
@@ -160,6 +161,24 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// Returns the time of the last request in a *delegated* session. Such a session has no client, and never
+    /// expires by itself: see [`StateMachine::take_ended_session`].
+    #[doc(hidden)]
+    fn last_delegated_request(&self, _session: SessionId) -> Option<ClusterTime> {
+        None
+    }
+
+    /// Returns a delegated session that this entry is to end. The table may decline, because one entry ends at
+    /// most one session whose clean-up goes on. A later entry must then name the session again.
+    #[doc(hidden)]
+    fn take_ended_session(&mut self) -> Option<(SessionId, EndReason)> {
+        None
+    }
+
+    /// Learns of the first entry of a leader, before the timers of that entry fire.
+    #[doc(hidden)]
+    fn leader_changed(&mut self, _cx: &mut Context<'_>) {}
+
     /// Returns the sizes of the state. `None`, the default, if this state machine does not know them. The size
     /// of the newest snapshot then stands for that of the state, and no quota applies.
     fn sizes(&self) -> Option<&dyn Sizes> {
@@ -263,6 +282,8 @@ pub struct Context<'a> {
     levels: &'a Levels,
     timers: &'a mut Timers,
     published: &'a mut Published,
+    /// Number of the events that earlier calls have published in this entry.
+    earlier_events: usize,
     outboxes: Option<&'a dyn Outboxes>,
     interventions: Option<&'a mut Vec<Intervention>>,
     random: Option<Xoshiro256PlusPlus>,
@@ -318,6 +339,7 @@ impl<'a> Context<'a> {
             sequence,
             levels,
             timers,
+            earlier_events: published.events.len(),
             published,
             outboxes: None,
             interventions: None,
@@ -474,6 +496,19 @@ impl<'a> Context<'a> {
     /// index.
     pub fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes) {
         self.published.events.push(Publication { to, body });
+    }
+
+    /// Takes the events of this call away from some sessions. Returns the receivers that they had.
+    #[doc(hidden)]
+    pub fn divert_events(&mut self, is_diverted: impl Fn(SessionId) -> bool) -> Vec<(SessionId, InstanceId)> {
+        let mut diverted = Vec::new();
+        for event in self.published.events.iter_mut().skip(self.earlier_events) {
+            diverted.extend(event.to.extract_if(.., |(session, _)| is_diverted(*session)));
+        }
+        if !diverted.is_empty() {
+            self.tally = Tally::default();
+        }
+        diverted
     }
 
     /// Publishes an event that slow clients may miss. Returns the receivers whose session has no room for it.

@@ -44,6 +44,22 @@ impl Extras {
     }
 }
 
+/// What a delegated session learns of a task that it holds, beside the value.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// Id of the task.
+    pub id: Index,
+    /// Number of this attempt, from 1.
+    pub attempt: u32,
+    /// Whether the task is dead if this attempt fails.
+    pub is_last: bool,
+    /// The task's key.
+    pub key: Option<String>,
+    /// Its group and its headers.
+    pub extras: Extras,
+}
+
 /// The dead tasks that a bulk operation has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {

@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
+use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::grant::{Refusal, Verdict, Wait};
 use atomix_resource::{Caller, ClusterTime, CommandContext, Context, Index, limits};
 use serde::{Deserialize, Serialize};
 
 use super::task::Task;
 use super::{BYTES_PER_ENTRY, Queue, decide};
-use crate::queue::op::{Given, Item, Reader, Retry, Returned, Ticket};
+use crate::queue::op::{Assignment, Given, Item, Reader, Retry, Returned, Ticket};
 use crate::queue::settings::Timing;
 
 /// Pause before the queue checks again whether a congested session can get items.
@@ -202,6 +203,30 @@ impl Queue {
         }
         self.in_hand.insert(id, task);
         Some(item)
+    }
+
+    /// Returns what has become of a request for a task.
+    pub(super) fn standing(&self, request: Caller) -> Standing {
+        let Some(grant) = self.grants.get(&request) else { return self.takers.standing(request) };
+        let (task, until) = match self.in_hand.get(&grant.task) {
+            Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),
+            // The owner is late, so another request may get the task at any time.
+            None => (self.waiting.tasks().get(&grant.task), Some(Duration::ZERO)),
+        };
+        let Some(task) = task else { return Standing::Gone };
+        let assignment = Assignment {
+            id: grant.task,
+            attempt: task.item.attempts,
+            is_last: self.has_no_attempt_left(task),
+            key: task.key().map(str::to_owned),
+            extras: task.extras().cloned().unwrap_or_default(),
+        };
+        Standing::Held(Held {
+            token: grant.lease.map(|lease| lease.token),
+            until: until.map(|since_zero| ClusterTime::ZERO.plus(since_zero)),
+            details: postcard::to_allocvec(&assignment).expect("an assignment can be encoded").into(),
+            data: task.item.value.clone(),
+        })
     }
 
     pub(super) fn grant(&mut self, owner: Caller, grant: Grant) {

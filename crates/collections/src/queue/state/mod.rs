@@ -116,6 +116,7 @@ impl Resource for Queue {
         opened_unused: Some(Self::opened_unused),
         session_closes: Some(Self::session_closes),
         queue_gauges: Self::gauges,
+        standing: Some(Self::standing),
         read_in_pieces: Hooks::IN_PIECES,
         size_change: Self::size_change,
         completed_request: Self::completed_request,

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
+use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
@@ -218,7 +219,8 @@ impl Resource for Group {
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
     type Operations = GroupOperations;
     type Configuration = ();
     type Event = GroupEvent;
@@ -274,6 +276,11 @@ impl Resource for Group {
 
 /// The hooks.
 impl Group {
+    fn standing(&self, request: Caller) -> Standing {
+        let member = self.member_of(instance_of(request));
+        member.map_or(Standing::Gone, |id| Standing::Held(Held { details: id.into(), ..Held::default() }))
+    }
+
     fn state_size(&self) -> StateSize {
         let requests = self.members.len() + self.watchers.len() + 3 * self.tasks.all.len();
 

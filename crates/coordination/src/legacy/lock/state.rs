@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
 use atomix_resource::{
@@ -53,7 +54,8 @@ impl LockState {
 impl Resource for LockState {
     const KIND: &'static str = "lock";
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
     type Operations = LockOperations;
     type Configuration = ();
     type Event = LockEvent;
@@ -116,6 +118,14 @@ impl Resource for LockState {
 
 /// The hooks.
 impl LockState {
+    fn standing(&self, request: Caller) -> Standing {
+        match self.holder.filter(|(holder, _)| *holder == request) {
+            Some(_) if self.deleting => Standing::Revoked,
+            Some((_, token)) => Standing::Held(Held { token: Some(token), ..Held::default() }),
+            None => self.queue.standing(request),
+        }
+    }
+
     fn state_size(&self) -> StateSize {
         StateSize::of_requests(self.holder.iter().count() + self.queue.len())
     }

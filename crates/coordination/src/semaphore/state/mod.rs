@@ -4,6 +4,7 @@
 
 pub(super) mod limit;
 
+use atomix_resource::delegation::Standing;
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Verdict};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
@@ -25,7 +26,8 @@ impl Resource for Semaphore {
     const KIND: &'static str = "std/semaphore";
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> = Hooks { state_size: Some(Self::state_size), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> =
+        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
     type Operations = SemaphoreOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;
@@ -43,6 +45,10 @@ impl Resource for Semaphore {
 
 /// The hooks.
 impl Semaphore {
+    fn standing(&self, request: Caller) -> Standing {
+        self.0.standing(request, |_| false)
+    }
+
     fn state_size(&self) -> StateSize {
         self.0.size()
     }

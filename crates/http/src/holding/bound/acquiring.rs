@@ -13,35 +13,35 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+use super::held::Held;
 use super::{Name, Session, State, Visit};
-use crate::holding::held::{Grant, Held};
+use crate::holding::WAIT_FACTOR;
+use crate::holding::grant::Grant;
+use crate::holding::refusals;
 use crate::holding::rejection::Rejection;
 use crate::problem::{Code, Problem, Result};
 
 /// Longest time for which a request keeps its place without a poll. Other clients may wait that long for a
 /// caller that has gone.
 const LINGER: Duration = Duration::from_secs(2);
-/// Longest wait, as a multiple of the time to live. The wait counts towards the validity, and drift takes a
-/// tenth of both. So a grant arrives with at least half of the time to live.
-const WAIT_FACTOR: u32 = 4;
 
 /// What a caller asks for.
-pub(in crate::holding) struct Wish {
-    pub(in crate::holding) name: Name,
+pub(super) struct Wish {
+    pub(super) name: Name,
     /// The parameters that a repetition must not change.
-    pub(in crate::holding) terms: String,
-    pub(in crate::holding) wait_ms: Option<u64>,
+    pub(super) terms: String,
+    pub(super) wait_ms: Option<u64>,
 }
 
 /// The cluster's first answer.
-pub(in crate::holding) enum Asked {
+pub(super) enum Asked {
     Granted(Held),
     /// The future waits for the grant. It is polled only if the caller waits.
     Busy(BoxFuture<'static, Result<Held>>),
 }
 
 impl Asked {
-    pub(in crate::holding) fn or_wait(
+    pub(super) fn or_wait(
         granted: Option<Held>,
         wait: impl Future<Output = Result<Held>> + Send + 'static,
     ) -> Self {
@@ -174,7 +174,7 @@ impl Poll<'_> {
 impl Visit {
     /// Returns the grant with the wished name, and runs `ask` if the session neither has it nor waits for it.
     /// `None` if there was no grant in time.
-    pub(in crate::holding) async fn acquire(
+    pub(super) async fn acquire_with(
         &self,
         wish: Wish,
         ask: impl Future<Output = Result<Asked>> + Send + 'static,
@@ -203,11 +203,8 @@ impl Visit {
         let session = &self.session;
         let mut state = session.open_state()?;
         state.grants.sweep(&*session.cluster, session.ttl);
-        let check = |earlier: &str| {
-            let detail =
-                format!("this session has asked for {} with other parameters: release that", name.path);
-            if earlier == terms { Ok(()) } else { Err(Problem::new(Code::Refused, detail)) }
-        };
+        let check =
+            |earlier: &str| if earlier == terms { Ok(()) } else { Err(refusals::other_terms(&name.path)) };
         if let Some((_, earlier)) = state.grants.find(name) {
             return check(earlier).map(|()| None);
         }
@@ -222,10 +219,7 @@ impl Visit {
         let is_full = state.requests.len() + state.grants.len() >= most;
         let request = match state.requests.entry(name.clone()) {
             Entry::Occupied(request) => request.into_mut(),
-            Entry::Vacant(_) if is_full => {
-                let detail = format!("a session may hold and await {most} grants: release one");
-                return Err(Problem::new(Code::Limit, detail));
-            }
+            Entry::Vacant(_) if is_full => return Err(refusals::too_many_grants(most)),
             Entry::Vacant(place) => {
                 let (changed, changes) = watch::channel(());
                 let ticket = Ticket { name: name.clone(), changes };
@@ -290,7 +284,7 @@ impl Visit {
     }
 
     /// Returns whether the session has a grant with this name, or waits for one.
-    pub(in crate::holding) fn has_asked_for(&self, name: &Name) -> bool {
+    pub(super) fn has_asked_for(&self, name: &Name) -> bool {
         let state = self.session.state.lock();
         state.grants.find(name).is_some() || state.requests.contains_key(name)
     }
@@ -299,8 +293,7 @@ impl Visit {
     pub(in crate::holding) fn withdraw(&self, name: &Name) -> Result<(), Rejection> {
         let mut state = self.session.open_state()?;
         if let Some((number, _)) = state.grants.find(name) {
-            let detail = format!("this session holds {}: to give it back, add `?grant={number}`", name.path);
-            return Err(Rejection::still_held(number, detail));
+            return Err(refusals::held(number, &name.path));
         }
         state.requests.remove(name);
         Ok(())

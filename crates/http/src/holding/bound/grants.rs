@@ -5,38 +5,19 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use atomix::resource::LocalTime;
-use serde::Serialize;
 use tokio::sync::watch;
-use utoipa::ToSchema;
 
-use super::{Name, Visit, Wish};
-use crate::holding::held::{Cause, Ending, Grant, Held, Kind, Report, despite_drift};
-use crate::holding::milliseconds;
+use super::acquiring::Wish;
+use super::held::{Held, Report};
+use super::{Name, Visit};
+use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, despite_drift};
+use crate::holding::refusals::{self, lost};
 use crate::holding::rejection::Rejection;
+use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
 /// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
 const REMEMBERED: usize = 1_024;
-
-/// The answer to a renewal.
-#[derive(Serialize, ToSchema)]
-pub(in crate::holding) struct Renewal {
-    /// Milliseconds for which the session stays. Count them from the moment before you sent the request.
-    pub(in crate::holding) valid_for_ms: u64,
-    /// All that the session holds. A grant that is missing here has not been renewed.
-    grants: Vec<Grant>,
-    /// Grants that were lost lately. Stop using each, and release it, so that the next holder need not wait.
-    lost: Vec<LostGrant>,
-}
-
-/// A grant that is renewed no more.
-#[derive(Serialize, ToSchema)]
-pub(in crate::holding) struct LostGrant {
-    grant: u64,
-    kind: Kind,
-    path: String,
-    cause: Cause,
-}
 
 #[derive(Default)]
 pub(super) struct Grants {
@@ -89,10 +70,6 @@ impl Reported {
     }
 }
 
-fn lost(number: u64) -> Problem {
-    Problem::new(Code::Lost, format!("grant {number} is lost: another client may have got it"))
-}
-
 impl Grants {
     pub(super) fn has_guards(&self) -> bool {
         self.by_number.values().any(|entry| entry.held.is_some())
@@ -117,8 +94,7 @@ impl Grants {
                 || self.by_number.values().any(|entry| entry.name == *name)
         };
         if name.key.is_some() && is_used() {
-            let detail = "the take with this `Idempotency-Key` has ended: send a new key for the next one";
-            return Err(Problem::new(Code::Refused, detail));
+            return Err(refusals::key_used());
         }
         Ok(())
     }
@@ -154,11 +130,7 @@ impl Grants {
         else {
             return Ok(());
         };
-        let detail = format!(
-            "a later `PUT` has got {path} again, so the session still holds it: \
-            if no work relies on that answer, send `?grant={newest}`"
-        );
-        Err(Rejection::still_held(newest, detail))
+        Err(refusals::renumbered(newest, path))
     }
 
     /// Returns whether the session does not know how this grant has ended.
@@ -209,10 +181,7 @@ impl Grants {
         match self.by_number.get_mut(&number) {
             Some(entry) if entry.name.kind == kind && entry.name.path == path => Ok(Some(entry)),
             None if is_known => Ok(None),
-            _ => Err(Problem::new(
-                Code::NotFound,
-                format!("this session got no such grant {number} at {path}"),
-            )),
+            _ => Err(refusals::no_such_grant(number, path)),
         }
     }
 
@@ -222,10 +191,7 @@ impl Grants {
         let Some(entry) = self.entry(kind, path, number)? else {
             let earlier = self.ended.iter().find(|ended| ended.number == number);
             return match earlier.and_then(|ended| ended.report.clone()) {
-                Some((earlier, _)) if earlier != how => Err(Problem::new(
-                    Code::Refused,
-                    format!("grant {number} was reported as {earlier} before"),
-                )),
+                Some((earlier, _)) if earlier != how => Err(refusals::reported_before(number, earlier)),
                 report => Ok(report.map(|(_, report)| report)),
             };
         };
@@ -368,10 +334,7 @@ impl Visit {
             let grants = &mut self.session.open_state()?.grants;
             match grants.end(kind, path, number, ending)? {
                 Some(report) => report,
-                None if grants.is_forgotten(number) => {
-                    let detail = format!("grant {number} has ended too long ago to tell how");
-                    return Err(Rejection::in_doubt(Problem::new(Code::Lost, detail)));
-                }
+                None if grants.is_forgotten(number) => return Err(refusals::forgotten(number)),
                 None => return Err(lost(number).into()),
             }
         };

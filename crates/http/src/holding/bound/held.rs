@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use atomix::queue::op::Retry;
 use atomix::queue::{Failure, TakenTask};
 use atomix::resource::LocalTime;
 use atomix::resource::encoding::Any;
@@ -10,97 +11,14 @@ use atomix::resource::limits::CLOCK_DRIFT;
 use atomix::{DistributedMembershipGroup, Fencing, Leadership, LockGuard, Loss, Permit, ReadGuard, Session};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::item::Item;
+use crate::holding::grant::{Cause, Ending, Grant, Kind};
 use crate::problem::Result;
-use crate::request::Fence;
 use crate::request::json::Data;
 
 /// The report of a grant's end, which is on its way. It resolves to whether the session still had the grant.
 pub(super) type Report = BoxFuture<'static, Result<bool>>;
-
-/// What a grant gives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = GrantKind)]
-pub(super) enum Kind {
-    Lock,
-    Permits,
-    Leadership,
-    Membership,
-    Item,
-    Task,
-}
-
-impl Kind {
-    pub(super) fn is_taken(self) -> bool {
-        matches!(self, Kind::Item | Kind::Task)
-    }
-}
-
-/// Why a grant is lost. `revoked`: an operator has revoked it. `withdrawn`: the resource has taken it back,
-/// as at an eviction, a deletion, or the end of a patience. `lapsed`: the cluster has not confirmed the
-/// session in time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = LossCause)]
-pub(super) enum Cause {
-    Revoked,
-    Withdrawn,
-    Lapsed,
-}
-
-/// Something that a session holds.
-#[derive(Serialize, ToSchema)]
-pub(super) struct Grant {
-    /// Names the grant in its session. Each `PUT` gives it a new number, and only the newest one releases it.
-    pub(super) grant: u64,
-    pub(super) kind: Kind,
-    pub(super) path: String,
-    /// Milliseconds for which no other client gets it. Count them from the moment before you sent the
-    /// request.
-    pub(super) valid_for_ms: u64,
-    /// The fencing token of an exclusive lock, a leadership or a task. A later holder has a greater one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    token: Option<u64>,
-    /// The token as the header `Atomix-Fence` takes it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    fence: Option<String>,
-    /// The id of a member.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    member: Option<String>,
-    /// The id of a task. It is the same in all attempts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<u64>,
-    /// The key with which a task was submitted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    /// The group of a task.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<String>,
-    /// The headers of a task, if it has any.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    headers: Option<BTreeMap<String, String>>,
-    /// The number of this attempt at an item or a task, from 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attempt: Option<u32>,
-    /// Whether the task is dead if this attempt fails.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    is_last_attempt: Option<bool>,
-    /// The `Idempotency-Key` of the request that took an item or a task.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) idempotency_key: Option<String>,
-    /// The item or the task. A renewal leaves it out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) data: Option<Data>,
-}
-
-/// Returns a time that surely passes on one clock before `time` has passed on another.
-pub(super) fn despite_drift(time: Duration) -> Duration {
-    time.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT))
-}
 
 /// Returns a time that surely passes on one clock only after `time` has passed on another.
 pub(super) fn beyond_drift(time: Duration) -> Duration {
@@ -154,23 +72,6 @@ pub(super) enum Held {
     Task(Claim, Deadlines),
 }
 
-/// How a caller ends a grant. For a grant that is not taken from a queue, all are the same.
-pub(super) enum Ending {
-    Release,
-    Done,
-    Fail(Failure),
-}
-
-impl Ending {
-    pub(super) fn name(&self) -> &'static str {
-        match self {
-            Ending::Release => "released",
-            Ending::Done => "done",
-            Ending::Fail(_) => "failed",
-        }
-    }
-}
-
 impl Held {
     /// Returns why the grant is lost. Otherwise it lasts as long as the session's validity.
     pub(super) fn loss(&self, session: &dyn Session) -> Option<Cause> {
@@ -215,12 +116,6 @@ impl Held {
             _ => task.map(Fencing::fencing_token),
         };
         Grant {
-            grant,
-            kind,
-            path: path.into(),
-            valid_for_ms: 0,
-            token: fence.map(|fence| fence.token.0),
-            fence: fence.map(|fence| Fence(fence).to_string()),
             member: if let Held::Membership(_, id) = self { Some(id.clone()) } else { None },
             task: task.map(|attempt| attempt.id().0),
             key: task.and_then(|attempt| attempt.key()).map(Into::into),
@@ -235,8 +130,7 @@ impl Held {
                 _ => task.map(|attempt| attempt.number()),
             },
             is_last_attempt: task.map(|attempt| attempt.is_last()),
-            idempotency_key: None,
-            data: None,
+            ..Grant::new(grant, kind, path, fence)
         }
     }
 
@@ -261,7 +155,14 @@ impl Held {
                 let report = match ending {
                     Ending::Release => claim.into_task().give_back().boxed(),
                     Ending::Done => claim.into_task().done().boxed(),
-                    Ending::Fail(failure) => claim.into_task().fail(failure).boxed(),
+                    Ending::Fail(error, Retry::Never) => {
+                        claim.into_task().fail(Failure::permanent(error)).boxed()
+                    }
+                    Ending::Fail(error, Retry::After(delay)) => claim
+                        .into_task()
+                        .fail(Failure::retry_after(Duration::from_millis(delay), error))
+                        .boxed(),
+                    Ending::Fail(error, _) => claim.into_task().fail(error).boxed(),
                 };
                 report.map(|result| Ok(result?)).boxed()
             }

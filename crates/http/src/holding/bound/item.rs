@@ -11,8 +11,9 @@ use atomix::resource::grant::{Denied, Hold, Refusal, Requests, Wait};
 use atomix::resource::{Handle, LocalTime, ResourceHandle};
 use futures_util::FutureExt;
 
-use super::held::{Ending, Report};
-use super::milliseconds;
+use super::held::Report;
+use crate::holding::grant::Ending;
+use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::queues::Queue;
 
@@ -89,7 +90,9 @@ impl Item {
         let (queue, request) = (self.queue.reserved(), hold.request());
         let call = match ending {
             Ending::Done => queue.command(&Done { request }),
-            Ending::Release | Ending::Fail(_) => queue.command(&Leave { request, because: Returned::Failed }),
+            Ending::Release | Ending::Fail(..) => {
+                queue.command(&Leave { request, because: Returned::Failed })
+            }
         };
         async move {
             // After an error, dropping the hold returns the item, unless it was done.

@@ -1,44 +1,39 @@
-//! One session: its client in the cluster, and its life from the first request to its end.
+//! Bound sessions, which only the gateway that has opened them serves. Gateways open them until an upgrade from a
+//! version without delegated sessions is final.
+//!
+//! Each session is a client of the cluster, which keeps the caller's guards. Until a promise has passed, only the
+//! caller can make the gateway give a grant back or close the session (L25).
 
 mod acquiring;
+mod asking;
 mod grants;
-mod places;
+mod held;
+mod item;
 mod table;
 
 use std::collections::HashMap;
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix::SessionState;
-use atomix::overview::Introduction;
 use atomix::resource::LocalTime;
+use atomix::{Atomix, SessionState};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use self::acquiring::Request;
-pub(super) use self::acquiring::{Asked, Wish};
 use self::grants::Grants;
-pub(super) use self::grants::Renewal;
-pub(super) use self::table::SessionHeader;
-pub(crate) use self::table::Sessions;
-use super::held::Kind;
-use crate::callers::{Caller, Client};
+pub(super) use self::table::Table;
+use super::grant::Kind;
+use super::refusals::{self, ended};
+use crate::callers::Client;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
-/// The session timeout in the cluster, as a multiple of the time to live. A client sends a keep-alive after a
-/// third of its timeout, and loses a tenth to drift. So its validity always covers a whole time to live.
-const TIMEOUT_FACTOR: u32 = 2;
 /// Longest time between two checks of a session.
 const UPKEEP: Duration = Duration::from_secs(1);
 /// Time between two checks of a validity that is missing. No event announces its return.
 const VALIDITY_POLL: Duration = Duration::from_millis(10);
-/// Time limit of the client's operations, which no session reaches. A report must get the cluster's answer
-/// however late, because a repetition asks for it. Each HTTP request has a time limit of its own.
-const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
-const GONE: &str = "the session was closed, was not renewed in time, or the cluster has ended it";
 
 /// What makes two requests of a session the same.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -82,37 +77,24 @@ struct State {
     grants: Grants,
 }
 
-fn ended(cause: impl Display) -> Problem {
-    Problem::new(Code::SessionEnded, format!("{cause}; stop using its grants, and open a new session"))
-}
-
 impl Session {
-    async fn connect(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Self> {
-        let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
-        let label = &reported.label;
-        let separator = if label.is_empty() { "" } else { ": " };
-        let builder = caller
-            .builder()?
-            .session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR))
-            .operation_timeout(NO_DEADLINE);
-        let builder = builder.on_behalf_of(reported).label(format!("HTTP{from}{separator}{label}"));
-        let atomix = builder.connect(caller.shared.reception.servers()).await?;
-        Ok(Session {
-            identity: caller.identity(),
+    fn new(identity: String, ttl: Duration, atomix: Atomix, cluster: Arc<dyn atomix::Session>) -> Self {
+        Session {
+            identity,
             ttl,
-            cluster: atomix.session().await?,
+            cluster,
             client: Arc::new(Client::new(atomix)),
             state: Mutex::default(),
             changed: Notify::new(),
             askers: watch::Sender::new(()),
-        })
+        }
     }
 
     /// Returns the state of a session that has not ended.
     fn open_state(&self) -> Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
         if state.has_ended {
-            return Err(ended(GONE));
+            return Err(refusals::gone());
         }
         self.cluster.end().map_or(Ok(state), |end| Err(ended(end)))
     }
@@ -202,18 +184,13 @@ impl Visit {
     }
 
     /// Returns the session's client, which has the caller's rights.
-    pub(super) fn client(&self) -> Arc<Client> {
+    fn client(&self) -> Arc<Client> {
         self.session.client.clone()
-    }
-
-    /// Returns the session's id in the cluster.
-    pub(super) fn cluster_session(&self) -> u64 {
-        self.session.cluster.id().0
     }
 
     /// Waits until the client is in contact with the leader, and has a validity. The leader breaks the
     /// contact with a client that has lost its rights.
-    pub(super) async fn confirmed(&self, patience: Duration) -> Result<()> {
+    async fn confirmed(&self, patience: Duration) -> Result<()> {
         let cluster = &self.session.cluster;
         let give_up = cluster.now() + patience.min(self.shared.limits.operation_time);
         loop {
@@ -223,16 +200,14 @@ impl Visit {
                 return Ok(());
             }
             if give_up <= now {
-                let detail =
-                    "no leader confirms the session: try again, and use grants only within their validity";
-                return Err(Problem::new(Code::Unavailable, detail));
+                return Err(refusals::unconfirmed());
             }
             cluster.sleep_until(now + VALIDITY_POLL).await;
         }
     }
 
     /// Waits for the answer to a write, as long as one request may. The write goes on afterwards.
-    pub(super) async fn in_time<T>(&self, write: impl Future<Output = Result<T>>) -> Result<T> {
+    async fn in_time<T>(&self, write: impl Future<Output = Result<T>>) -> Result<T> {
         match timeout(self.shared.limits.operation_time, write).await {
             Ok(answer) => answer.map_err(|problem| self.explain(problem)),
             Err(_) => {

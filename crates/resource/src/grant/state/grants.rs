@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::Capacity;
+use crate::delegation::{Held, Standing};
 use crate::grant::wire::{GrantEvent, Refusal, Verdict, Wait};
 use crate::state::context::{Caller, Context};
 use crate::state::parts::WaitQueue;
@@ -236,6 +237,19 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     #[must_use]
     pub fn size(&self) -> crate::StateSize {
         crate::StateSize::of_requests(self.held.len() + self.queue.len())
+    }
+
+    /// Returns what has become of a request. `is_exclusive` tells whether its grant has a fencing token.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standing(&self, request: Caller, is_exclusive: impl FnOnce(&C::Wants) -> bool) -> Standing {
+        match self.held.get(&request) {
+            Some((token, _)) if *token <= self.revoked => Standing::Revoked,
+            Some((token, wants)) => {
+                Standing::Held(Held { token: is_exclusive(wants).then_some(*token), ..Held::default() })
+            }
+            None => self.queue.standing(request),
+        }
     }
 
     /// Ends all present grants. Others get what they hold only after their clients have given them back, or

@@ -7,6 +7,7 @@ use atomix_session::{Participants, Slice, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use crate::delegation::Standing;
 use crate::state::context::{Caller, Context};
 
 /// How many waiting commands of an ended session are removed with one entry of the log.
@@ -209,5 +210,12 @@ impl<T: Clone> WaitQueue<T> {
     /// All waiting commands in their order, each with what it wants.
     pub(crate) fn wants(&self) -> impl Iterator<Item = (Caller, &T)> {
         self.queue.values().map(|(command, wants)| (*command, wants))
+    }
+
+    /// Returns the standing of a command that has no grant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standing(&self, command: Caller) -> Standing {
+        if self.places.contains_key(&command) { Standing::Waiting } else { Standing::Gone }
     }
 }

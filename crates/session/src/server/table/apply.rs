@@ -37,6 +37,9 @@ impl Table {
         self.state.index = entry.id.index;
         self.state.time = self.state.time.max(entry.time);
         self.interventions.clear();
+        if entry.kind == EntryKind::NoOp {
+            machine.leader_changed(&mut self.context(None, Sequence::ZERO));
+        }
         self.fire_timers(machine);
         self.continue_clean_up(machine);
         if entry.kind == EntryKind::NoOp && self.state.levels.of(LEADERSHIPS) > 0 {
@@ -48,6 +51,7 @@ impl Table {
         {
             self.apply_decoded(entry.id.term, decoded, machine, effects);
         }
+        self.end_delegated(None, machine, effects);
         self.expel(effects);
         // Timers and clean-ups may have published events that no command has taken along.
         self.fill_outboxes(false, effects);
@@ -84,6 +88,8 @@ impl Table {
             }
             // The decision belongs to another term, so the entry has no effect.
             SessionEntry::Expire(expire) if expire.decided_in != term => {}
+            // The session was delegated after the decision.
+            SessionEntry::Expire(expire) if machine.last_delegated_request(expire.session).is_some() => {}
             SessionEntry::Expire(expire) => {
                 if let Some(ended) = self.end(expire.session, EndReason::Expired, machine) {
                     effects.push(ended);
@@ -206,6 +212,8 @@ impl Table {
             }
             None => (ReplyOutcome::Skipped, Bytes::new()),
         };
+        // A session gets the events of an entry together, so those of the clean-up must not follow later.
+        self.end_delegated(Some(session), machine, effects);
         // The events come before the reply, because the reply names the session's last event.
         let atomic = self.published.atomic;
         let holds_reply = self.published.holds_reply;
@@ -229,6 +237,21 @@ impl Table {
         let header = record.header(sequence, &reply);
         record.keep(sequence, reply);
         Effect::Reply { session, header, body, kept: false, atomic }
+    }
+
+    /// Ends the delegated session that the state machine names, unless it has sent the present command.
+    fn end_delegated(
+        &mut self,
+        sender: Option<SessionId>,
+        machine: &mut dyn StateMachine,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some((session, reason)) = machine.take_ended_session()
+            && sender != Some(session)
+            && !self.state.cleaning.contains_key(&self.state.index)
+        {
+            effects.extend(self.end(session, reason, machine));
+        }
     }
 
     /// Ends a session at once, and runs the first step of its clean-up.

@@ -1,0 +1,177 @@
+//! Asks for each kind of grant through its handle.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::resource::LocalTime;
+use atomix::resource::encoding::Any;
+use atomix::{
+    DistributedLeaderElection as Election, DistributedLock, DistributedMembershipGroup,
+    DistributedReadWriteLock, DistributedSemaphore, QueueSettings, Session, Sharing,
+};
+use futures_util::FutureExt;
+
+use super::acquiring::{Asked, Wish};
+use super::held::{Claim, Deadlines, Held, beyond_drift};
+use super::item::Items;
+use super::{Name, Visit};
+use crate::callers::Client;
+use crate::holding::grant::{Grant, Wanted, despite_drift};
+use crate::problem::Result;
+use crate::queues::TaskQueue;
+
+type Group = DistributedMembershipGroup<Any>;
+
+/// Bounds of the time for which one request to a queue waits.
+const SHORTEST_ROUND: Duration = Duration::from_millis(100);
+const LONGEST_ROUND: Duration = Duration::from_secs(60);
+
+impl Visit {
+    /// Returns a grant. `None` if there was none in time.
+    pub(in crate::holding) async fn acquire(
+        &self,
+        path: &str,
+        wanted: Wanted,
+        wait_ms: Option<u64>,
+    ) -> Result<Option<Grant>> {
+        let name = Name { kind: wanted.kind(), path: path.into(), key: wanted.key() };
+        let terms = match &wanted {
+            Wanted::Lock { is_shared } => is_shared.to_string(),
+            Wanted::Permits { count, .. } => count.to_string(),
+            Wanted::Leadership { data } => data.as_ref().map(Any::to_string).unwrap_or_default(),
+            Wanted::Membership { id, .. } => format!("{id:?}"),
+            Wanted::Item { .. } | Wanted::Task { .. } => String::new(),
+        };
+        let new_data = match &wanted {
+            Wanted::Membership { data, .. } if self.has_asked_for(&name) => Some(data.clone()),
+            _ => None,
+        };
+        let asking = ask(self.client(), path.into(), wanted);
+        let grant = self.acquire_with(Wish { name, terms, wait_ms }, asking).await?;
+        if let Some(data) = new_data.filter(|_| grant.is_some()) {
+            let replace = async {
+                let group: Group = self.client().atomix.get(path).await?;
+                Ok(group.set_data(&data).await?)
+            };
+            self.in_time(replace).await?;
+        }
+        Ok(grant)
+    }
+}
+
+async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<Asked> {
+    let (atomix, path) = (&client.atomix, &*path);
+    match wanted {
+        Wanted::Lock { is_shared: false } => client.create(path, ask_exclusive).await,
+        Wanted::Lock { is_shared: true } => client.create(path, ask_shared).await,
+        Wanted::Permits { permits, count } => {
+            let semaphore: DistributedSemaphore = atomix.open(path, &permits, Sharing::Shared).await?;
+            let held = semaphore.try_acquire(count).await?.map(Held::Permits);
+            Ok(Asked::or_wait(held, async move { Ok(Held::Permits(semaphore.acquire(count).await?)) }))
+        }
+        Wanted::Leadership { data } => client.create(path, |election| stand(election, data.as_ref())).await,
+        Wanted::Membership { id, data } => {
+            // The handle is not a kept one, because the membership lasts as long as the handle.
+            let group: Group = atomix.get(path).await?;
+            let member = match id {
+                Some(id) => group.join_as(&id, &data).await?,
+                None => group.join_with(&data).await?,
+            };
+            Ok(Asked::Granted(Held::Membership(group, member.id().into())))
+        }
+        Wanted::Item { .. } => {
+            let session = atomix.session().await?;
+            client.create(path, |items| Source::Items(items).ask(session.clone())).await
+        }
+        Wanted::Task { .. } => {
+            let session = atomix.session().await?;
+            client.create(path, |tasks| Source::Tasks(tasks).ask(session.clone())).await
+        }
+    }
+}
+
+async fn ask_exclusive(lock: DistributedLock) -> Result<Asked> {
+    let guard = lock.try_lock().await?;
+    Ok(Asked::or_wait(guard.map(Held::Lock), async move { Ok(Held::Lock(lock.lock().await?)) }))
+}
+
+async fn ask_shared(lock: DistributedReadWriteLock) -> Result<Asked> {
+    let guard = lock.try_read().await?;
+    Ok(Asked::or_wait(guard.map(Held::Share), async move { Ok(Held::Share(lock.read().await?)) }))
+}
+
+async fn stand(election: Election, data: Option<&Any>) -> Result<Asked> {
+    let mut candidacy = match data {
+        Some(data) => election.on_election_with(data).await?,
+        None => election.on_election().await?,
+    };
+    // The reply to the candidacy has told the client whether it leads.
+    let leadership = candidacy.next().now_or_never().transpose()?;
+    let wait = async move { Ok(Held::Leadership(candidacy.next().await?)) };
+    Ok(Asked::or_wait(leadership.map(Held::Leadership), wait))
+}
+
+/// A queue, as one of its two handles.
+enum Source {
+    Items(Items),
+    Tasks(TaskQueue),
+}
+
+impl Source {
+    async fn settings(&self) -> Result<QueueSettings> {
+        Ok(match self {
+            Source::Items(items) => items.queue.inspect().await?.settings,
+            Source::Tasks(tasks) => tasks.inspect().await?.settings,
+        })
+    }
+
+    /// Makes one request. The queue does not tell when it has handed an item out, so its patience and its
+    /// time limit count from the request. A request waits for a quarter of them, so that most of both
+    /// remains.
+    async fn take(&self, session: &dyn Session, may_wait: bool) -> Result<Option<Held>> {
+        let before = self.settings().await?;
+        let times = before.get_patience().into_iter().chain(before.get_time_limit());
+        let round = times.min().map_or(LONGEST_ROUND, |time| (time / 4).clamp(SHORTEST_ROUND, LONGEST_ROUND));
+        let wait = if may_wait { round } else { Duration::ZERO };
+        let asked = session.now();
+        let none = Deadlines::default();
+        let held = match self {
+            Source::Items(items) => items.take_for(wait).await?.map(|item| Held::Item(Box::new(item), none)),
+            Source::Tasks(tasks) => {
+                tasks.take_for(wait).await?.map(|task| Held::Task(Claim::new(task), none))
+            }
+        };
+        let Some(mut held) = held else { return Ok(None) };
+        let received = session.now();
+        // An operator may have changed the settings during the wait.
+        let after = self.settings().await?;
+        let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
+            let shortest = time(&before).into_iter().chain(time(&after)).min()?;
+            Some(asked + despite_drift(shortest))
+        };
+        let patience = end(QueueSettings::get_patience);
+        match &mut held {
+            Held::Item(item, deadlines) => {
+                deadlines.patience = patience;
+                let longest = before.get_patience().max(after.get_patience());
+                item.overdue = longest.map(|time| received + beyond_drift(time));
+            }
+            Held::Task(_, deadlines) => {
+                *deadlines = Deadlines { patience, limit: end(QueueSettings::get_time_limit) };
+            }
+            _ => {}
+        }
+        Ok(Some(held))
+    }
+
+    async fn ask(self, session: Arc<dyn Session>) -> Result<Asked> {
+        let held = self.take(&*session, false).await?;
+        Ok(Asked::or_wait(held, async move {
+            loop {
+                if let Some(held) = self.take(&*session, true).await? {
+                    return Ok(held);
+                }
+            }
+        }))
+    }
+}

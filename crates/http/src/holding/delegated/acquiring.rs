@@ -1,0 +1,184 @@
+//! Long polls for grants. The request keeps its place in the cluster, and the gateway only waits to be woken.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use atomix::resource::LocalTime;
+use atomix::resource::delegation::{self, Action, Answer, Ask, Poll, Promise, Shortage, Wakes, open_error};
+use atomix::resource::encoding::decode_value;
+use atomix::resource::grant::Wait;
+use atomix::{DistributedSemaphore, ResourceError, Sharing};
+use tokio::time::timeout;
+
+use super::kinds::{self, Request};
+use super::{Contact, RECONNECTION, Reply, Visit, unexpected};
+use crate::holding::grant::{Ending, Grant, Kind, Wanted};
+use crate::holding::{WAIT_FACTOR, refusals};
+use crate::json::milliseconds;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::Data;
+
+/// Longest time between two commands of a poll. If its gateway dies, the request stays for that time.
+const ROUND: Duration = Duration::from_secs(10);
+
+impl Visit {
+    /// Returns a grant. `None` if there was none in time.
+    pub(in crate::holding) async fn acquire(
+        &self,
+        path: &str,
+        wanted: &Wanted,
+        wait_ms: Option<u64>,
+    ) -> Result<Option<Grant>> {
+        let shared = &self.caller.shared;
+        let longest = shared.limits.wait_time.min(self.id.ttl.saturating_mul(WAIT_FACTOR));
+        let wait = Duration::from_millis(wait_ms.unwrap_or(0)).min(longest);
+        let contact = self.contact().await?;
+        // The handle compares the number of permits, and keeps a new semaphore until the session has it open.
+        let _semaphore: Option<DistributedSemaphore> = match wanted {
+            Wanted::Permits { permits, .. } => {
+                let opened = contact.client.atomix.open(path, permits, Sharing::Shared).await;
+                Some(opened.map_err(|error| contact.client.explain(path, Problem::from(error).of_read()))?)
+            }
+            _ => None,
+        };
+        let number = shared.sessions.next_poll.fetch_add(1, Ordering::Relaxed);
+        let name = kinds::name(wanted.kind(), path, wanted.key());
+        let wakes = Wakes::new(contact.session.clone(), self.id.key, name, number);
+        let polling = Polling { contact: &contact, path, wanted, number, wakes: &wakes, wait };
+        let mut is_stopping = shared.is_stopping.subscribe();
+        let grant = tokio::select! {
+            biased;
+            grant = polling.run() => grant,
+            _ = is_stopping.wait_for(|is_stopping| *is_stopping) => Err(Problem::stopping()),
+            () = contact.is_lost(self.patience().max(RECONNECTION)) => {
+                Err(Problem { code: Code::OutcomeUnknown, ..refusals::unconfirmed() })
+            }
+        };
+        // After any other error, the session may have a request or a grant that its caller does not know of.
+        let is_final = |problem: &Problem| matches!(problem.code, Code::SessionEnded | Code::Forbidden);
+        if grant.as_ref().err().is_none_or(is_final) {
+            wakes.end();
+        }
+        grant
+    }
+}
+
+/// One request of a caller for a grant.
+struct Polling<'a> {
+    contact: &'a Contact<'a>,
+    path: &'a str,
+    wanted: &'a Wanted,
+    number: u64,
+    wakes: &'a Wakes,
+    wait: Duration,
+}
+
+impl Polling<'_> {
+    async fn run(&self) -> Result<Option<Grant>> {
+        let Polling { contact, path, wanted, .. } = *self;
+        // A short wait must not end before its request is in the queue.
+        let mut poll = self.poll(contact.arrived);
+        let (mut request, mut reply) = self.ask(poll).await?;
+        loop {
+            let Reply { answer, index, sent } = reply;
+            reply = match answer {
+                Answer::Waiting => {
+                    let _ = timeout(Duration::from_millis(poll.wait_ms), self.wakes.next()).await;
+                    poll = self.poll(contact.session.now());
+                    contact.send(path, Action::Resume(request.ask.name.clone(), poll)).await?
+                }
+                Answer::Dismissed => {
+                    poll = self.poll(contact.session.now());
+                    (request, reply) = self.ask(poll).await?;
+                    reply
+                }
+                Answer::Granted(promise, repeat) => {
+                    repeat.as_ref().map_or(Ok(()), kinds::check_repeat)?;
+                    if wanted.kind() == Kind::Membership {
+                        contact.await_delivery(index).await?;
+                    }
+                    return contact.grant_with_data(wanted.kind(), &promise, sent).await.map(Some);
+                }
+                Answer::Busy => return Ok(None),
+                Answer::Refused(reply) => return (request.refusal)(&reply).map(|()| None),
+                refusal => return Err(self.problem(&request, refusal)),
+            };
+        }
+    }
+
+    /// Returns the next round of the poll.
+    fn poll(&self, now: LocalTime) -> Poll {
+        let left = (self.contact.arrived + self.wait).since(now);
+        Poll { number: self.number, wait_ms: milliseconds(left.min(self.contact.visit.id.ttl).min(ROUND)) }
+    }
+
+    async fn ask(&self, poll: Poll) -> Result<(Request, Reply)> {
+        let wait = if poll.wait_ms == 0 { Wait::No } else { Wait::Forever };
+        let request = Request::of(self.path, self.wanted, wait)?;
+        let reply = self.send(&request, poll).await?;
+        if let Answer::NotOpened(refusal) = &reply.answer
+            && let ResourceError::WrongKind { found, .. } = open_error(refusal.clone(), "", "")
+            && let Some(legacy) = Request::legacy(self.path, self.wanted, wait, &found)
+        {
+            let reply = self.send(&legacy, poll).await?;
+            return Ok((legacy, reply));
+        }
+        Ok((request, reply))
+    }
+
+    async fn send(&self, request: &Request, poll: Poll) -> Result<Reply> {
+        let ask = Ask { max_holdings: self.max_grants() as u64, ..request.ask.clone() };
+        self.contact.send(self.path, Action::Ask(ask.into(), poll)).await
+    }
+
+    fn max_grants(&self) -> usize {
+        self.contact.visit.caller.shared.limits.session_grants
+    }
+
+    fn problem(&self, request: &Request, refusal: Answer) -> Problem {
+        match refusal {
+            Answer::NotOpened(reply) => open_error(reply, request.resource_kind, self.path).into(),
+            Answer::Deleted => ResourceError::Deleted.into(),
+            Answer::OtherTerms => refusals::other_terms(self.path),
+            Answer::KeyUsed => refusals::key_used(),
+            Answer::Full(Shortage::Bytes) => {
+                Problem::new(Code::Limit, "the grants of this session have too many headers: release one")
+            }
+            Answer::Full(_) => refusals::too_many_grants(self.max_grants()),
+            Answer::Lost => Problem::new(Code::Lost, "the session has lost the grant meanwhile: ask again"),
+            _ => unexpected(),
+        }
+    }
+}
+
+impl Contact<'_> {
+    /// Waits until the clients that follow a group know of a member, as a join in Rust does.
+    async fn await_delivery(&self, index: atomix::Index) -> Result<()> {
+        let patience = self.visit.caller.shared.limits.operation_time;
+        let delivered = timeout(patience, delegation::await_delivery(&*self.session, index)).await;
+        Ok(delivered
+            .map_err(|_| Problem::new(Code::OutcomeUnknown, "not all clients know of the member yet"))??)
+    }
+
+    /// Describes a grant. An item or a task whose value does not decode returns to its queue.
+    pub(super) async fn grant_with_data(
+        &self,
+        kind: Kind,
+        promise: &Promise,
+        sent: LocalTime,
+    ) -> Result<Grant> {
+        let grant = self.grant(kind, promise, sent)?;
+        if !kind.is_taken() {
+            return Ok(grant);
+        }
+        let detail = match decode_value(&promise.data) {
+            Ok(value) => return Ok(Grant { data: Some(Data(value)), ..grant }),
+            Err(error) => format!("an item can't be read: {error}"),
+        };
+        let call = Some(kinds::unreadable(kind, detail.clone()));
+        let (name, number) = (promise.name.clone(), promise.number);
+        self.send(&promise.name.path, Action::End { name, number, how: Ending::Release.code(), call })
+            .await?;
+        Err(Problem::new(Code::Unreadable, detail))
+    }
+}

@@ -1,0 +1,205 @@
+//! What a gateway knows of each kind of grant: the commands that request and end it, and its description.
+
+use std::collections::BTreeMap;
+
+use atomix::coordination::election::{self, DATA_BYTES, Election};
+use atomix::coordination::group::{self, Group};
+use atomix::coordination::legacy::lock::{self as legacy, LockState as LegacyLock};
+use atomix::coordination::lock::{Lock, operations as lock};
+use atomix::coordination::semaphore::{self, Semaphore};
+use atomix::coordination::{GroupError, LockError};
+use atomix::queue::op::{self as queue, Assignment, Reader, Retry};
+use atomix::queue::{Queue, QueueError, Returned};
+use atomix::resource::delegation::{Ask, Call, Name, Promise, REQUEST, digest, reply_of};
+use atomix::resource::encoding::{Any, decode_postcard, encode_value};
+use atomix::resource::grant::{Denied, Refusal, Verdict, Wait};
+use atomix::resource::{Bytes, Operation, Resource};
+use atomix::{FencingToken, ResourceError};
+
+use crate::holding::grant::{Ending, Grant, Kind, Wanted};
+use crate::problem::{Code, Problem, Result};
+
+/// Stands for the type as which gateways decode tasks.
+const READER: Reader = Reader(1);
+
+/// A request for a grant, with what the gateway needs to read the answer.
+pub(super) struct Request {
+    pub(super) ask: Ask,
+    pub(super) resource_kind: &'static str,
+    /// Reads the reply of a resource that has neither granted nor queued the request. `Ok` if other clients have
+    /// the grant.
+    pub(super) refusal: fn(&Bytes) -> Result<()>,
+}
+
+pub(super) fn name(kind: Kind, path: &str, key: Option<String>) -> Name {
+    Name { kind: kind as u8, path: path.into(), key }
+}
+
+/// Reads the verdict of a resource whose errors have the type `E`.
+fn refusal<R: Resource, O: Operation<Reply: Into<Verdict<G>>>, G, E: From<Denied> + Into<Problem>>(
+    reply: &Bytes,
+) -> Result<()> {
+    match reply_of::<R, O>(reply)?.into() {
+        Verdict::Refused(Refusal::Held) => Ok(()),
+        Verdict::Refused(refusal) => Err(E::from(Denied::Refused(refusal)).into()),
+        Verdict::Granted(_) | Verdict::Waiting => Err(ResourceError::Undecodable.into()),
+    }
+}
+
+fn encoded(data: &Any) -> Result<Bytes> {
+    Ok(encode_value(data).map_err(|error| error.not_sent())?)
+}
+
+impl Request {
+    /// Returns a request that one command ends, whether the caller has seen the grant or not.
+    fn new<R: Resource>(name: Name, request: Call, leave: Call, refusal: fn(&Bytes) -> Result<()>) -> Self {
+        let ask = Ask {
+            name,
+            terms: digest(&[]),
+            resource_kind: R::KIND.into(),
+            request,
+            repeat: None,
+            cancel: leave.clone(),
+            release: leave,
+            is_released_at_close: false,
+            max_holdings: 0,
+        };
+        Request { ask, resource_kind: R::KIND, refusal }
+    }
+
+    fn contending<R: Resource, O: Operation<Reply: Into<Verdict<()>>>>(
+        name: Name,
+        request: &O,
+        leave: &impl Operation,
+    ) -> Self {
+        Request::new::<R>(name, Call::of(request), Call::of(leave), refusal::<R, O, (), LockError>)
+    }
+
+    fn taking<O: Operation<Reply = Verdict<queue::Given>>>(name: Name, request: &O) -> Self {
+        let cancel = Call::of(&queue::Leave { request: REQUEST, because: Returned::Cancelled });
+        Request::new::<Queue>(name, Call::of(request), cancel, refusal::<Queue, O, queue::Given, QueueError>)
+    }
+
+    /// Sets the parameters that a repetition must not change.
+    fn with_terms(mut self, terms: &[&[u8]]) -> Self {
+        self.ask.terms = digest(terms);
+        self
+    }
+
+    pub(super) fn of(path: &str, wanted: &Wanted, wait: Wait) -> Result<Self> {
+        let (name, request) = (name(wanted.kind(), path, wanted.key()), REQUEST);
+        Ok(match wanted {
+            Wanted::Lock { is_shared: false } => {
+                Request::contending::<Lock, _>(name, &lock::Acquire { wait }, &lock::Leave { request })
+            }
+            Wanted::Lock { is_shared: true } => {
+                Request::contending::<Lock, _>(name, &lock::Share { wait }, &lock::Leave { request })
+                    .with_terms(&[b"shared"])
+            }
+            Wanted::Permits { count, .. } => {
+                let acquire = semaphore::op::Acquire { permits: *count, wait };
+                Request::contending::<Semaphore, _>(name, &acquire, &semaphore::op::Leave { request })
+                    .with_terms(&[&count.to_le_bytes()])
+            }
+            Wanted::Leadership { data } => Request::candidacy(name, data.as_ref())?,
+            Wanted::Membership { id, data } => Request::membership(name, id.clone(), encoded(data)?),
+            Wanted::Item { .. } => {
+                let mut take = Request::taking(name, &queue::Take { wait });
+                take.ask.release = Call::of(&queue::Leave { request, because: Returned::Failed });
+                take
+            }
+            Wanted::Task { .. } => {
+                let mut take = Request::taking(name, &queue::Claim { wait, reader: Reader::ANY });
+                take.ask.is_released_at_close = true;
+                take
+            }
+        })
+    }
+
+    /// Returns the request for a lock that the first release has created, if the path has that kind.
+    pub(super) fn legacy(path: &str, wanted: &Wanted, wait: Wait, found: &str) -> Option<Self> {
+        let (acquire, cancel) = (legacy::op::Acquire { wait }, legacy::op::Cancel { contender: REQUEST });
+        let is_legacy = matches!(wanted, Wanted::Lock { is_shared: false }) && found == LegacyLock::KIND;
+        is_legacy
+            .then(|| Request::contending::<LegacyLock, _>(name(Kind::Lock, path, None), &acquire, &cancel))
+    }
+
+    fn candidacy(name: Name, data: Option<&Any>) -> Result<Self> {
+        let leave = election::op::Leave { candidate: REQUEST };
+        let Some(data) = data.map(encoded).transpose()? else {
+            return Ok(Request::contending::<Election, _>(name, &election::op::Stand {}, &leave));
+        };
+        if data.len() > DATA_BYTES {
+            return Err(LockError::DataTooLarge.into());
+        }
+        let stand = election::op::StandWith { data: data.clone() };
+        Ok(Request::contending::<Election, _>(name, &stand, &leave).with_terms(&[&data]))
+    }
+
+    fn membership(name: Name, id: Option<String>, data: Bytes) -> Self {
+        use group::op::{How, Join, Leave, Leaving, SetData};
+        let terms = digest(id.as_ref().map(String::as_bytes).as_slice());
+        let how = id.map_or(How::Temporary, |id| How::Persistent { id, forget_after_ms: None });
+        let refusal =
+            |reply: &Bytes| Ok(reply_of::<Group, Join>(reply)?.map(drop).map_err(GroupError::from)?);
+        let (join, cancel) = (Join { how, data: data.clone() }, Leave { how: Leaving::TakenBack });
+        let mut request = Request::new::<Group>(name, Call::of(&join), Call::of(&cancel), refusal);
+        request.ask.terms = terms;
+        request.ask.repeat = Some(Call::of(&SetData { data }));
+        request.ask.release = Call::of(&Leave { how: Leaving::Gone });
+        request
+    }
+}
+
+/// Reads the reply to the new data of a member.
+pub(super) fn check_repeat(reply: &Bytes) -> Result<()> {
+    let has_room = reply_of::<Group, group::op::SetData>(reply)?;
+    if has_room { Ok(()) } else { Err(GroupError::from(group::JoinRefusal::Full).into()) }
+}
+
+/// Returns the command of a report. `None` for a release, whose command the session has.
+pub(super) fn report(ending: &Ending) -> Option<Call> {
+    match ending {
+        Ending::Release => None,
+        Ending::Done => Some(Call::of(&queue::Done { request: REQUEST })),
+        Ending::Fail(error, retry) => {
+            Some(Call::of(&queue::Fail { request: REQUEST, error: error.to_string(), retry: *retry }))
+        }
+    }
+}
+
+/// Returns the command that gives back an item or a task whose value does not decode.
+pub(super) fn unreadable(kind: Kind, error: String) -> Call {
+    if kind == Kind::Task {
+        Call::of(&queue::Fail { request: REQUEST, error, retry: Retry::Unreadable(READER) })
+    } else {
+        Call::of(&queue::Leave { request: REQUEST, because: Returned::Unreadable })
+    }
+}
+
+/// Returns the kind of a name. `None` if a later version has made it.
+pub(super) fn kind_of(name: &Name) -> Option<Kind> {
+    Kind::ALL.get(usize::from(name.kind)).copied()
+}
+
+/// Describes a grant, without validity and data.
+pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
+    let Promise { number, name, resource, token, details, .. } = promise;
+    let fence = token.map(|token| FencingToken { lock: *resource, token });
+    let mut grant =
+        Grant { idempotency_key: name.key.clone(), ..Grant::new(*number, kind, &name.path, fence) };
+    if kind == Kind::Membership {
+        grant.member = Some(String::from_utf8_lossy(details).into());
+    }
+    if kind.is_taken() {
+        let Assignment { id, attempt, is_last, key, extras } =
+            decode_postcard(details).map_err(|error| Problem::new(Code::Unreadable, error))?;
+        grant.attempt = Some(attempt);
+        if kind == Kind::Task {
+            let headers = Some(BTreeMap::from_iter(extras.headers)).filter(|headers| !headers.is_empty());
+            let (task, is_last_attempt) = (Some(id.0), Some(is_last));
+            grant = Grant { task, is_last_attempt, key, group: extras.group, headers, ..grant };
+        }
+    }
+    Ok(grant)
+}

@@ -1,0 +1,243 @@
+//! Delegated sessions, which the cluster keeps, and which any gateway serves (L31).
+//!
+//! Each request of a caller becomes one command of [`delegation`]. The gateway sends it through the client that all
+//! requests with the caller's credentials share.
+
+mod acquiring;
+mod id;
+mod kinds;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix::queue::Queue;
+use atomix::queue::op::{Done, Extend};
+use atomix::resource::LocalTime;
+use atomix::resource::delegation::{
+    self, Action, Answer, Call, Command, Loss, Origin, Promise, REQUEST, Shortage, Terms, digest, reply_of,
+};
+use atomix::{Index, ResourceError, Session, SessionState};
+use tokio::time::timeout;
+
+use self::id::Id;
+use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, despite_drift};
+use super::refusals;
+use super::rejection::Rejection;
+use super::visit::{Connection, Opened};
+use crate::callers::{Caller, Client};
+use crate::json::milliseconds;
+use crate::problem::{Code, Problem, Result};
+
+/// Shortest time for which a request waits for a connection to the leader. It outlasts an election.
+const RECONNECTION: Duration = Duration::from_secs(2);
+
+/// Delegates the session of a connection, and drops the connection.
+pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Opened> {
+    let Connection { cluster, ttl, .. } = &connection;
+    let (sessions, identity) = (&caller.shared.sessions, caller.identity());
+    let id = Id::make(cluster.id(), *ttl)?;
+    let Id { key, .. } = Id::read(&id, &identity).expect("a new id can be read");
+    let (most, share) = sessions.places.limits(&identity);
+    let share = share.unwrap_or(usize::MAX);
+    let of_caller = digest(&[&sessions.gateway.to_le_bytes(), identity.as_bytes()]);
+    let terms = Terms {
+        secret: key.secret,
+        caller: key.caller,
+        ttl_ms: milliseconds(*ttl),
+        origin: Origin {
+            gateway: sessions.gateway,
+            caller: u64::from_le_bytes(std::array::from_fn(|at| of_caller[at])),
+        },
+        gateway_sessions: most as u64,
+        caller_sessions: share as u64,
+    };
+    match delegation::send(&**cluster, &Command::Delegate(terms)).await?.1 {
+        Answer::Renewed(renewal) => {
+            // Closing the session would end it.
+            cluster.set_outlived(true);
+            cluster.begin_closing();
+            let valid_for_ms = milliseconds(despite_drift(Duration::from_millis(renewal.valid_ms)));
+            Ok(Opened { id, number: key.session.0, valid_for_ms })
+        }
+        Answer::Full(Shortage::CallerSessions) => Err(refusals::too_many_own_sessions(share, most)),
+        Answer::Full(_) => Err(refusals::too_many_sessions(most)),
+        _ => Err(refusals::unconfirmed()),
+    }
+}
+
+/// One request in a session.
+pub(in crate::holding) struct Visit {
+    caller: Caller,
+    id: Id,
+}
+
+/// The way of one request to the cluster.
+struct Contact<'a> {
+    visit: &'a Visit,
+    client: Arc<Client>,
+    /// The gateway's own session for the caller's credentials.
+    session: Arc<dyn Session>,
+    /// A moment after the caller has sent the request.
+    arrived: LocalTime,
+}
+
+/// An answer of the cluster.
+struct Reply {
+    answer: Answer,
+    index: Index,
+    /// A moment before the leader has logged the command.
+    sent: LocalTime,
+}
+
+/// Returns the problem of an answer that does not fit its command.
+fn unexpected() -> Problem {
+    ResourceError::Undecodable.into()
+}
+
+/// Returns the problem of a request that ends something. An earlier copy may have counted at another gateway.
+fn in_doubt(problem: Problem) -> Problem {
+    if problem.code == Code::Unavailable {
+        Problem { code: Code::OutcomeUnknown, ..problem }
+    } else {
+        problem
+    }
+}
+
+impl Visit {
+    /// Returns `None` if the id is not that of a delegated session.
+    pub(super) fn of(id: &str, caller: Caller) -> Option<Self> {
+        Some(Visit { id: Id::read(id, &caller.identity())?, caller })
+    }
+
+    /// Returns the longest wait for a leader. An early refusal leaves the caller the time to try another gateway.
+    fn patience(&self) -> Duration {
+        self.id.ttl / 4
+    }
+
+    async fn contact(&self) -> Result<Contact<'_>> {
+        let client = timeout(self.patience().max(RECONNECTION), self.caller.client()).await;
+        let client = client.map_err(|_| refusals::unconfirmed())??;
+        let session = client.atomix.session().await?;
+        Ok(Contact { visit: self, arrived: session.now(), client, session })
+    }
+
+    /// Sends an action that promises nothing.
+    async fn send(&self, path: &str, action: Action) -> Result<Answer> {
+        let sent = async { self.contact().await?.send(path, action).await };
+        Ok(sent.await.map_err(in_doubt)?.answer)
+    }
+
+    pub(super) async fn renew(&self) -> Result<Renewal> {
+        let contact = self.contact().await?;
+        let Reply { answer, sent, .. } = tokio::select! {
+            biased;
+            reply = contact.send("", Action::Renew) => reply.map_err(Problem::of_read)?,
+            () = contact.is_lost(self.patience()) => return Err(refusals::unconfirmed()),
+        };
+        let Answer::Renewed(delegation::Renewal { valid_ms, grants, lost }) = answer else {
+            return Err(unexpected());
+        };
+        let known = grants.iter().filter_map(|promise| Some((kinds::kind_of(&promise.name)?, promise)));
+        let lost = lost.into_iter().filter_map(|Loss { number, name, is_revoked }| {
+            let cause = if is_revoked { Cause::Revoked } else { Cause::Withdrawn };
+            Some(LostGrant { grant: number, kind: kinds::kind_of(&name)?, path: name.path, cause })
+        });
+        Ok(Renewal {
+            valid_for_ms: contact.validity(sent, valid_ms)?,
+            grants: known.map(|(kind, promise)| contact.grant(kind, promise, sent)).collect::<Result<_>>()?,
+            lost: lost.collect(),
+        })
+    }
+
+    pub(super) async fn close(&self) -> Result<()> {
+        self.send("", Action::Close).await.map(drop)
+    }
+
+    pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
+        match self.send(path, Action::Withdraw(kinds::name(kind, path, None))).await? {
+            Answer::StillHeld(number) => Err(refusals::held(number, path)),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn end(
+        &self,
+        kind: Kind,
+        path: &str,
+        number: u64,
+        ending: &Ending,
+    ) -> Result<(), Rejection> {
+        let (name, call) = (kinds::name(kind, path, None), kinds::report(ending));
+        let is_release = call.is_none();
+        let problem = match self.send(path, Action::End { name, number, how: ending.code(), call }).await? {
+            Answer::Done => return Ok(()),
+            Answer::Lost | Answer::Forgotten if is_release => return Ok(()),
+            Answer::Forgotten => return Err(refusals::forgotten(number)),
+            Answer::StillHeld(newest) => return Err(refusals::renumbered(newest, path)),
+            Answer::Lost => refusals::lost(number),
+            Answer::NoSuchGrant => refusals::no_such_grant(number, path),
+            Answer::EndedOtherwise(how) => {
+                refusals::reported_before(number, Ending::NAMES.get(usize::from(how)).unwrap_or(&"ended"))
+            }
+            // The resource has stopped, which all kinds report alike.
+            Answer::Refused(reply) => {
+                reply_of::<Queue, Done>(&reply).err().map_or_else(unexpected, Problem::from)
+            }
+            _ => unexpected(),
+        };
+        Err(problem.into())
+    }
+
+    pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
+        let contact = self.contact().await?;
+        let call = Call::of(&Extend { request: REQUEST, by_ms: milliseconds(by) });
+        let action = Action::Extend(kinds::name(Kind::Task, path, None), number, call);
+        let Reply { answer, sent, .. } = contact.send(path, action).await?;
+        match answer {
+            Answer::Granted(promise, Some(reply)) => {
+                reply_of::<Queue, Extend>(&reply)?;
+                contact.grant_with_data(Kind::Task, &promise, sent).await
+            }
+            Answer::NoSuchGrant => Err(refusals::no_such_grant(number, path)),
+            _ => Err(refusals::lost(number)),
+        }
+    }
+}
+
+impl Contact<'_> {
+    /// Sends an action at a path. The answers that refuse the session itself become problems.
+    async fn send(&self, path: &str, action: Action) -> Result<Reply> {
+        let sent = self.session.now();
+        let reply = delegation::send(&*self.session, &Command::Act(self.visit.id.key, action)).await;
+        match reply.map_err(|error| self.client.explain(path, error.into()))? {
+            (_, Answer::Ended) => Err(refusals::gone()),
+            (_, Answer::Foreign) => Err(refusals::foreign()),
+            (index, answer) => Ok(Reply { answer, index, sent }),
+        }
+    }
+
+    /// Completes when the gateway has had no contact with a leader for this long.
+    async fn is_lost(&self, patience: Duration) {
+        let mut states = self.session.states();
+        while states.wait_for(|state| *state != SessionState::Connected).await.is_ok() {
+            let returns = async { states.wait_for(|state| *state == SessionState::Connected).await.is_ok() };
+            if timeout(patience, returns).await != Ok(true) {
+                return;
+            }
+        }
+    }
+
+    /// Converts the length of a promise to the caller's validity. The caller sent its request before it arrived,
+    /// and the promise began after `sent`. So the validity ends first, also if the caller's clock is slow.
+    fn validity(&self, sent: LocalTime, valid_ms: u64) -> Result<u64> {
+        // After a restore, a client of the lost history may still rely on the same grant (S13).
+        if sent < self.session.settled_at() {
+            return Err(refusals::unconfirmed());
+        }
+        Ok(milliseconds(despite_drift(sent.since(self.arrived) + Duration::from_millis(valid_ms))))
+    }
+
+    fn grant(&self, kind: Kind, promise: &Promise, sent: LocalTime) -> Result<Grant> {
+        Ok(Grant { valid_for_ms: self.validity(sent, promise.valid_ms)?, ..kinds::describe(kind, promise)? })
+    }
+}

@@ -1,0 +1,213 @@
+//! Opens sessions, and leads each request to its kind of session.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use atomix::coordination::legacy::lock::LockState;
+use atomix::host::System;
+use atomix::overview::Introduction;
+use atomix::resource::delegation;
+use atomix::{Atomix, Host, ResourceError, Session};
+use axum::extract::FromRequestParts;
+use axum::http::HeaderName;
+use axum::http::request::Parts;
+use tokio::time::timeout;
+use utoipa::IntoParams;
+
+use super::grant::{Ending, Grant, Kind, Renewal, Wanted};
+use super::places::{Place, Places};
+use super::rejection::Rejection;
+use super::{bound, delegated, refusals};
+use crate::Limits;
+use crate::callers::Caller;
+use crate::problem::{Code, Problem, Result};
+use crate::request::single;
+
+const SESSION: HeaderName = HeaderName::from_static("atomix-session");
+/// Hexadecimal digits of an id.
+const ID_DIGITS: usize = 48;
+/// The session timeout in the cluster, as a multiple of the time to live. A client sends a keep-alive after a
+/// third of its timeout, and loses a tenth to drift. So the validity of a bound session always covers a whole time to live.
+const TIMEOUT_FACTOR: u32 = 2;
+/// Time limit of the client's operations, which no session reaches. A report must get the cluster's answer
+/// however late, because a repetition asks for it. Each HTTP request has a time limit of its own.
+const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+/// What a gateway keeps for the sessions of its callers.
+pub(crate) struct Sessions {
+    /// A random number of this gateway.
+    pub(super) gateway: u64,
+    pub(super) places: Places,
+    /// The number of the next poll in a delegated session.
+    pub(super) next_poll: AtomicU64,
+    bound: bound::Table,
+}
+
+/// A new session in the cluster, with the rights of its caller.
+pub(super) struct Connection {
+    pub(super) atomix: Atomix,
+    pub(super) cluster: Arc<dyn Session>,
+    pub(super) ttl: Duration,
+    pub(super) place: Place,
+}
+
+/// A session that is promised to its caller.
+pub(super) struct Opened {
+    pub(super) id: String,
+    pub(super) number: u64,
+    pub(super) valid_for_ms: u64,
+}
+
+pub(super) fn random() -> Result<u64> {
+    System.random().map_err(|error| Problem::new(Code::Unavailable, error))
+}
+
+impl Sessions {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let gateway = RandomState::new().hash_one(());
+        let places = Places::new(limits.sessions);
+        Sessions { gateway, places, next_poll: AtomicU64::new(0), bound: bound::Table::new(gateway) }
+    }
+
+    /// Opens a delegated session, or a bound one if the cluster has no such sessions yet.
+    pub(super) async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Opened> {
+        let connection = Connection::open(caller, ttl, reported).await.map_err(Problem::of_read)?;
+        let patience = caller.shared.limits.operation_time;
+        let is_available =
+            match timeout(patience, delegation::is_available::<LockState>(&*connection.cluster)).await {
+                Ok(Err(ResourceError::UnknownKind(_))) => {
+                    return Err(Problem::new(
+                        Code::Unavailable,
+                        "the new cluster waits for a server: try again",
+                    ));
+                }
+                answer => answer.map_err(|_| refusals::unconfirmed())??,
+            };
+        let opened = if is_available {
+            timeout(patience, delegated::open(caller, connection))
+                .await
+                .map_err(|_| refusals::unconfirmed())?
+        } else {
+            caller.shared.sessions.bound.open(caller, connection).await
+        };
+        // The caller has no id, so it can't use a session that was opened all the same.
+        opened.map_err(Problem::of_read)
+    }
+}
+
+impl Connection {
+    async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Self> {
+        let place = caller.shared.sessions.places.take(caller.identity())?;
+        let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
+        let label = &reported.label;
+        let separator = if label.is_empty() { "" } else { ": " };
+        let builder = caller
+            .builder()?
+            .session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR))
+            .operation_timeout(NO_DEADLINE);
+        let builder = builder.on_behalf_of(reported).label(format!("HTTP{from}{separator}{label}"));
+        let atomix = builder.connect(caller.shared.reception.servers()).await?;
+        Ok(Connection { cluster: atomix.session().await?, atomix, ttl, place })
+    }
+}
+
+/// The description of [`Visit`].
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "only the description uses the field")]
+pub(super) struct SessionHeader {
+    /// The `session` of `POST /v1/sessions`.
+    #[param(rename = "Atomix-Session", pattern = "^[0-9a-f]{48}$")]
+    session: String,
+}
+
+/// One request in a session.
+pub(super) enum Visit {
+    Delegated(delegated::Visit),
+    Bound(bound::Visit),
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Visit {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
+        let caller = Caller::from_request_parts(parts, state).await?;
+        let id = single(&parts.headers, &SESSION)?.unwrap_or_default();
+        if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(Problem::malformed("send the `session` of `POST /v1/sessions` as `Atomix-Session`"));
+        }
+        if let Some(visit) = caller.shared.sessions.bound.visit(id, &caller) {
+            return visit.map(Visit::Bound);
+        }
+        delegated::Visit::of(id, caller).map(Visit::Delegated).ok_or_else(|| {
+            let detail = "another server has opened this session before the upgrade was final, or this one before \
+                a restart; its grants stay until their validity ends: use that server, or open a new session";
+            Problem::new(Code::SessionElsewhere, detail)
+        })
+    }
+}
+
+impl Visit {
+    /// Promises the session and all its grants.
+    pub(super) async fn renew(&self) -> Result<Renewal> {
+        match self {
+            Visit::Delegated(visit) => visit.renew().await,
+            Visit::Bound(visit) => visit.renew().await,
+        }
+    }
+
+    /// Ends the session, and gives everything back.
+    pub(super) async fn close(&self) -> Result<()> {
+        match self {
+            Visit::Delegated(visit) => visit.close().await,
+            Visit::Bound(visit) => visit.close().await,
+        }
+    }
+
+    /// Returns a grant that the session has or gets. `None` if there was none in time.
+    pub(super) async fn acquire(
+        &self,
+        path: &str,
+        wanted: Wanted,
+        wait_ms: Option<u64>,
+    ) -> Result<Option<Grant>> {
+        match self {
+            Visit::Delegated(visit) => visit.acquire(path, &wanted, wait_ms).await,
+            Visit::Bound(visit) => visit.acquire(path, wanted, wait_ms).await,
+        }
+    }
+
+    /// Ends a request that waits.
+    pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
+        match self {
+            Visit::Delegated(visit) => visit.withdraw(kind, path).await,
+            Visit::Bound(visit) => visit.withdraw(&bound::Name::new(kind, path.into())),
+        }
+    }
+
+    /// Gives a grant back, or reports the result of an item or a task. A release of a grant that is gone already is
+    /// no error.
+    pub(super) async fn end(
+        &self,
+        kind: Kind,
+        path: &str,
+        number: u64,
+        ending: Ending,
+    ) -> Result<(), Rejection> {
+        match (self, ending) {
+            (Visit::Delegated(visit), ending) => visit.end(kind, path, number, &ending).await,
+            (Visit::Bound(visit), Ending::Release) => visit.release(kind, path, number).await,
+            (Visit::Bound(visit), ending) => visit.finish(kind, path, number, ending).await,
+        }
+    }
+
+    /// Lets the session keep a task beyond the patience of its queue.
+    pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
+        match self {
+            Visit::Delegated(visit) => visit.extend(path, number, by).await,
+            Visit::Bound(visit) => visit.extend(path, number, by).await,
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! A delegated session belongs to the cluster, and any gateway serves it (L31).
+
+use atomix::coordination::legacy::lock::LockState;
+use atomix::resource::Handle;
+use atomix::{Cluster, Right, SessionId, Sharing, new_token};
+use serde_json::json;
+
+use super::{
+    CURRENT, LONG, SHORT, eventually, numbered_session, session, until, until_waiters, without_delegation,
+};
+use crate::support::{Http, World};
+
+const LOCK: &str = "/v1/locks/holder/l";
+
+/// Opens a session at the first gateway. Returns a client for it at each one.
+async fn session_at<const N: usize>(gateways: [&Http; N], ttl_ms: u64) -> [Http; N] {
+    let opened = gateways[0].post("/v1/sessions", json!({"ttl_ms": ttl_ms})).await.ok();
+    gateways.map(|http| http.with("atomix-session", opened["session"].as_str().unwrap()))
+}
+
+#[tokio::test]
+async fn l31_grants_tasks_and_places_outlive_their_gateway() {
+    let world = World::new(1).await;
+    let [first, second] = session_at([&world.http, &world.other_gateway().await], LONG).await;
+    let leadership = first.put("/v1/elections/leader/e", json!({"data": 1})).await.ok();
+    world.http.post("/v1/tasks/submit/t", 7).await.ok();
+    let take = async |http: &Http| http.with("idempotency-key", "a").post("/v1/tasks/take/t", "").await.ok();
+    let task = take(&first).await;
+
+    let lock = world.atomix.lock("/l").await.unwrap();
+    let guard = lock.lock().await.unwrap();
+    let stop = async {
+        until_waiters(&world.atomix, "/l", 1).await;
+        let behind = lock.lock();
+        until_waiters(&world.atomix, "/l", 2).await;
+        world.gateway.stop();
+        Box::new(behind)
+    };
+    let poll = format!("{LOCK}?wait_ms=30000");
+    let (stopped, _behind) = tokio::join!(first.put(&poll, ""), stop);
+    assert_eq!(stopped.problem(), (503, "unavailable"));
+    let (granted, unlocked) = tokio::join!(second.put(&poll, ""), guard.unlock());
+    unlocked.unwrap();
+    granted.ok();
+
+    assert_eq!(second.put(CURRENT, "").await.ok()["grants"][0]["token"], leadership["token"]);
+    let again = take(&second).await;
+    assert_eq!(json!([again["fence"], again["data"], again["attempt"]]), json!([task["fence"], 7, 1]));
+    second.post(&format!("/v1/tasks/done/t?grant={}", task["grant"]), "").await.ok();
+    second.delete(&format!("/v1/elections/leader/e?grant={}", leadership["grant"])).await.ok();
+    assert_eq!(second.get("/v1/elections/leader/e").await.status, 404);
+}
+
+#[tokio::test]
+async fn l31_a_poll_that_another_gateway_has_answered_asks_no_more() {
+    let world = World::new(1).await;
+    let [stale, live] = session_at([&world.http, &world.other_gateway().await], LONG).await;
+    let _guard = world.atomix.lock("/l").await.unwrap().lock().await.unwrap();
+    let withdraw = async {
+        until_waiters(&world.atomix, "/l", 1).await;
+        live.delete(LOCK).await.ok();
+    };
+    let poll = format!("{LOCK}?wait_ms=30000");
+    assert_eq!(tokio::join!(stale.put(&poll, ""), withdraw).0.problem(), (409, "held"));
+    assert_eq!(live.get(LOCK).await.ok()["waiters"], json!([]));
+}
+
+#[tokio::test]
+async fn l31_only_the_own_caller_uses_a_session_at_any_gateway() {
+    let world = World::new(1).await;
+    let tokens = [(); 2].map(|()| new_token().unwrap());
+    let rules = world.atomix.permissions().await.unwrap();
+    for token in &tokens {
+        rules.add_token("job", token).await.unwrap();
+    }
+    let opened = world.http.with_token(&tokens[0]).post("/v1/sessions", json!({"ttl_ms": LONG})).await.ok();
+    let id = opened["session"].as_str().unwrap();
+    let elsewhere = world.other_gateway().await;
+    for stranger in [elsewhere.with_token(&tokens[1]), elsewhere.clone()] {
+        let stranger = stranger.with("atomix-session", id);
+        for reply in
+            [stranger.put(CURRENT, "").await, stranger.put(LOCK, "").await, stranger.delete(CURRENT).await]
+        {
+            assert_eq!(reply.problem(), (403, "forbidden"));
+        }
+    }
+    elsewhere.with_token(&tokens[0]).with("atomix-session", id).put(LOCK, "").await.ok();
+}
+
+#[tokio::test]
+async fn a_caller_that_loses_the_right_to_its_lock_can_release_it_but_not_renew_it() {
+    let World { atomix, http, cluster, .. } = World::new(1).await;
+    let [manager, job] = [(); 2].map(|()| new_token().unwrap());
+    let rules = atomix.permissions().await.unwrap();
+    rules.add_token("manager", &manager).await.unwrap();
+    rules.add_token("job", &job).await.unwrap();
+    let manager = cluster.client_builder().token(manager).connect(cluster.addresses()).await.unwrap();
+    let rules = manager.permissions().await.unwrap();
+    rules.add("manager", &[Right::Manage], "/").await.unwrap();
+    rules.add("job", &[Right::Own], "/l").await.unwrap();
+    rules.add("job", &[Right::Read], "/other").await.unwrap();
+
+    let holder = session(&http.with_token(&job), LONG).await;
+    let grant = holder.put(LOCK, "").await.ok();
+    rules.remove("job", &[Right::Own], "/l").await.unwrap();
+    assert_eq!(holder.put(CURRENT, "").await.problem(), (403, "forbidden"));
+    holder.delete(&format!("{LOCK}?grant={}", grant["grant"])).await.ok();
+    assert_eq!(holder.put(CURRENT, "").await.ok()["grants"], json!([]));
+}
+
+#[tokio::test]
+async fn l31_a_session_outlives_its_timeout_in_the_table_and_a_restart_of_the_cluster() {
+    let World { atomix, http, mut cluster, .. } = World::new(1).await;
+    let (holder, number) = numbered_session(&http, SHORT).await;
+    let grant = holder.put(LOCK, "").await.ok();
+    let renew =
+        async || until(async || Some(holder.put(CURRENT, "").await).filter(|it| it.status != 503)).await.ok();
+    // The leader hears no client of the session, and a client's session would have expired by now.
+    until(async || {
+        renew().await;
+        let summary = atomix.session_details(SessionId(number)).await.unwrap().unwrap().summary;
+        assert!(summary.silence.is_some(), "operators see the last request");
+        (summary.age.time > summary.timeout + summary.timeout / 4).then_some(())
+    })
+    .await;
+    cluster.kill(0).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    assert_eq!(renew().await["grants"][0]["token"], grant["token"]);
+}
+
+#[tokio::test]
+async fn many_sessions_that_expire_together_free_all_their_grants() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    // The clean-up of each takes several entries.
+    let paths = |caller| (0..80).map(move |lock| format!("/{caller}/{lock}"));
+    let holders = futures_util::future::join_all((0..3).map(async |caller| {
+        let holder = session(&http, SHORT).await;
+        for path in paths(caller) {
+            holder.put(&format!("/v1/locks/holder{path}"), "").await.ok();
+        }
+        holder
+    }))
+    .await;
+    futures_util::future::join_all(holders.iter().map(async |holder| holder.put(CURRENT, "").await)).await;
+    for path in (0..3).flat_map(paths) {
+        drop(eventually(atomix.lock(&path).await.unwrap().lock()).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_lock_of_the_first_release_can_be_held() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let client = atomix.session().await.unwrap();
+    let _legacy = Handle::<LockState>::open(&client, "/l", &(), Sharing::Shared).await.unwrap();
+    let (holder, rival) = (session(&http, LONG).await, session(&http, LONG).await);
+    let grant = holder.put(LOCK, "").await.ok();
+    assert_eq!(rival.put(LOCK, "").await.problem(), (409, "held"));
+    let release = async {
+        until_waiters(&atomix, "/l", 1).await;
+        holder.delete(&format!("{LOCK}?grant={}", grant["grant"])).await.ok();
+    };
+    let poll = format!("{LOCK}?wait_ms=30000");
+    assert!(tokio::join!(rival.put(&poll, ""), release).0.ok()["token"].as_u64() > grant["token"].as_u64());
+}
+
+#[tokio::test]
+async fn a_waiter_learns_why_its_resource_has_ended_the_wait() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let waiter = session(&http, LONG).await;
+    let semaphore = atomix.semaphore("/s", 3).await.unwrap();
+    let _permit = semaphore.acquire(1).await.unwrap();
+    let shrink = async {
+        until_waiters(&atomix, "/s", 1).await;
+        semaphore.set_permits(2).await.unwrap();
+    };
+    let poll = waiter.put("/v1/semaphores/holder/s?count=3&wait_ms=30000", "");
+    assert_eq!(tokio::join!(poll, shrink).0.problem(), (409, "refused"));
+
+    let _guard = atomix.lock("/l").await.unwrap().lock().await.unwrap();
+    let delete = async {
+        until_waiters(&atomix, "/l", 1).await;
+        atomix.delete_forced("/l").await.unwrap();
+    };
+    let poll = waiter.put("/v1/locks/holder/l?wait_ms=30000", "");
+    let refusal = tokio::join!(poll, delete).0;
+    assert!(refusal.json["detail"].as_str().unwrap().contains("deleted"), "{refusal:?}");
+}
+
+#[tokio::test]
+async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let opened = http.post("/v1/sessions", json!({"ttl_ms": SHORT})).await.ok();
+    let id = opened["session"].as_str().unwrap();
+    http.with("atomix-session", id).put(LOCK, "").await.ok();
+    let folder = tempfile::tempdir().unwrap();
+    let (file, data) = (folder.path().join("backup"), folder.path().join("data"));
+    atomix.back_up(&file).await.unwrap();
+    atomix::restore(&file, &data, |registry| registry).unwrap();
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let replica = atomix::Replica::builder(&*address).data_dir(&data).bootstrap([&*address]).await.unwrap();
+    let restored = replica.atomix();
+    let gateway = crate::support::serve(atomix_http::Gateway::builder(&restored).build().router()).await;
+    let holder = gateway.with("atomix-session", id);
+    let reply = until(async || Some(holder.put(CURRENT, "").await).filter(|it| it.status != 503)).await;
+    assert_eq!(reply.problem(), (410, "session-ended"));
+    drop(eventually(restored.lock("/l").await.unwrap().lock()).await.unwrap());
+}
+
+#[tokio::test]
+async fn sessions_stay_bound_until_the_upgrade_is_final() {
+    let is_upgraded = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let flag = is_upgraded.clone();
+    let cluster = Cluster::dev(1).configure(move |_, server| {
+        if flag.load(std::sync::atomic::Ordering::Relaxed) {
+            server
+        } else {
+            server.registry(without_delegation)
+        }
+    });
+    let mut world = World::of(cluster.await.unwrap(), |gateway| gateway).await;
+    let other = world.other_gateway().await;
+    let [bound, stray] = session_at([&world.http, &other], LONG).await;
+    let grant = bound.put(LOCK, "").await.ok();
+
+    is_upgraded.store(true, std::sync::atomic::Ordering::Relaxed);
+    world.cluster.kill(0).await.unwrap();
+    world.cluster.restart(0).await.unwrap();
+    until(async || {
+        let opened = world.http.post("/v1/sessions", "").await;
+        let elsewhere = other.with("atomix-session", opened.json["session"].as_str()?);
+        (elsewhere.put(CURRENT, "").await.status == 200).then_some(())
+    })
+    .await;
+    assert_eq!(stray.put(CURRENT, "").await.problem(), (421, "session-elsewhere"));
+    assert_eq!(bound.put(CURRENT, "").await.ok()["grants"][0]["token"], grant["token"]);
+}

@@ -1,0 +1,89 @@
+//! What a leader asks before it logs a command of a delegated session: its rights, its levels, and its cost.
+
+use atomix_protocol::SessionId;
+use atomix_protocol::access::Right;
+use atomix_protocol::envelope::OpenResource;
+use atomix_protocol::feature::Feature;
+use atomix_session::{Growth, KindLevel};
+
+use super::wire::{Action, Call, Command, Name};
+use crate::registry::Registry;
+use crate::registry::machine::Kind;
+
+impl Registry {
+    /// Decides about a command. `may` returns whether the gateway's client has a right at a path. That client has
+    /// the caller's credentials.
+    pub(crate) fn allows_delegation(&self, may: &impl Fn(Right, &str) -> bool, command: &Command) -> bool {
+        let Command::Act(key, action) = command else { return true };
+        match action {
+            // As for any client, the session goes on only while it may read all that it has open.
+            Action::Renew => self.opened_by(key.session).all(|slot| may(Right::Read, &slot.path)),
+            Action::Ask(ask, _) => {
+                let kind = self.kinds.get(ask.resource_kind.as_str());
+                may(kind.map_or(Right::Write, |kind| kind.right), &ask.name.path)
+            }
+            Action::Resume(name, _) => {
+                may(self.kind_at(name).map_or(Right::Read, |kind| kind.right), &name.path)
+            }
+            Action::End { name, call: Some(call), .. } | Action::Extend(name, _, call) => {
+                let kind = self.kind_at(name).filter(|kind| !kind.is_for_readers(call.number));
+                may(kind.map_or(Right::Read, |kind| kind.right), &name.path)
+            }
+            Action::Close | Action::Abandon(..) | Action::Withdraw(_) | Action::End { call: None, .. } => {
+                true
+            }
+        }
+    }
+
+    /// Returns the feature, and the operations that a command makes the session apply now or later.
+    pub(crate) fn levels_of_delegation(&self, command: &Command) -> Vec<KindLevel> {
+        let mut levels = vec![KindLevel { kind: Feature::Delegation.name().into(), level: 1 }];
+        let level = |kind: &str, call: &Call| KindLevel { kind: kind.into(), level: call.number };
+        match command {
+            Command::Act(_, Action::Ask(ask, _)) => {
+                let calls = [&ask.request, &ask.cancel, &ask.release].into_iter().chain(&ask.repeat);
+                levels.extend(calls.map(|call| level(&ask.resource_kind, call)));
+            }
+            Command::Act(_, Action::End { name, call: Some(call), .. } | Action::Extend(name, _, call)) => {
+                levels.extend(self.kind_at(name).map(|kind| level(kind.name, call)));
+            }
+            _ => {}
+        }
+        levels
+    }
+
+    /// Returns what a command can do to the size of the state. A holder must be able to renew at the quota.
+    pub(crate) fn growth_by_delegation(&self, command: &Command) -> Growth {
+        let growth =
+            |kind: Option<&Kind>, call: &Call| kind.map(|kind| (kind.growth)(call.number, &call.body));
+        match command {
+            Command::Delegate(_) => Growth::Reads,
+            Command::Act(key, Action::Ask(ask, _)) => {
+                let session = self.state.delegations.get(key.session);
+                let call = match session.and_then(|session| session.find(&ask.name)) {
+                    Some(_) => ask.repeat.as_ref(),
+                    None => Some(&ask.request),
+                };
+                let growth = call.and_then(|call| growth(self.kinds.get(ask.resource_kind.as_str()), call));
+                growth.filter(|growth| *growth != Growth::Frees).unwrap_or(Growth::Reads)
+            }
+            Command::Act(_, Action::End { name, call: Some(call), .. } | Action::Extend(name, _, call)) => {
+                growth(self.kind_at(name), call).unwrap_or(Growth::Frees)
+            }
+            Command::Act(..) => Growth::Frees,
+        }
+    }
+
+    /// Returns the opening that a command makes, with its session. The limits of the caller apply to it.
+    pub(crate) fn opening_by_delegation(&self, command: &Command) -> Option<(SessionId, OpenResource)> {
+        let Command::Act(key, Action::Ask(ask, _)) = command else { return None };
+        let is_repeated =
+            self.state.delegations.get(key.session).is_some_and(|it| it.find(&ask.name).is_some());
+        (!is_repeated).then(|| (key.session, ask.opening()))
+    }
+
+    fn kind_at(&self, name: &Name) -> Option<&Kind> {
+        let resource = self.state.paths.get(name.path.as_str())?;
+        self.kinds.get(self.state.resources.get(resource)?.kind)
+    }
+}

@@ -1,0 +1,209 @@
+//! Requests for grants. One request at the resource serves all polls of the caller, so it keeps its place between
+//! two polls, and from one gateway to the next.
+
+use std::time::Duration;
+
+use atomix_protocol::envelope::{OpenReply, OpenResource, Sharing};
+use atomix_protocol::{InstanceId, SessionId, limits};
+use bytes::Bytes;
+
+use super::Agent;
+use crate::delegation::session::{Asked, Holding, PollId, Promised, Stage};
+use crate::delegation::wire::{Answer, Ask, Call, Name, Poll, Shortage};
+use crate::delegation::{Held, Standing};
+
+/// Most bytes of the grants in a renewal.
+const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
+/// Bytes that a grant adds to a renewal beside its texts.
+const GRANT_BYTES: usize = 64;
+
+impl Ask {
+    pub(in crate::delegation) fn opening(&self) -> OpenResource {
+        let (path, kind) = (self.name.path.clone(), self.resource_kind.clone());
+        OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Own }
+    }
+}
+
+impl Agent<'_, '_> {
+    pub(super) fn ask(&mut self, ask: Ask, gateway: SessionId, poll: Poll) -> Answer {
+        if let Some(instance) = self.find(&ask.name) {
+            let holding = &self.session.holdings[&instance];
+            if holding.asked().is_some()
+                && matches!(self.standing(instance), Standing::Gone | Standing::Revoked)
+            {
+                self.cancel(instance);
+            } else if holding.terms == ask.terms {
+                return self.collect(instance, gateway, poll, ask.repeat.as_ref());
+            } else {
+                return Answer::OtherTerms;
+            }
+        }
+        if self.session.has_used(&ask.name) {
+            return Answer::KeyUsed;
+        }
+        if !self.has_room(ask.max_holdings) {
+            return Answer::Full(Shortage::Holdings);
+        }
+        let instance = match self.open(&ask.opening()) {
+            OpenReply::Opened { instance, .. } => instance,
+            refusal => return Answer::NotOpened(refusal),
+        };
+        let Ask { name, terms, request, cancel, release, is_released_at_close, .. } = ask;
+        let reply = self.call(instance, &request);
+        let stage = Stage::Asked(Asked { polls: Vec::new(), until: self.cx.time() });
+        let holding = Holding { name: name.clone(), terms, cancel, release, is_released_at_close, stage };
+        self.session.holdings.insert(instance, holding);
+        let answer = match self.standing(instance) {
+            Standing::Gone => Answer::Refused(reply),
+            Standing::Waiting if poll.wait_ms == 0 => Answer::Busy,
+            _ => return self.collect(instance, gateway, poll, None),
+        };
+        self.cancel(instance);
+        if poll.wait_ms == 0 {
+            self.session.note_empty(&name);
+        }
+        answer
+    }
+
+    pub(super) fn resume(&mut self, name: &Name, gateway: SessionId, poll: Poll) -> Answer {
+        match self.find(name) {
+            Some(instance) => self.collect(instance, gateway, poll, None),
+            None => self.conclude(name),
+        }
+    }
+
+    pub(super) fn abandon(&mut self, name: &Name, gateway: SessionId, poll: u64) -> Answer {
+        let (poll, now, linger) = (PollId(gateway, poll), self.cx.time(), self.linger());
+        let Some(instance) = self.session.find(name) else { return Answer::Done };
+        let is_unwanted = match self.session.holdings.get_mut(&instance).map(|holding| &mut holding.stage) {
+            Some(Stage::Promised(promised)) => promised.only_poll == Some(poll),
+            Some(Stage::Asked(asked)) => {
+                asked.set_poll(poll, None, now, linger);
+                // A take that lingered would keep a task from the workers that do wait.
+                name.key.is_some() && asked.polls.is_empty()
+            }
+            None => false,
+        };
+        if is_unwanted {
+            self.cancel(instance);
+        }
+        Answer::Done
+    }
+
+    /// Ends a request that waits. It never ends a grant, because a late repetition could hit a later one.
+    pub(super) fn withdraw(&mut self, name: &Name) -> Answer {
+        let Some(instance) = self.find(name) else { return Answer::Done };
+        if let Some(promised) = self.session.holdings[&instance].promised() {
+            return Answer::StillHeld(promised.number);
+        }
+        self.cancel(instance);
+        Answer::Done
+    }
+
+    /// Returns the holding with a name, unless it is lost. A queue takes an item back without an event.
+    fn find(&mut self, name: &Name) -> Option<InstanceId> {
+        self.check(self.session.find(name)?);
+        self.session.find(name)
+    }
+
+    fn has_room(&mut self, max_holdings: u64) -> bool {
+        let has_room = |agent: &Self| {
+            let is_kept = |holding: &&Holding| holding.loss().is_none_or(|loss| !loss.is_given_back);
+            (agent.session.holdings.values().filter(is_kept).count() as u64) < max_holdings
+        };
+        if !has_room(self) {
+            // A caller that never renews has not made the session notice its losses.
+            Vec::from_iter(self.session.holdings.keys().copied()).into_iter().for_each(|it| self.check(it));
+            self.sweep();
+        }
+        has_room(self)
+    }
+
+    fn open(&mut self, open: &OpenResource) -> OpenReply {
+        if !self.registry.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.has_standings) {
+            return OpenReply::UnknownKind;
+        }
+        self.registry.reconfigure_unused(self.cx, open);
+        self.registry.open(self.cx, self.id, open)
+    }
+
+    /// Answers a poll of a holding that is not lost.
+    fn collect(
+        &mut self,
+        instance: InstanceId,
+        gateway: SessionId,
+        poll: Poll,
+        repeat: Option<&Call>,
+    ) -> Answer {
+        let (now, ttl, linger) = (self.cx.time(), self.session.ttl(), self.linger());
+        let id = PollId(gateway, poll.number);
+        let standing = self.standing(instance);
+        let Some(Holding { name, stage, .. }) = self.session.holdings.get_mut(&instance) else {
+            return Answer::Lost;
+        };
+        let name = name.clone();
+        match (stage, standing) {
+            (Stage::Promised(promised), _) => {
+                // The request may begin the caller's next job while the release of the last one is on its way. A
+                // take keeps its number, because its key never names a later use.
+                if name.key.is_none() {
+                    self.session.last_number += 1;
+                    promised.number = self.session.last_number;
+                }
+                let reply = repeat.map(|call| self.call(instance, call));
+                self.promise(instance).map_or(Answer::Lost, |promise| Answer::Granted(promise.into(), reply))
+            }
+            (Stage::Asked(asked), Standing::Held(held)) => {
+                asked.set_poll(id, None, now, linger);
+                self.promise_first(instance, &name, &held, id)
+            }
+            (Stage::Asked(asked), Standing::Waiting) if poll.wait_ms > 0 => {
+                asked.set_poll(id, Some(now.plus(Duration::from_millis(poll.wait_ms).min(ttl))), now, linger);
+                Answer::Waiting
+            }
+            (Stage::Asked(asked), Standing::Waiting) if name.key.is_none() => {
+                asked.set_poll(id, None, now, linger);
+                Answer::Busy
+            }
+            (Stage::Asked(_), Standing::Waiting) => {
+                self.cancel(instance);
+                self.conclude(&name)
+            }
+            (Stage::Asked(_), Standing::Gone | Standing::Revoked) => {
+                let answer = if self.slot(instance).is_some() { Answer::Dismissed } else { Answer::Deleted };
+                self.cancel(instance);
+                answer
+            }
+        }
+    }
+
+    fn promise_first(&mut self, instance: InstanceId, name: &Name, held: &Held, poll: PollId) -> Answer {
+        let texts = name.path.len() + name.key.as_ref().map_or(0, String::len) + held.details.len();
+        let bytes = (texts + GRANT_BYTES) as u64;
+        if self.session.grants().map(|(_, _, grant)| grant.bytes).sum::<u64>() + bytes > RENEWAL_BYTES {
+            self.cancel(instance);
+            return Answer::Full(Shortage::Bytes);
+        }
+        self.session.last_number += 1;
+        let (number, until) = (self.session.last_number, self.cx.time());
+        let promised = Promised { number, first_number: number, until, only_poll: None, bytes, loss: None };
+        if let Some(holding) = self.session.holdings.get_mut(&instance) {
+            holding.wake(self.cx);
+            holding.stage = Stage::Promised(promised);
+        }
+        let promise = self.promise(instance);
+        if let Some(Holding { stage: Stage::Promised(promised), .. }) =
+            self.session.holdings.get_mut(&instance)
+        {
+            promised.only_poll = Some(poll);
+        }
+        promise.map_or(Answer::Lost, |promise| Answer::Granted(promise.into(), None))
+    }
+
+    /// Ends a poll without a grant. A take ends for all its copies: the caller goes on with a new key, and would
+    /// never ask for a task that a late copy has taken.
+    fn conclude(&mut self, name: &Name) -> Answer {
+        self.session.note_empty(name);
+        Answer::Busy
+    }
+}

@@ -1,0 +1,196 @@
+//! Acts for one delegated session at its resources, as a client and its guards would.
+
+mod asking;
+mod ending;
+
+use std::time::Duration;
+
+use atomix_protocol::client::EndReason;
+use atomix_protocol::{ClusterTime, InstanceId, SessionId};
+use atomix_session::Context as EntryContext;
+use bytes::Bytes;
+
+use super::Standing;
+use super::session::{Delegate, Lost, Promised, Stage};
+use super::wire::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
+use crate::registry::Registry;
+use crate::registry::state::Slot;
+use crate::state::context::Caller;
+
+/// Bytes of an entry's events from which it gives back no further grant by itself. Each one may hand a task to
+/// the same worker, whose events must fit into one frame.
+const EVENT_BYTES: u64 = 256 << 10;
+
+/// A session that is taken out of the table, with the means to act for it.
+pub(super) struct Agent<'a, 'e> {
+    pub(super) registry: &'a mut Registry,
+    pub(super) cx: &'a mut EntryContext<'e>,
+    pub(super) id: SessionId,
+    pub(super) session: &'a mut Delegate,
+}
+
+/// Returns a time from this entry on that surely passes before `until`. Cluster time counts whole milliseconds
+/// (T2).
+fn validity(now: ClusterTime, until: ClusterTime) -> u64 {
+    until.0.saturating_sub(now.0).saturating_sub(1)
+}
+
+impl Agent<'_, '_> {
+    /// Does what the caller asks for through a gateway's session.
+    pub(super) fn act(&mut self, gateway: SessionId, action: Action) -> Answer {
+        self.session.last_request = self.cx.time();
+        self.sweep();
+        match action {
+            Action::Close => {
+                self.registry.state.delegations.end(self.id, EndReason::Closed);
+                Answer::Done
+            }
+            Action::Renew => Answer::Renewed(self.renew()),
+            Action::Ask(ask, poll) => self.ask(*ask, gateway, poll),
+            Action::Resume(name, poll) => self.resume(&name, gateway, poll),
+            Action::Abandon(name, poll) => self.abandon(&name, gateway, poll),
+            Action::Withdraw(name) => self.withdraw(&name),
+            Action::End { name, number, how, call } => self.end(&name, number, how, call),
+            Action::Extend(name, number, call) => self.extend(&name, number, &call),
+        }
+    }
+
+    fn renew(&mut self) -> Renewal {
+        let mut held =
+            Vec::from_iter(self.session.grants().map(|(instance, _, grant)| (grant.number, instance)));
+        held.sort_unstable();
+        let valid_ms = validity(self.cx.time(), self.session.horizon());
+        let mut renewal = Renewal { valid_ms, grants: Vec::new(), lost: Vec::new() };
+        for (number, instance) in held {
+            renewal
+                .grants
+                .extend(self.promise(instance).map(|grant| Promise { data: Bytes::new(), ..grant }));
+            let holding = &self.session.holdings[&instance];
+            let loss = |Lost { is_revoked, .. }| Loss { number, name: holding.name.clone(), is_revoked };
+            renewal.lost.extend(holding.loss().map(loss));
+        }
+        renewal
+    }
+
+    /// Promises a grant, unless it is lost.
+    fn promise(&mut self, instance: InstanceId) -> Option<Promise> {
+        let (now, horizon) = (self.cx.time(), self.session.horizon());
+        let resource = self.registry.state.instance_of(self.id, instance);
+        let standing = self.standing(instance);
+        let holding = self.session.holdings.get_mut(&instance)?;
+        let (Standing::Held(held), Some(resource), Stage::Promised(promised @ Promised { loss: None, .. })) =
+            (standing, resource, &mut holding.stage)
+        else {
+            holding.lose(now, false);
+            return None;
+        };
+        let until = held.until.map_or(horizon, |until| until.min(horizon));
+        promised.until = promised.until.max(until);
+        promised.only_poll = None;
+        Some(Promise {
+            number: promised.number,
+            name: holding.name.clone(),
+            valid_ms: validity(now, until),
+            resource,
+            token: held.token,
+            details: held.details,
+            data: held.data,
+        })
+    }
+
+    /// Notes the loss of a grant that its resource has taken back or revoked.
+    pub(super) fn check(&mut self, instance: InstanceId) {
+        if !matches!(self.standing(instance), Standing::Held(_))
+            && let Some(holding) =
+                self.session.holdings.get_mut(&instance).filter(|it| it.promised().is_some())
+        {
+            holding.lose(self.cx.time(), false);
+        }
+    }
+
+    /// Cancels the requests that no poll has asked for in time. Gives back the lost grants whose promises have
+    /// passed, and later forgets them.
+    pub(super) fn sweep(&mut self) {
+        let (now, ttl) = (self.cx.time(), self.session.ttl());
+        let due = self.session.holdings.iter().filter(|(_, it)| it.due(ttl).is_some_and(|due| due <= now));
+        for instance in Vec::from_iter(due.map(|(instance, _)| *instance)) {
+            if !self.has_room_for_events() {
+                return;
+            }
+            let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
+            match &mut holding.stage {
+                Stage::Asked(_) => self.cancel(instance),
+                Stage::Promised(Promised { loss: Some(loss), .. }) if !loss.is_given_back => {
+                    loss.is_given_back = true;
+                    let release = holding.release.clone();
+                    self.call_last(instance, &release);
+                }
+                Stage::Promised(_) => self.session.retire(instance, None),
+            }
+        }
+    }
+
+    /// Ends the holdings for which the ordinary clean-up after a session would count a failed attempt.
+    pub(super) fn dissolve(&mut self) {
+        for (instance, holding) in std::mem::take(&mut self.session.holdings) {
+            holding.wake(self.cx);
+            let call = match holding.stage {
+                Stage::Asked(_) => holding.cancel,
+                Stage::Promised(_) if holding.is_released_at_close && self.cx.is_closing() => holding.release,
+                Stage::Promised(_) => continue,
+            };
+            if self.has_room_for_events() {
+                self.call(instance, &call);
+            }
+        }
+    }
+
+    pub(super) fn has_room_for_events(&mut self) -> bool {
+        self.cx.published_bytes() < EVENT_BYTES
+    }
+
+    /// Removes a holding whose grant the caller has not seen.
+    fn cancel(&mut self, instance: InstanceId) {
+        if let Some(holding) = self.session.holdings.remove(&instance) {
+            holding.wake(self.cx);
+            self.call_last(instance, &holding.cancel);
+        }
+    }
+
+    /// Returns the time for which a request outlasts its last poll.
+    fn linger(&self) -> Duration {
+        super::session::LINGER.min(self.session.ttl())
+    }
+
+    fn caller(&self, instance: InstanceId) -> Caller {
+        Caller { session: self.id, instance, sequence: REQUEST }
+    }
+
+    /// Returns the resource of a holding, unless it was deleted.
+    fn slot(&self, instance: InstanceId) -> Option<&Slot> {
+        let state = &self.registry.state;
+        state.resources.get(&state.instance_of(self.id, instance)?)
+    }
+
+    pub(super) fn standing(&self, instance: InstanceId) -> Standing {
+        self.slot(instance).map_or(Standing::Gone, |slot| slot.machine.standing(self.caller(instance)))
+    }
+
+    /// Applies a command at the resource of a holding, and returns the reply.
+    fn call(&mut self, instance: InstanceId, Call { number, body }: &Call) -> Bytes {
+        let caller = self.caller(instance);
+        self.registry.command_of(self.cx, caller, *number, body, None).into_bytes()
+    }
+
+    /// Applies the command that ends a holding, and closes its instance. If the request goes on, for example at a
+    /// stopped resource, the instance stays, so that the end of the session reaches the resource. Only then
+    /// does this return the reply.
+    fn call_last(&mut self, instance: InstanceId, call: &Call) -> Option<Bytes> {
+        let reply = self.call(instance, call);
+        if self.standing(instance) != Standing::Gone {
+            return Some(reply);
+        }
+        self.registry.state.remove_instance(instance);
+        None
+    }
+}

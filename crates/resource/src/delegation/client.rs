@@ -1,0 +1,140 @@
+//! Runs in gateways: sends the commands of delegated sessions, and receives the events that wake polls.
+
+use std::sync::Arc;
+
+use atomix_protocol::envelope::OpenReply;
+use atomix_protocol::feature::Feature;
+use atomix_protocol::question::KindState;
+use atomix_protocol::{Index, codec};
+use atomix_session::{NotDone, Session, SessionError, Subscription};
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use super::wire::{Action, Answer, Command, Key, Name, wake_address};
+use crate::client::call::own_reply;
+use crate::client::deferred::state_of;
+use crate::client::handle::delivered;
+use crate::client::opening::{LEVEL_PAUSE, LEVEL_TIMEOUT};
+use crate::error::ResourceError;
+use crate::state::operation::Operation;
+use crate::state::resource::Resource;
+
+/// Returns whether the cluster keeps delegated sessions. It does not until an upgrade is final.
+///
+/// A cluster that has just formed switches its features on once all servers have reported, and then its kinds.
+/// `R` is a kind of the first release, which tells such a cluster from one in an upgrade.
+///
+/// # Errors
+/// If the cluster does not answer, or is still forming after a short wait.
+pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, ResourceError> {
+    let state = async |name| match state_of(session, name).await {
+        // A leader of an earlier version refuses a query that it does not know, if the cluster has rules.
+        Err(SessionError::NotDone(NotDone::Forbidden)) => Ok(None),
+        state => state,
+    };
+    let give_up = session.now() + LEVEL_TIMEOUT;
+    while state(R::KIND).await? == Some(KindState::Pending) {
+        if give_up <= session.now() {
+            return Err(ResourceError::UnknownKind(R::KIND));
+        }
+        session.sleep_until(session.now() + LEVEL_PAUSE).await;
+    }
+    Ok(state(Feature::Delegation.name()).await? == Some(KindState::On))
+}
+
+/// Submits a command immediately. The future returns the answer, with the index of its entry.
+///
+/// # Errors
+/// *not done* or *unknown*.
+pub fn send(
+    session: &dyn Session,
+    command: &Command,
+) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
+    // Other requests of the caller share the session, and must not crowd a renewal out.
+    let completion = if command.keeps_or_frees() {
+        session.submit_reserved(command.encode(), &mut |_| ())
+    } else {
+        session.submit(command.encode(), &mut |_| ())
+    };
+    async move {
+        let outcome = completion.await?;
+        let unknown = || ResourceError::NotUnderstood { kind: Feature::Delegation.name(), operation: 1 };
+        Ok((outcome.index, Answer::decode(&outcome.body).ok_or_else(unknown)?))
+    }
+}
+
+/// Waits until all live clients have the events of an entry.
+///
+/// # Errors
+/// [`ResourceError::Unconfirmed`].
+pub async fn await_delivery(session: &dyn Session, index: Index) -> Result<(), ResourceError> {
+    delivered(session, None, index).await
+}
+
+/// Decodes the reply of a resource that an [`Answer`] contains.
+///
+/// # Errors
+/// If the command has not reached the resource.
+pub fn reply_of<R: Resource, O: Operation>(reply: &Bytes) -> Result<O::Reply, ResourceError> {
+    codec::from_bytes(&own_reply(reply, R::KIND, O::NUMBER)?).map_err(|_| ResourceError::Undecodable)
+}
+
+/// Returns the error of [`Answer::NotOpened`].
+#[must_use]
+pub fn open_error(reply: OpenReply, wanted: &'static str, path: &str) -> ResourceError {
+    match reply {
+        OpenReply::WrongKind(found) => ResourceError::WrongKind { path: path.into(), wanted, found },
+        OpenReply::UnknownKind => ResourceError::UnknownKind(wanted),
+        OpenReply::BadPath => ResourceError::BadPath(path.into()),
+        OpenReply::BadConfiguration => ResourceError::NotConfigured(path.into()),
+        OpenReply::Opened { .. } => ResourceError::Undecodable,
+    }
+}
+
+/// The gateway's side of one poll. Dropping it [abandons](Action::Abandon) the poll, unless it has ended.
+pub struct Wakes {
+    session: Arc<dyn Session>,
+    woken: Arc<Notify>,
+    abandon: Option<Command>,
+    _events: Subscription,
+}
+
+impl Wakes {
+    /// Listens for the events of the poll with this number. Call it before the poll's first command.
+    #[must_use]
+    pub fn new(session: Arc<dyn Session>, key: Key, name: Name, number: u64) -> Self {
+        let woken = Arc::new(Notify::new());
+        let wake = woken.clone();
+        let events = session.events(wake_address(number), Box::new(move |_, _| wake.notify_one()));
+        Wakes {
+            session,
+            woken,
+            abandon: Some(Command::Act(key, Action::Abandon(name, number))),
+            _events: events,
+        }
+    }
+
+    /// Waits until the poll should be resumed.
+    pub async fn next(&self) {
+        self.woken.notified().await;
+    }
+
+    /// Notes that the caller gets the poll's final answer.
+    pub fn end(mut self) {
+        self.abandon = None;
+    }
+}
+
+impl Drop for Wakes {
+    fn drop(&mut self) {
+        if let Some(abandon) = &self.abandon {
+            self.session.submit_detached(abandon.encode());
+        }
+    }
+}
+
+impl std::fmt::Debug for Wakes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Wakes").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,64 @@
+//! Delegated sessions: the cluster holds grants for a caller that has no client, and any gateway serves that
+//! caller (L31).
+//!
+//! A gateway opens an ordinary session, [delegates](Command::Delegate) it, and drops its client. From then on
+//! the registry does what the client did. It keeps the session's *holdings*, follows their events, and ends the
+//! session when its caller is silent. Each request of the caller is one command, which a gateway sends in a
+//! session of its own. So gateways keep nothing.
+//!
+//! Each holding has an instance of its own, and its request has the sequence [`REQUEST`]. So a gateway can encode
+//! the commands that end a holding in advance, and the registry needs only one hook of a kind:
+//! [`Hooks::standing`](crate::Hooks::standing).
+//!
+//! | module | job |
+//! |---|---|
+//! | `wire` | commands and answers |
+//! | `client` | runs in gateways: sends them |
+//! | `session`, `table` | the replicated state |
+//! | `agent` | acts for one session at its resources |
+//! | `registry` | applies commands, timers and the end of a session |
+//! | `admission` | what a leader asks before it logs a command |
+
+mod admission;
+mod agent;
+mod client;
+mod registry;
+mod session;
+mod table;
+pub(crate) mod wire;
+
+use atomix_protocol::{ClusterTime, Index};
+use bytes::Bytes;
+
+pub use self::client::{Wakes, await_delivery, is_available, open_error, reply_of, send};
+pub(crate) use self::table::Delegations;
+pub use self::wire::{
+    Action, Answer, Ask, Call, Command, Key, Loss, Name, Origin, Poll, Promise, REQUEST, Renewal, Shortage,
+    Terms, digest,
+};
+
+/// What has become of a request at a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It waits for its grant.
+    Waiting,
+    /// It has its grant.
+    Held(Held),
+    /// Its grant is revoked, and no other request gets it until it is given back.
+    Revoked,
+    /// It has ended.
+    Gone,
+}
+
+/// The grant of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Held {
+    /// Its fencing token.
+    pub token: Option<Index>,
+    /// Time from which the resource may give it to another request, although the session goes on.
+    pub until: Option<ClusterTime>,
+    /// A description in the kind's own encoding, which each renewal repeats.
+    pub details: Bytes,
+    /// What was handed out. A renewal leaves it out.
+    pub data: Bytes,
+}

@@ -1,0 +1,172 @@
+//! Runs on servers: applies the commands of delegated sessions, their events, their timer, and their end.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use atomix_protocol::client::EndReason;
+use atomix_protocol::{ClusterTime, InstanceId, SessionId, limits};
+use atomix_session::{Context as EntryContext, TimerId};
+
+use super::agent::Agent;
+use super::session::{Delegate, LINGER, Stage};
+use super::wire::{Action, Answer, Command, Key, Shortage, Terms};
+use crate::registry::Registry;
+use crate::revocation::{millis, noticed_instance};
+
+/// Most sessions whose deadlines one entry handles.
+const SWEEPS_PER_ENTRY: usize = 128;
+
+impl Registry {
+    pub(crate) fn apply_delegation(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        sender: SessionId,
+        command: Command,
+    ) -> Answer {
+        let (id, action) = match command {
+            Command::Delegate(terms) => match self.delegate(cx, sender, terms) {
+                Ok(()) => (sender, Action::Renew),
+                Err(refusal) => return refusal,
+            },
+            Command::Act(key, action) => match self.check_key(cx, sender, key, &action) {
+                Ok(()) => (key.session, action),
+                Err(refusal) => return refusal,
+            },
+        };
+        let answer = self.with_agent(cx, id, |agent| agent.act(sender, action));
+        self.state.delegations.set_timer(cx);
+        answer.unwrap_or(Answer::Ended)
+    }
+
+    fn delegate(&mut self, cx: &EntryContext<'_>, id: SessionId, terms: Terms) -> Result<(), Answer> {
+        let Terms { secret, caller, ttl_ms, origin, gateway_sessions, caller_sessions } = terms;
+        let is_fit = self.state.delegations.get(id).is_none() && !self.state.revocations.is_expelled(id);
+        let timeout = cx.timeout_of(id).filter(|_| is_fit).ok_or(Answer::Ended)?;
+        let (of_gateway, of_caller) = self.state.delegations.count(origin);
+        if of_caller >= caller_sessions {
+            return Err(Answer::Full(Shortage::CallerSessions));
+        }
+        if of_gateway >= gateway_sessions {
+            return Err(Answer::Full(Shortage::GatewaySessions));
+        }
+        let ttl_ms = ttl_ms.min(millis(limits::SESSION_TIMEOUT_MAX));
+        let delegate = Delegate {
+            secret,
+            caller,
+            origin,
+            ttl_ms,
+            // After a restore, servers wait for the longest session timeout before a grant counts (S13).
+            promise_ms: ttl_ms.min(millis(timeout)),
+            last_request: cx.time(),
+            reprieved_until: ClusterTime::ZERO,
+            is_cut_off: false,
+            last_number: 0,
+            holdings: BTreeMap::new(),
+            ended: VecDeque::new(),
+            empty: VecDeque::new(),
+        };
+        self.state.delegations.put(id, delegate);
+        Ok(())
+    }
+
+    /// Refuses a request that is not from the session's caller, or that comes too late.
+    fn check_key(
+        &self,
+        cx: &EntryContext<'_>,
+        sender: SessionId,
+        key: Key,
+        action: &Action,
+    ) -> Result<(), Answer> {
+        let found = self.state.delegations.get(key.session);
+        let session =
+            found.filter(|it| it.secret == key.secret && key.session != sender).ok_or(Answer::Ended)?;
+        // The gateway derives the key, but only the cluster knows which client has sent it.
+        let name = |session| cx.client_of(session).and_then(|client| client.name);
+        if session.caller != key.caller || name(key.session) != name(sender) {
+            return Err(Answer::Foreign);
+        }
+        let has_ended = session.is_cut_off || session.end() <= cx.time();
+        // A caller that closes its session relies on no promise any more.
+        if has_ended && *action != Action::Close { Err(Answer::Ended) } else { Ok(()) }
+    }
+
+    fn with_agent<T>(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        id: SessionId,
+        act: impl FnOnce(&mut Agent<'_, '_>) -> T,
+    ) -> Option<T> {
+        let mut session = self.state.delegations.take(id)?;
+        let result = act(&mut Agent { registry: self, cx, id, session: &mut session });
+        self.state.delegations.put(id, session);
+        Some(result)
+    }
+
+    /// Handles the deadlines that have passed, if the timer is that of the sessions. The timer fires again in the
+    /// next entry if some are left.
+    pub(crate) fn sweep_delegations(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
+        if !self.state.delegations.take_timer(timer) {
+            return;
+        }
+        let now = cx.time();
+        for _ in 0..SWEEPS_PER_ENTRY {
+            let Some(id) = self.state.delegations.first_due(now) else { break };
+            if self.state.delegations.get(id).is_some_and(|session| session.end() <= now) {
+                self.state.delegations.end(id, EndReason::Expired);
+                break;
+            }
+            let sweep = |agent: &mut Agent<'_, '_>| {
+                agent.sweep();
+                agent.has_room_for_events()
+            };
+            if self.with_agent(cx, id, sweep) != Some(true) {
+                break;
+            }
+        }
+        self.state.delegations.set_timer(cx);
+    }
+
+    /// Removes a session that has ended, if it was delegated. The ordinary clean-up follows.
+    pub(crate) fn end_delegation(&mut self, cx: &mut EntryContext<'_>, id: SessionId) {
+        if let Some(mut session) = self.state.delegations.take(id) {
+            Agent { registry: self, cx, id, session: &mut session }.dissolve();
+            self.state.delegations.set_timer(cx);
+        }
+    }
+
+    /// Takes the events that the present call has published to delegated sessions. An event only tells that the
+    /// standing of a holding may have changed.
+    #[inline]
+    pub(crate) fn follow_events(&mut self, cx: &mut EntryContext<'_>) {
+        if !self.state.delegations.is_empty() {
+            self.follow_diverted_events(cx);
+        }
+    }
+
+    fn follow_diverted_events(&mut self, cx: &mut EntryContext<'_>) {
+        let mut addresses: BTreeMap<SessionId, Vec<InstanceId>> = BTreeMap::new();
+        for (session, address) in cx.divert_events(|session| self.state.delegations.get(session).is_some()) {
+            addresses.entry(session).or_default().push(address);
+        }
+        for (id, addresses) in addresses {
+            self.with_agent(cx, id, |agent| addresses.into_iter().for_each(|address| agent.follow(address)));
+            self.state.delegations.set_timer(cx);
+        }
+    }
+}
+
+impl Agent<'_, '_> {
+    /// Follows an event. An operator's notice comes before the event of the resource.
+    fn follow(&mut self, address: InstanceId) {
+        let (now, revoked) = (self.cx.time(), noticed_instance(address));
+        let Some(holding) = self.session.holdings.get_mut(&revoked.unwrap_or(address)) else { return };
+        if revoked.is_some() {
+            holding.lose(now, true);
+        } else if let Stage::Asked(asked) = &mut holding.stage {
+            // The gateway of a poll may have died, and must not keep the grant from other clients for long.
+            asked.until = asked.until.min(now.plus(LINGER));
+            holding.wake(self.cx);
+        } else {
+            self.check(address);
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! All delegated sessions, and the timer for the earliest of their deadlines.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_protocol::client::EndReason;
+use atomix_protocol::{ClusterTime, SessionId, limits};
+use atomix_session::{Context as EntryContext, TimerId};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::session::{Delegate, Stage};
+use super::wire::Origin;
+use crate::state::ordered::Ordered;
+
+/// Time for which a new leader ends no session and no wait. Within that time, a gateway has either reconnected or
+/// lost its own session.
+const REPRIEVE: Duration = limits::SESSION_TIMEOUT;
+
+/// The delegated sessions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Delegations {
+    sessions: OrdMap<SessionId, Arc<Delegate>>,
+    /// Invariant: between entries, it is set unless there is no session.
+    timer: Option<(TimerId, ClusterTime)>,
+    /// Invariant: derived from `sessions`, one to one.
+    deadlines: OrdSet<(ClusterTime, SessionId)>,
+    /// The sessions that count for the limits of gateways. Invariant: derived from `sessions`.
+    origins: OrdSet<(Origin, SessionId)>,
+    /// The session that the present entry ends. `None` between entries.
+    ending: Option<(SessionId, EndReason)>,
+}
+
+impl Delegations {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub(super) fn get(&self, session: SessionId) -> Option<&Delegate> {
+        self.sessions.get(&session).map(|delegate| &**delegate)
+    }
+
+    pub(crate) fn last_request(&self, session: SessionId) -> Option<ClusterTime> {
+        self.get(session).map(|delegate| delegate.last_request)
+    }
+
+    /// Counts the sessions of a gateway, and those of one caller among them.
+    pub(super) fn count(&self, origin: Origin) -> (u64, u64) {
+        let first = (Origin { caller: 0, ..origin }, SessionId(0));
+        let of_gateway = self.origins.range(first..).take_while(|(other, _)| other.gateway == origin.gateway);
+        of_gateway.fold((0, 0), |(all, own), (other, _)| (all + 1, own + u64::from(*other == origin)))
+    }
+
+    /// Takes a session out for a change.
+    pub(super) fn take(&mut self, session: SessionId) -> Option<Delegate> {
+        let delegate = self.sessions.remove(&session)?;
+        self.deadlines.remove(&(delegate.due(), session));
+        self.origins.remove(&(delegate.origin, session));
+        Some(Arc::unwrap_or_clone(delegate))
+    }
+
+    /// Adds a session. [`Delegations::set_timer`] must follow.
+    pub(super) fn put(&mut self, session: SessionId, delegate: Delegate) {
+        self.deadlines.insert((delegate.due(), session));
+        if !delegate.is_cut_off {
+            self.origins.insert((delegate.origin, session));
+        }
+        self.sessions.insert(session, Arc::new(delegate));
+    }
+
+    pub(super) fn change(&mut self, session: SessionId, change: impl FnOnce(&mut Delegate)) {
+        if let Some(mut delegate) = self.take(session) {
+            change(&mut delegate);
+            self.put(session, delegate);
+        }
+    }
+
+    fn change_all(&mut self, change: impl Fn(&mut Delegate)) {
+        for session in Vec::from_iter(self.sessions.keys().copied()) {
+            self.change(session, &change);
+        }
+    }
+
+    /// Makes the timer follow the earliest deadline.
+    pub(super) fn set_timer(&mut self, cx: &mut EntryContext<'_>) {
+        let due = self.deadlines.get_min().map(|(due, _)| *due);
+        if due != self.timer.map(|(_, deadline)| deadline) {
+            if let Some((timer, _)) = self.timer {
+                cx.timers().cancel(timer);
+            }
+            self.timer = due.map(|due| (cx.timers().set(due), due));
+        }
+    }
+
+    /// Returns whether a timer that has fired is that of the sessions.
+    pub(super) fn take_timer(&mut self, fired: TimerId) -> bool {
+        self.timer.take_if(|(timer, _)| *timer == fired).is_some()
+    }
+
+    /// Returns the session with the earliest deadline, if that has passed.
+    pub(super) fn first_due(&self, now: ClusterTime) -> Option<SessionId> {
+        self.deadlines.get_min().filter(|(due, _)| *due <= now).map(|(_, session)| *session)
+    }
+
+    /// Asks the session table to end a session in this entry, in place of any other one.
+    pub(super) fn end(&mut self, session: SessionId, reason: EndReason) {
+        self.ending = Some((session, reason));
+    }
+
+    #[inline]
+    pub(crate) fn take_ended(&mut self) -> Option<(SessionId, EndReason)> {
+        self.ending.take()
+    }
+
+    /// Stops serving a session that is expelled. It ends with its promises (L19).
+    pub(crate) fn cut_off(&mut self, cx: &mut EntryContext<'_>, session: SessionId) {
+        self.change(session, |delegate| {
+            delegate.is_cut_off = true;
+            delegate.holdings.values().for_each(|holding| holding.wake(cx));
+        });
+        self.set_timer(cx);
+    }
+
+    /// Stops serving all sessions, because a new cluster begins with this state. It does not continue what their
+    /// callers have seen.
+    pub(crate) fn cut_off_all(&mut self) {
+        self.change_all(|delegate| delegate.is_cut_off = true);
+    }
+
+    /// Gives gateways the time to find a new leader. A deadline that has passed stays, because a caller may have
+    /// learned of it.
+    pub(crate) fn reprieve(&mut self, cx: &mut EntryContext<'_>) {
+        let (now, until) = (cx.time(), cx.time().plus(REPRIEVE));
+        self.change_all(|delegate| {
+            if now < delegate.end() {
+                delegate.reprieved_until = until;
+            }
+            for holding in delegate.holdings.values_mut() {
+                if let Stage::Asked(asked) = &mut holding.stage
+                    && now < asked.until
+                {
+                    asked.until = asked.until.max(until);
+                }
+            }
+        });
+        self.set_timer(cx);
+    }
+}
+
+impl Serialize for Delegations {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let sessions = Vec::from_iter(self.sessions.iter().map(|(session, delegate)| (session, &**delegate)));
+        (self.timer, sessions).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Delegations {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (timer, Ordered::<SessionId, Delegate>(sessions)) = Deserialize::deserialize(deserializer)?;
+        let mut delegations = Delegations { timer, ..Delegations::default() };
+        for (session, delegate) in sessions {
+            delegations.put(session, delegate);
+        }
+        Ok(delegations)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::{InstanceId, codec};
+
+    use super::super::session::{Asked, Holding, Lost, PollId, Promised};
+    use super::super::wire::{Call, Name};
+    use super::*;
+
+    #[test]
+    fn golden_bytes_of_delegations_in_a_snapshot() {
+        let call = |number| Call { number, body: bytes::Bytes::new() };
+        let name = Name { kind: 5, path: "/a".into(), key: Some("k".into()) };
+        let holding = |stage| Holding {
+            name: name.clone(),
+            terms: [3; 16],
+            cancel: call(1),
+            release: call(2),
+            is_released_at_close: true,
+            stage,
+        };
+        let poll = PollId(SessionId(8), 9);
+        let asked = Stage::Asked(Asked { polls: vec![(poll, ClusterTime(20))], until: ClusterTime(21) });
+        let loss = Some(Lost { is_revoked: true, noticed: ClusterTime(23), is_given_back: false });
+        let until = ClusterTime(22);
+        let promised = Stage::Promised(Promised {
+            number: 2,
+            first_number: 1,
+            until,
+            only_poll: Some(poll),
+            bytes: 6,
+            loss,
+        });
+        let stages = [(10, asked), (11, promised.clone()), (12, promised)];
+        let mut delegate = Delegate {
+            secret: [1; 16],
+            caller: [2; 16],
+            origin: Origin { gateway: 3, caller: 4 },
+            ttl_ms: 5,
+            promise_ms: 6,
+            last_request: ClusterTime(7),
+            reprieved_until: ClusterTime(8),
+            is_cut_off: false,
+            last_number: 9,
+            holdings: stages.map(|(instance, stage)| (InstanceId(instance), holding(stage))).into(),
+            ended: [].into(),
+            empty: [].into(),
+        };
+        delegate.retire(InstanceId(12), Some((1, true)));
+        delegate.note_empty(&Name { key: Some("e".into()), ..name.clone() });
+        let mut delegations =
+            Delegations { timer: Some((TimerId(1), ClusterTime(2))), ..Delegations::default() };
+        delegations.put(SessionId(3), delegate);
+
+        let holding = [&b"\x05\x02/a\x01\x01k"[..], &[3; 16], &[1, 0, 2, 0, 1]].concat();
+        let golden: [&[u8]; 13] = [
+            &[1, 1, 2, 1, 3],
+            &[1; 16],
+            &[2; 16],
+            &[3, 4, 5, 6, 7, 8, 0, 9, 2, 10],
+            &holding,
+            &[0, 1, 8, 9, 20, 21, 11],
+            &holding,
+            &[1, 2, 1, 22, 1, 8, 9, 6, 1, 1, 23, 0, 1, 2],
+            &[144, 84, 107, 211, 29, 91, 50, 19],
+            &[198, 249, 236, 2, 90, 243, 199, 57],
+            &[1, 1, 1],
+            &[1],
+            &[111, 47, 242, 157, 5, 65, 116, 141],
+        ];
+        let bytes = codec::to_bytes(&delegations);
+        assert_eq!(bytes, golden.concat());
+        let read: Delegations = codec::from_bytes(&bytes).unwrap();
+        assert_eq!(format!("{read:?}"), format!("{delegations:?}"));
+    }
+}

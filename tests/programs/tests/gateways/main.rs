@@ -1,0 +1,114 @@
+//! Callers hold locks, permits, a leadership and tasks over HTTP, under drawn faults (L31).
+//!
+//! The gateways are the real router, and each request goes to a drawn one. Callers repeat, duplicate and abandon
+//! requests, and fall silent. A Rust client contends with them, revokes their grants, and ends their sessions.
+//!
+//! | module | content |
+//! |---|---|
+//! | `request` | one HTTP request, over the simulated network |
+//! | `caller` | what a caller does, and what it may expect of each answer |
+//! | `rival` | the Rust client |
+//! | `model` | the checker |
+
+mod caller;
+mod model;
+mod request;
+mod rival;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use atomix::guests::Reception;
+use atomix::{Atomix, ReplicaBuilder};
+use atomix_http::Gateway;
+use atomix_programs::simulate;
+use atomix_sim::{Process, Result, World, mark, now};
+use tokio::time::sleep;
+
+use self::model::{Model, Phase};
+
+const GATEWAYS: [&str; 3] = ["red", "green", "blue"];
+const CALLERS: [&str; 3] = ["alice", "bob", "carol"];
+const MARKS: &[&str] = &[
+    "lock",
+    "share",
+    "permit",
+    "leadership",
+    "task",
+    "granted after a wait",
+    "renewed at another gateway",
+    "revoked",
+    "late release refused",
+    "take repeated",
+    "caller fell silent",
+    "session ended",
+];
+
+#[test]
+fn l31_no_two_holders_overlap_within_their_validity() {
+    simulate(MARKS, 12, |world| {
+        let model = Rc::new(Model::default());
+        deploy(world);
+        let shared = model.clone();
+        world.processes(CALLERS, async move |process| caller::run(&process, &shared).await);
+        let shared = model.clone();
+        world.processes(["rival"], async move |process| rival::run(&process, &shared).await);
+        world.run_with_faults(Duration::from_secs(20));
+
+        model.begin(Phase::Calm);
+        let deadline = now() + Duration::from_secs(120);
+        while !model.stalled().is_empty() {
+            assert!(now() < deadline, "no progress after the faults: {:?}", model.stalled());
+            world.run_for(Duration::from_millis(250));
+        }
+        model.begin(Phase::Rest);
+        world.complete("auditor", Duration::from_secs(90), async move |process| {
+            let atomix = process.atomix().await?;
+            let deadline = now() + Duration::from_secs(60);
+            while let Some(leftover) = leftover(&atomix).await? {
+                assert!(now() < deadline, "silent callers have left {leftover}");
+                sleep(Duration::from_millis(500)).await;
+            }
+            Ok(())
+        });
+    });
+}
+
+/// Starts the cluster and the gateways. The seed chooses whether the servers are the gateways.
+fn deploy(world: &mut World) {
+    let lease = Duration::from_millis(if world.random(0..4) == 0 { 250 } else { 0 });
+    let settings = move |replica: ReplicaBuilder| replica.lease_reads(lease);
+    let servers = [0, 0, 1, 3][world.random(0..4) as usize];
+    mark(&format!("deployment: {servers} servers beside the gateways"));
+    if servers > 0 {
+        world.cluster_with(servers, settings);
+        return world.processes(GATEWAYS, async |process| {
+            serve(&process, Reception::new(process.client(), process.servers())?).await
+        });
+    }
+    world.replicas(GATEWAYS, async move |process| {
+        let replica = settings(process.replica()).bootstrap(process.servers()).await;
+        let replica = replica.unwrap_or_else(|error| panic!("the server can't start: {error}"));
+        tokio::select! {
+            error = replica.failed() => panic!("the server has stopped: {error}"),
+            ended = serve(&process, Reception::from(&replica.atomix())) => ended,
+        }
+    });
+}
+
+async fn serve(process: &Process, reception: Reception) -> Result {
+    let listener = process.bind(&format!("{}:80", process.name()))?;
+    Ok(axum::serve(listener, Gateway::builder(reception).build().router()).await?)
+}
+
+/// Describes something that a caller still has.
+async fn leftover(atomix: &Atomix) -> Result<Option<String>> {
+    for path in caller::PATHS {
+        if let Some(participant) = atomix.participants_at(path).await?.first() {
+            return Ok(Some(format!("{participant:?} at {path}")));
+        }
+    }
+    let sessions = atomix.sessions().await?.into_iter();
+    let mut labels = sessions.filter_map(|session| Some(session.client.reported?.label));
+    Ok(labels.find(|label| label.contains(caller::LABEL)).map(|label| format!("the session `{label}`")))
+}
