@@ -20,6 +20,24 @@ pub fn repeated_key(value: &Any) -> Option<&str> {
     }
 }
 
+/// Returns whether a program could not read a value any more after it was printed as JSON and stored again. JSON
+/// has no NaN, no infinity, and no keys that are tuples or structs.
+#[must_use]
+pub fn is_lossy(value: &Any) -> bool {
+    match value {
+        Any::F32(number) => !number.is_finite(),
+        Any::F64(number) => !number.is_finite(),
+        // A nested `None` would become the outer one.
+        Any::Some(inner) => **inner == Any::Null || is_lossy(inner),
+        Any::List(elements) => elements.iter().any(is_lossy),
+        Any::Map(entries) => entries.iter().any(|(key, value)| {
+            !matches!(key, Any::Text(_) | Any::Unsigned(_) | Any::Negative(_) | Any::Bool(_))
+                || is_lossy(value)
+        }),
+        _ => false,
+    }
+}
+
 /// Returns an integer of the JSON that fits neither an `i128` nor a `u128`.
 #[must_use]
 pub fn too_long_integer(json: &str) -> Option<&str> {

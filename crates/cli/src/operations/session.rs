@@ -53,7 +53,7 @@ async fn list(
     }
     let sessions = cut_to(&sessions, limit);
     if *json {
-        say!("{}", json_line(&sessions.iter().map(as_json).collect()));
+        say!("{}", json_line(&Vec::from_iter(sessions.iter().map(as_json))));
         return Ok(());
     }
     let mut table = Table::new(["session", "age", "requests/s", "heard"].into_iter().chain(CLIENT_HEADS));

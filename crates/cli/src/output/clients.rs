@@ -5,6 +5,7 @@
 
 use atomix::overview::{ClientInfo, Elapsed, Participant, Role, quoted};
 use atomix_http::json::{ClusterClient, ClusterParticipant};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::output::table::{Table, or_dash};
@@ -76,8 +77,12 @@ pub(crate) fn participant_table(participants: &[Participant], has_paths: bool) -
 }
 
 /// Returns JSON as one line without control characters.
-pub(crate) fn json_line(json: &Value) -> String {
-    name(&json.to_string())
+pub(crate) fn json_line(json: &impl Serialize) -> String {
+    // Only data of an unusual depth fails.
+    name(
+        &serde_json::to_string(json)
+            .unwrap_or_else(|error| json!({ "error": error.to_string() }).to_string()),
+    )
 }
 
 #[cfg(test)]

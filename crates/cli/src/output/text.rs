@@ -125,18 +125,21 @@ pub(crate) fn listed_value(text: &str) -> String {
     escape_controls(text, &['\n'])
 }
 
+/// A JSON object with a program's data. A `serde_json::Value` would round integers of more than 64 bits.
+#[derive(serde::Serialize)]
+pub(crate) struct WithData<T> {
+    #[serde(flatten)]
+    pub(crate) fields: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) data: Option<atomix_http::json::Data>,
+}
+
 /// Formats a key or value: text as it is, all else as JSON.
 pub(crate) fn shown(value: &Any, is_json: bool) -> String {
     match value {
         Any::Text(text) if !is_json => text.clone(),
         value => value.to_string(),
     }
-}
-
-/// Returns a value as a part of a JSON document.
-pub(crate) fn as_json(value: &Any) -> serde_json::Value {
-    let text = shown(value, true);
-    serde_json::from_str(&text).unwrap_or(serde_json::Value::String(text))
 }
 
 /// Returns the data of another client, or a text that says why it does not decode.

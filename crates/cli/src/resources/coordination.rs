@@ -8,6 +8,8 @@ use atomix::coordination::semaphore::{self, DistributedSemaphore};
 use atomix::coordination::{DistributedLeaderElection, Holder, ReadGuard, election};
 use atomix::resource::encoding::Any;
 use atomix::{Atomix, Error, LockError, ResourceError, SessionEnd};
+use atomix_http::json::Data;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::args::{
@@ -16,7 +18,7 @@ use crate::args::{
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print, say};
 use crate::output::stderr;
-use crate::output::text::{as_json, field, or_unreadable, typed};
+use crate::output::text::{WithData, field, or_unreadable, typed};
 use crate::process::job;
 use crate::process::signals::{Signals, unless_interrupted};
 use crate::resources::holders::{Named, announced, holders_in_words};
@@ -246,15 +248,21 @@ fn explain_version(error: LockError) -> Failure {
     error.into()
 }
 
-fn election_forms(found: &election::Inspection, data: Option<&Any>) -> (String, Value) {
+#[derive(Serialize)]
+struct ElectionStatus {
+    leader: Option<WithData<election::Leader>>,
+    candidates: Vec<atomix::SessionId>,
+}
+
+fn election_forms(found: &election::Inspection, data: Option<&Any>) -> (String, ElectionStatus) {
     let state =
         found.leader.map(|leader| format!("session {} leads with epoch {}", leader.session, leader.epoch));
     let mut text = format!("{}, {} waiting", state.unwrap_or("no leader".into()), found.candidates.len());
-    let mut json = json!(found);
     if let Some(data) = data {
         text += &format!("\ndata: {}", field(data, false));
-        json["leader"]["data"] = as_json(data);
     }
+    let leader = found.leader.map(|fields| WithData { fields, data: data.cloned().map(Data) });
+    let json = ElectionStatus { leader, candidates: found.candidates.clone() };
     (text, json)
 }
 
@@ -372,9 +380,16 @@ mod tests {
         let leader = Some(election::Leader { session: SessionId(3), epoch: 12.into() });
         let led = election::Inspection { leader, candidates: vec![SessionId(4), SessionId(9)] };
         let json = json!({ "leader": { "session": 3, "epoch": 12 }, "candidates": [4, 9] });
-        assert_eq!(election_forms(&led, None), ("session 3 leads with epoch 12, 2 waiting".into(), json));
+        let forms = |found| {
+            let (text, status) = election_forms(found, None);
+            (text, json!(status))
+        };
+        assert_eq!(forms(&led), ("session 3 leads with epoch 12, 2 waiting".into(), json));
+        let (_, status) = election_forms(&led, Some(&Any::Unsigned(u128::MAX)));
+        let line = crate::output::clients::json_line(&status);
+        assert!(line.contains(&format!(r#""data":{}"#, u128::MAX)), "{line}");
         let vacant = election::Inspection { leader: None, candidates: Vec::new() };
         let json = json!({ "leader": null, "candidates": [] });
-        assert_eq!(election_forms(&vacant, None), ("no leader, 0 waiting".into(), json));
+        assert_eq!(forms(&vacant), ("no leader, 0 waiting".into(), json));
     }
 }

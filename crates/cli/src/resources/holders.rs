@@ -9,6 +9,7 @@ use atomix::overview::{Elapsed, Participant, Role, Wait};
 use atomix::resource::ResourceHandle;
 use atomix::resource::text::shell_word;
 use atomix::{Atomix, Error, ResourceError};
+use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +41,7 @@ pub(crate) async fn run(Holders { under, look, sort, limit }: &Holders) -> Resul
     }
     let found = cut_to(&found, *limit);
     if look.json {
-        say!("{}", json_line(&found.iter().map(participant_json).collect()));
+        say!("{}", json_line(&Vec::from_iter(found.iter().map(participant_json))));
     } else {
         say!("{}", participant_table(found, true));
     }
@@ -94,16 +95,19 @@ impl Named {
     }
 
     /// Returns the JSON of a status with the holders and waiters, as one line.
-    pub(crate) fn within(&self, mut json: Value) -> String {
-        if let Value::Object(fields) = &mut json {
-            let found = self.0.as_ref().map(|found| found.iter().map(participant_json).collect());
-            fields.insert("participants".into(), found.unwrap_or(Value::Null));
+    pub(crate) fn within(&self, status: impl Serialize) -> String {
+        #[derive(Serialize)]
+        struct Whole<T> {
+            #[serde(flatten)]
+            status: T,
+            participants: Option<Vec<Value>>,
         }
-        json_line(&json)
+        let participants = self.0.as_ref().map(|found| found.iter().map(participant_json).collect());
+        json_line(&Whole { status, participants })
     }
 
     /// Prints one of the two forms of a status. A script gets the table only with `is_long`.
-    pub(crate) fn print(&self, is_json: bool, is_long: bool, (text, json): (String, Value)) {
+    pub(crate) fn print(&self, is_json: bool, is_long: bool, (text, json): (String, impl Serialize)) {
         if is_json {
             say!("{}", self.within(json));
         } else if is_long || io::stdout().is_terminal() {

@@ -22,7 +22,7 @@ async fn with_kinds(ListResources { under, limit, look, .. }: &ListResources) ->
     let found = cut_to(&found, *limit);
     if look.json {
         let all = found.iter().map(|listed| json!({ "path": listed.path, "kind": listed.kind }));
-        say!("{}", json_line(&all.collect()));
+        say!("{}", json_line(&Vec::from_iter(all)));
         return Ok(());
     }
     for listed in found {
@@ -40,7 +40,7 @@ async fn with_sizes(ListResources { under, sort, limit, look, .. }: &ListResourc
     }
     let found = cut_to(&found, *limit);
     if look.json {
-        say!("{}", json_line(&found.iter().map(size_json).collect()));
+        say!("{}", json_line(&Vec::from_iter(found.iter().map(size_json))));
     } else {
         say!("{}", size_table(found).to_string().trim_end());
     }

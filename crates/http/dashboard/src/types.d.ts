@@ -96,7 +96,7 @@ interface Session {
 }
 
 interface EntryPage {
-  entries: { key: RawJson; value: RawJson; version: number }[];
+  entries: { key: RawJson; value: RawJson; version: number; is_lossy?: boolean }[];
   next: string | null;
 }
 

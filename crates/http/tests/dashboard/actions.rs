@@ -93,7 +93,7 @@ async fn a_token_opens_its_own_folder_below_a_prefix() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs chromium and chromedriver"]
 async fn an_entry_is_edited_and_deleted_only_in_the_version_that_was_shown() {
-    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
     let entry = "/v1/maps/entry/prices?key=7&json_key=true";
     http.put(&format!("{entry}&ttl_ms=600000"), 30).await.ok();
     let browser = Browser::open(&http, "/#/resources?path=/prices").await;
@@ -115,6 +115,9 @@ async fn an_entry_is_edited_and_deleted_only_in_the_version_that_was_shown() {
     browser.click("[aria-label='Delete entry 7']").await;
     browser.click("dialog .tools button:last-child").await;
     browser.shows("The map is empty.").await;
+
+    atomix.map::<u8, Vec<f64>>("/prices").await.unwrap().put(&8, &vec![f64::NAN]).await.unwrap();
+    browser.until(r#"$("[aria-label='Edit entry 8']")?.ariaDisabled === 'true'"#).await;
     browser.close(&[412]).await;
 }
 

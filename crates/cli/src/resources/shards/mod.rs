@@ -6,13 +6,14 @@ mod status;
 use atomix::resource::encoding::Any;
 use atomix::shards::{Layout, ShardId};
 use atomix::{Atomix, DistributedShards, Error, ResourceError};
+use atomix_http::json::Data;
 use serde_json::json;
 
 use crate::args::{At, ResourceQuery, ShardLayout, Shards};
 use crate::client::session;
 use crate::exit::{Exit, Result, bail, ensure, say};
 use crate::output::clients::json_line;
-use crate::output::text::{as_json, escape, field, or_unreadable};
+use crate::output::text::{WithData, escape, field, or_unreadable};
 
 type AnyShards = DistributedShards<Any>;
 
@@ -71,14 +72,13 @@ async fn owner(ResourceQuery { at, json }: ResourceQuery, key: String, number: O
     let owner = found.await?;
     let data = or_unreadable(owner.data());
     if json {
-        let json = json!({
+        let fields = json!({
             "shard": atomix_http::json::shard_json(owner.shard()),
             "member": owner.member(),
             "session": owner.session(),
             "token": owner.token(),
-            "data": as_json(&data),
         });
-        say!("{}", json_line(&json));
+        say!("{}", json_line(&WithData { fields, data: Some(Data(data)) }));
     } else {
         let shard = escape(&owner.shard().to_string());
         say!("{shard}\t{}\t{}\t{}", escape(owner.member()), owner.token(), field(&data, false));

@@ -3,7 +3,6 @@
 use atomix::resource::encoding::{Any, decode_value};
 use atomix::shards::{Inspection, MemberStatus, Presence};
 use atomix_http::json::ShardStatus;
-use serde_json::{Value, json};
 
 use super::AnyShards;
 use crate::args::{ResourceQuery, StatusQuery};
@@ -19,7 +18,7 @@ pub(super) async fn run(StatusQuery { look: ResourceQuery { at, json }, long }: 
     let (found, named) = at.status(async |shards: AnyShards| Ok(shards.inspect().await?)).await?;
     let Some(found) = found else { bail!("there are no shards at {}", at.path) };
     if json || long {
-        named.print(json, long, (text(&found), status_json(&found)));
+        named.print(json, long, (text(&found), ShardStatus::from(&found)));
     } else {
         // A line for each shard would push the members off the screen.
         say!("{}", text(&found));
@@ -67,10 +66,4 @@ fn text(found: &Inspection) -> String {
         table.mixed_row(&[name, &state, &or_dash(session), assigned, owned, stopping, standbys, &data]);
     }
     format!("{text}\n\n{}", table.to_string().trim_end())
-}
-
-fn status_json(found: &Inspection) -> Value {
-    // Only data of an unusual depth fails.
-    serde_json::to_value(ShardStatus::from(found))
-        .unwrap_or_else(|error| json!({ "error": error.to_string() }))
 }

@@ -15,10 +15,12 @@ import { paragraph, visible } from "../parts/text.js";
  */
 export function entryActions(path, entry) {
   const key = visible(entry.key, 80);
+  const obstacle =
+    entry.is_lossy && "JSON can't keep this value, such as NaN or a tuple as a key. Change it in a program.";
   return h(
     "div.tools",
     {},
-    button("Edit", () => askToEdit(path, entry), { name: `Edit entry ${key}` }),
+    button("Edit", () => askToEdit(path, entry), { name: `Edit entry ${key}`, obstacle }),
     button("Delete", () => askToDelete(path, entry), { name: `Delete entry ${key}` }),
   );
 }
@@ -81,8 +83,7 @@ function askToEdit(path, entry) {
     subject: subject(path, entry),
     field,
     consequence:
-      "Programs must still be able to read the value, so keep its fields and types. Its time to live stays. " +
-      "The whole text is saved: don't edit a value with NaN, infinity, or keys that are tuples or structs.",
+      "Programs must still be able to read the value, so keep its fields and types. Its time to live stays.",
     verb: "Save",
     run: async () => {
       const query = { ttl_ms: await timeToLive(path, entry) };

@@ -67,6 +67,9 @@ struct Entry {
     key: Data,
     value: Data,
     version: u64,
+    /// Present if the value has something that JSON lacks, such as NaN. Writing it back would change it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_lossy: Option<bool>,
 }
 
 type Bounds = (Bound<Any>, Bound<Any>);
@@ -153,6 +156,7 @@ async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Resul
         }
         bytes += key.to_string().len() + entry.value.to_string().len();
         page.entries.push(Entry {
+            is_lossy: atomix::json::is_lossy(&entry.value).then_some(true),
             key: Data(key),
             value: Data(entry.value),
             version: entry.version.index().0,
