@@ -18,6 +18,8 @@ const LINKS_OF_SERVERS: u64 = 64;
 const ENTRY_BYTES: usize = 64;
 /// Longest command that gives something back.
 const RELEASE_BYTES: usize = 32;
+/// The same in a delegated session. It has the session's key, a path, and perhaps the error of a task.
+const DELEGATED_RELEASE_BYTES: usize = 2 << 10;
 
 fn most_links(node: &Node) -> u64 {
     let limit = Limit::AllConnections;
@@ -143,7 +145,8 @@ pub(crate) fn check_command(
     };
     let bytes = ENTRY_BYTES + body.len();
     // Heavy writes of a client must not delay its release of a lock.
-    if body.len() <= RELEASE_BYTES
+    let is_delegated = body.first() == Some(&atomix_protocol::tags::DELEGATION);
+    if body.len() <= if is_delegated { DELEGATED_RELEASE_BYTES } else { RELEASE_BYTES }
         && node.machine.access().is_some_and(|access| access.is_for_readers(session, body))
     {
         return check_rate(node, id, Rate::Overhead, bytes).map(|()| None);

@@ -116,6 +116,8 @@ features! {
     TaskQueues: "(0.1.3 task queues)", V0_1_3, Registry;
     /// The cluster keeps the sessions of a gateway's callers, and any gateway serves them.
     Delegation: "(0.1.3 delegated sessions)", V0_1_3, Registry;
+    /// Resources learn of each new leader in its first entry.
+    LeaderChanges: "(0.1.3 leader changes)", V0_1_3, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

@@ -2,12 +2,12 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use atomix_resource::delegation::Standing;
+use atomix_resource::delegation::{Commands, Holdable, Standing};
 use atomix_resource::grant::{Exclusive, GrantEvent, Granting, Grants, Refusal, Verdict, Wait};
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Index,
-    Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId,
+    Operation, Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -53,8 +53,18 @@ impl Resource for Election {
     const KIND: &'static str = "std/election";
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        holdable: Some(Holdable {
+            standing: Self::standing,
+            commands: Commands {
+                requests: &[Stand::NUMBER, StandWith::NUMBER],
+                changes: &[],
+                endings: &[Leave::NUMBER],
+            },
+        }),
+        ..Hooks::NONE
+    };
     type Operations = ElectionOperations;
     type Configuration = ();
     type Event = ElectionEvent;

@@ -2,11 +2,11 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use atomix_resource::delegation::Standing;
+use atomix_resource::delegation::{Commands, Holdable, Standing};
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Permits, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
-    serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, Operation, QueryContext, Resource, Right,
+    StateSize, serve_grants,
 };
 use atomix_resource::{Index, SessionId};
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,18 @@ impl Resource for Lock {
     const KIND: &'static str = "std/lock";
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        holdable: Some(Holdable {
+            standing: Self::standing,
+            commands: Commands {
+                requests: &[Acquire::NUMBER, Share::NUMBER],
+                changes: &[],
+                endings: &[Leave::NUMBER],
+            },
+        }),
+        ..Hooks::NONE
+    };
     type Operations = LockOperations;
     type Configuration = ();
     type Event = GrantEvent<()>;

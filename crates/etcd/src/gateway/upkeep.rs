@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::local::View;
 use super::{Result, Shared};
-use crate::store::op::{Announce, Compact, LeaderChanged};
+use crate::store::op::{Announce, Compact};
 
 pub(super) const ERRORS: &str = "atomix_etcd_errors_total";
 pub(super) const STALLED: &str = "atomix_etcd_stalled_replies_total";
@@ -64,7 +64,6 @@ pub(super) fn start(
     tasks.spawn(spread_commits(shared.clone()));
     tasks.spawn(announce(shared.clone(), url));
     tasks.spawn(observe(shared.clone(), gauges));
-    tasks.spawn(spare_leases(shared.clone()));
     if let Some(retention) = retention {
         tasks.spawn(compact(shared.clone(), retention));
     }
@@ -91,26 +90,6 @@ async fn spread_commits(shared: Arc<Shared>) {
         }
         // This server may lag, and the next burst must not wait for it.
         _ = timeout(ROUND / 20, shared.callers.own.latest()).await;
-    }
-}
-
-/// Tells the store of each new leader. Holders that renew at a hung leader need time to find another server. Each
-/// gateway does so, because the new leader may have none.
-async fn spare_leases(shared: Arc<Shared>) {
-    let mut statuses = shared.cluster.statuses.clone();
-    // A follower's restart spares no lease. A server that leads already has been elected since its start.
-    let mut known =
-        Some(&*statuses.borrow()).filter(|status| status.role != "leader").map(|status| status.term);
-    loop {
-        let changed = statuses.wait_for(|status| status.leader.is_some() && Some(status.term) != known).await;
-        let Ok(term) = changed.map(|status| status.term) else { return };
-        let has_leases =
-            shared.local.reach(atomix::Index::ZERO).await.is_ok_and(|view| !view.leases.is_empty());
-        if has_leases && shared.callers.own.command_if_known(&LeaderChanged {}).await.is_err() {
-            sleep(ROUND / 10).await;
-        } else {
-            known = Some(term);
-        }
     }
 }
 

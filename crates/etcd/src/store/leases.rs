@@ -6,7 +6,7 @@ use atomix::resource::{Apply, CommandContext, Context, OrdSet};
 use bytes::Bytes;
 
 use super::keys::Position;
-use super::op::{Grant, Inspect, KeepAlive, LeaderChanged, LeaseReport, Refusal, Revoke};
+use super::op::{Grant, Inspect, KeepAlive, LeaseReport, Refusal, Revoke};
 use super::state::{Due, Store};
 use super::txn::{NO_LEASE, weight};
 
@@ -57,6 +57,13 @@ impl Store {
         if let Some(lease) = self.leases.get_mut(&to) {
             lease.weight += weight(key.len());
             lease.keys.insert(key);
+        }
+    }
+
+    /// Lets no lease end soon, because its holder may still wait for the previous leader.
+    pub(super) fn leader_changed(&mut self, cx: &mut Context<'_>) {
+        if !self.leases.is_empty() {
+            self.due.set(cx, Due::Reprieve, REPRIEVE);
         }
     }
 
@@ -152,11 +159,5 @@ impl Apply<Inspect> for Store {
     ) -> Result<LeaseReport, Refusal> {
         self.check_open()?;
         Ok(self.report(cx, id))
-    }
-}
-
-impl Apply<LeaderChanged> for Store {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, _: LeaderChanged) {
-        self.due.set(cx, Due::Reprieve, REPRIEVE);
     }
 }

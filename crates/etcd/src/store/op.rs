@@ -32,8 +32,6 @@ atomix::resource::operations! {
         10: Import(import: u64, leases: Vec<(i64, i64)>, entries: Vec<Entry>, quota: u64) -> Result<(), Refusal>,
         /// Opens the store to clients, at a revision above `revision`. Replies with that one.
         11: FinishImport(import: u64, revision: i64) -> Result<i64, Refusal>,
-        /// Lets no lease end soon, because its holder may still wait for the previous leader.
-        13: LeaderChanged() -> () [frees],
         /// As `Write`, with the limit `MANY_KEYS`.
         14: WriteMany(txn: Txn, quota: u64) -> Result<Done, Refusal>,
         /// As `Remove`, with that limit.

@@ -128,6 +128,7 @@ impl Resource for Store {
     const KIND: &'static str = "std/etcd";
     const HOOKS: Hooks<Self> = Hooks {
         state_size: Some(Self::state_size),
+        leader_changed: Some(Self::leader_changed),
         restored_at: Some(Self::restored_at),
         read_in_pieces: Hooks::IN_PIECES,
         ..Hooks::NONE

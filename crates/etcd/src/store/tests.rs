@@ -299,7 +299,7 @@ fn a_random_history_with_leases_passes_the_audit_and_can_be_undone() {
                 8 => _ = it.run(KeepAlive { id }),
                 9 => _ = it.run(Revoke { id }),
                 10 => it.pass(1),
-                11 => it.run(LeaderChanged {}),
+                11 => it.cluster.change_leader(),
                 _ => _ = it.run(Compact { revision, quota: NO_QUOTA }),
             }
         }
@@ -321,7 +321,7 @@ fn a_lease_deletes_the_keys_that_it_has_at_its_end_in_one_revision() {
     it.pass(1);
     it.run(KeepAlive { id: 7 }).unwrap();
     it.pass(1);
-    assert!(it.seconds_left(7).is_some());
+    assert!(it.seconds_left(7).is_some(), "the keep-alive has not extended the lease");
     it.pass(2);
     assert_eq!(it.run(KeepAlive { id: 7 }), Ok(LeaseReport { revision: 6, id: 7, seconds: None }));
     let left = it.run(Remove { txn: Txn::of(delete(all())) }).unwrap().outputs;
@@ -337,12 +337,12 @@ fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
         it.run(Grant { id, seconds, quota: NO_QUOTA }).unwrap();
     }
     it.pass(5);
-    it.run(LeaderChanged {});
+    it.cluster.change_leader();
     it.pass(5);
     assert!(it.seconds_left(1).is_some(), "its holder had no time to find the new leader");
     it.pass(2);
     assert_eq!(it.seconds_left(1), None);
-    it.run(LeaderChanged {});
+    it.cluster.change_leader();
     it.pass(14);
     assert!(it.seconds_left(2).is_some());
     it.pass(2);
@@ -441,8 +441,7 @@ fn the_store_survives_simulated_faults() {
                     _ = store.command(&FinishImport { import, revision: 9 }).await;
                 }
                 10 => _ = store.command(&Write { txn: Txn::of(put("b", "", id)), quota }).await,
-                11 => _ = store.command(&LeaderChanged {}).await,
-                12 => _ = store.command(&RemoveMany { txn }).await,
+                11 | 12 => _ = store.command(&RemoveMany { txn }).await,
                 13 | 14 => _ = store.command(&WriteMany { txn, quota }).await,
                 _ => _ = store.command(&Write { txn, quota }).await,
             }

@@ -49,10 +49,11 @@ async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {
     assert_eq!(key, "l/a");
     second.abort();
     assert_eq!(watching.next().await.events[0].kv.as_ref().unwrap().key, "l/b");
-    assert!(!third.is_finished());
+    assert!(!third.is_finished(), "held before its turn");
     let unlocked: HeaderOnly = etcd.0.call("/v3lockpb.Lock/Unlock", UnlockRequest { key }).await.unwrap();
     let held = third.await.unwrap().unwrap();
-    assert_eq!((&held.key[..], revision(held.header)), (&b"l/c"[..], revision(unlocked.header)));
+    assert_eq!(held.key, "l/c");
+    assert_eq!(revision(held.header), revision(unlocked.header), "held before its turn");
 }
 
 #[tokio::test]

@@ -3,14 +3,9 @@
 use super::*;
 use crate::store::MOST_KEYS;
 
-#[tokio::test]
-async fn a_new_leader_gives_a_lease_time_for_its_renewal() {
-    let (mut cluster, doors) = start::<3>().await;
-    let leader = cluster.leader().await.unwrap();
-    let etcd = &doors[(leader + 1) % 3].etcd;
-    let grant = LeaseGrantRequest { id: 7, ttl: 15 };
-    etcd.0.call::<LeaseResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
-    let wait_for = async |holds: fn(i64) -> bool| loop {
+/// Waits until the seconds that lease 7 has left meet a condition.
+async fn wait_for(etcd: &Etcd, holds: fn(i64) -> bool) {
+    loop {
         let request = LeaseTimeToLiveRequest { id: 7, keys: false };
         let lease =
             etcd.0.call::<LeaseTimeToLiveResponse>("/etcdserverpb.Lease/LeaseTimeToLive", request).await;
@@ -19,10 +14,31 @@ async fn a_new_leader_gives_a_lease_time_for_its_renewal() {
             Ok(left) if holds(left) => return,
             _ => tokio::time::sleep(Duration::from_millis(20)).await,
         }
-    };
-    wait_for(|left| left <= 10).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_leader_gives_a_lease_time_for_its_renewal() {
+    let (mut cluster, doors) = start::<3>().await;
+    let leader = cluster.leader().await.unwrap();
+    let etcd = &doors[(leader + 1) % 3].etcd;
+    let grant = LeaseGrantRequest { id: 7, ttl: 15 };
+    etcd.0.call::<LeaseResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
+    wait_for(etcd, |left| left <= 10).await;
     cluster.freeze(leader).unwrap();
-    wait_for(|left| left > 10).await;
+    wait_for(etcd, |left| left > 10).await;
+}
+
+#[tokio::test]
+async fn a_restart_of_the_whole_cluster_gives_a_lease_time_for_its_renewal() {
+    let (mut cluster, [door]) = start().await;
+    let grant = LeaseGrantRequest { id: 7, ttl: 15 };
+    door.etcd.0.call::<LeaseResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
+    wait_for(&door.etcd, |left| left <= 10).await;
+    drop(door);
+    cluster.kill(0).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    wait_for(&Door::at(cluster.replica(0).unwrap()).etcd, |left| left > 10).await;
 }
 
 #[tokio::test]

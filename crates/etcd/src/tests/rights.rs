@@ -158,3 +158,33 @@ async fn strangers_take_no_connection_from_a_client_with_a_login() {
     server.connect(&gateway, Some((&server.authority, "writer"))).put("a", "").await;
     assert_eq!(watching.next().await.events.len(), 1);
 }
+
+#[tokio::test]
+async fn without_a_leader_neither_a_login_nor_wrong_tokens_keep_a_client_from_local_reads() {
+    let (mut cluster, [door, ..]) = start::<3>().await;
+    // This caller is new at its gateway, and has to pass the pool.
+    let other = Door::at(cluster.replica(0).unwrap());
+    door.etcd.put("a", "").await;
+    door.etcd.all(false).await.unwrap();
+    cluster.isolate(0).unwrap();
+    cluster.replica(0).unwrap().statuses().wait_for(|status| status.leader.is_none()).await.unwrap();
+
+    // Each of these waits for the cluster, because the token may be newer than the server's copy.
+    let guesses = futures_util::future::select_all((0..32).map(|guess| {
+        let stranger =
+            Etcd(other.etcd.0.clone().with("token", format!("atomix.guess {guess}").parse().unwrap()));
+        Box::pin(async move { stranger.all(true).await })
+    }));
+    let client = async {
+        let request = AuthenticateRequest { name: "root".into(), password: "of the earlier etcd".into() };
+        let login =
+            other.etcd.0.call::<AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", request).await;
+        assert!(login.unwrap_err().message().contains("not enabled"));
+        other.etcd.all(true).await.unwrap().count
+    };
+    tokio::select! {
+        biased;
+        (guess, ..) = guesses => panic!("a guess has ended first: {guess:?}"),
+        count = client => assert_eq!(count, 1),
+    }
+}

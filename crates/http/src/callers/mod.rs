@@ -48,6 +48,7 @@ struct Known {
     /// When the servers were last asked about the caller.
     admitted: Mutex<Instant>,
     client: OnDemand<Client>,
+    holding_client: OnDemand<Client>,
     survey: OnceLock<Survey>,
 }
 
@@ -110,18 +111,24 @@ impl Caller {
 
     /// Returns the client that the caller's requests share. Opens a session if the last one has ended.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
-        if let Some(client) = self.known.client.present() {
+        self.connected(&self.known.client).await
+    }
+
+    /// Returns the client for the requests in delegated sessions. No other request of the caller can delay a renewal
+    /// there.
+    pub(crate) async fn holding_client(&self) -> Result<Arc<Client>> {
+        self.connected(&self.known.holding_client).await
+    }
+
+    async fn connected(&self, place: &OnDemand<Client>) -> Result<Arc<Client>> {
+        if let Some(client) = place.present() {
             return Ok(client);
         }
         let connect = async {
             let atomix = self.builder()?.label("HTTP").connect(self.shared.reception.servers()).await;
             Ok(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?))
         };
-        self.known
-            .client
-            .get(self.shared.limits.operation_time, connect)
-            .await
-            .map_err(|Refusal(problem)| problem)
+        place.get(self.shared.limits.operation_time, connect).await.map_err(|Refusal(problem)| problem)
     }
 
     /// As [`Client::create`]. The write of `call` has the request's idempotency key.
@@ -197,6 +204,7 @@ impl Known {
             transport,
             admitted: Mutex::new(Instant::now()),
             client: OnDemand::new(Client::has_ended),
+            holding_client: OnDemand::new(Client::has_ended),
             survey: OnceLock::new(),
         })
     }
@@ -204,7 +212,8 @@ impl Known {
     /// Returns whether this request must ask the servers again. Other requests go on meanwhile.
     fn needs_admission(&self) -> bool {
         // The cluster ends the session of a client that loses its last right.
-        let is_connected = self.client.present().is_some_and(|client| client.is_connected());
+        let mut clients = [&self.client, &self.holding_client].into_iter().filter_map(OnDemand::present);
+        let is_connected = clients.any(|client| client.is_connected());
         let mut admitted = self.admitted.lock();
         let is_due = !is_connected && admitted.elapsed() >= ADMISSION;
         if is_due {

@@ -98,12 +98,14 @@ async fn a_caller_that_loses_the_right_to_its_lock_can_release_it_but_not_renew_
     let rules = manager.permissions().await.unwrap();
     rules.add("manager", &[Right::Manage], "/").await.unwrap();
     rules.add("job", &[Right::Own], "/l").await.unwrap();
-    rules.add("job", &[Right::Read], "/other").await.unwrap();
+    rules.add("job", &[Right::Own], "/other").await.unwrap();
 
     let holder = session(&http.with_token(&job), LONG).await;
     let grant = holder.put(LOCK, "").await.ok();
     rules.remove("job", &[Right::Own], "/l").await.unwrap();
-    assert_eq!(holder.put(CURRENT, "").await.problem(), (403, "forbidden"));
+    for uri in [CURRENT, "/v1/locks/holder/other"] {
+        assert_eq!(holder.put(uri, "").await.problem(), (403, "forbidden"), "{uri} keeps the session alive");
+    }
     holder.delete(&format!("{LOCK}?grant={}", grant["grant"])).await.ok();
     assert_eq!(holder.put(CURRENT, "").await.ok()["grants"], json!([]));
 }

@@ -15,20 +15,25 @@ impl Registry {
     /// the caller's credentials.
     pub(crate) fn allows_delegation(&self, may: &impl Fn(Right, &str) -> bool, command: &Command) -> bool {
         let Command::Act(key, action) = command else { return true };
+        // As for any client, the session goes on only while it may read all that it has open. The refusal names the
+        // path, so it is only for a sender with the secret.
+        let is_own =
+            self.state.delegations.get(key.session).is_some_and(|session| session.secret == key.secret);
+        let may_go_on = || !is_own || self.opened_by(key.session).all(|slot| may(Right::Read, &slot.path));
+        let may_call = |name: &Name, number: Option<u16>| {
+            let kind =
+                self.kind_at(name).filter(|kind| number.is_none_or(|number| !kind.is_for_readers(number)));
+            may(kind.map_or(Right::Read, |kind| kind.right), &name.path)
+        };
         match action {
-            // As for any client, the session goes on only while it may read all that it has open.
-            Action::Renew => self.opened_by(key.session).all(|slot| may(Right::Read, &slot.path)),
+            Action::Renew => may_go_on(),
             Action::Ask(ask, _) => {
                 let kind = self.kinds.get(ask.resource_kind.as_str());
-                may(kind.map_or(Right::Write, |kind| kind.right), &ask.name.path)
+                may(kind.map_or(Right::Write, |kind| kind.right), &ask.name.path) && may_go_on()
             }
-            Action::Resume(name, _) => {
-                may(self.kind_at(name).map_or(Right::Read, |kind| kind.right), &name.path)
-            }
-            Action::End { name, call: Some(call), .. } | Action::Extend(name, _, call) => {
-                let kind = self.kind_at(name).filter(|kind| !kind.is_for_readers(call.number));
-                may(kind.map_or(Right::Read, |kind| kind.right), &name.path)
-            }
+            Action::Resume(name, ..) => may_call(name, None) && may_go_on(),
+            Action::Extend(name, _, call) => may_call(name, Some(call.number)) && may_go_on(),
+            Action::End { name, call: Some(call), .. } => may_call(name, Some(call.number)),
             Action::Close | Action::Abandon(..) | Action::Withdraw(_) | Action::End { call: None, .. } => {
                 true
             }

@@ -8,7 +8,7 @@
 //!
 //! Each holding has an instance of its own, and its request has the sequence [`REQUEST`]. So a gateway can encode
 //! the commands that end a holding in advance, and the registry needs only one hook of a kind:
-//! [`Hooks::standing`](crate::Hooks::standing).
+//! [`Holdable`].
 //!
 //! | module | job |
 //! |---|---|
@@ -36,6 +36,29 @@ pub use self::wire::{
     Action, Answer, Ask, Call, Command, Key, Loss, Name, Origin, Poll, Promise, REQUEST, Renewal, Shortage,
     Terms, digest,
 };
+use crate::state::context::Caller;
+
+/// What a kind tells the registry, so that delegated sessions can hold its grants.
+#[derive(Debug)]
+pub struct Holdable<R> {
+    /// Returns what has become of a request. The kind must publish an event to a request that stops waiting, or
+    /// whose grant is revoked.
+    pub standing: fn(&R, Caller) -> Standing,
+    /// The commands that a session may apply.
+    pub commands: Commands,
+}
+
+/// The numbers of the commands for each step of a holding. A resource sees all of them from one [`Caller`], and
+/// relies on one request for each. So a session applies no other command, whatever a client sends.
+#[derive(Clone, Copy, Debug)]
+pub struct Commands {
+    /// The commands that request a grant.
+    pub requests: &'static [u16],
+    /// Those that change a grant.
+    pub changes: &'static [u16],
+    /// Those that end a request or a grant.
+    pub endings: &'static [u16],
+}
 
 /// What has become of a request at a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]

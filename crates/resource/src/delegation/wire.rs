@@ -83,8 +83,9 @@ pub enum Action {
     Close,
     /// Promises the grant with a name, and requests it if the session neither has it nor waits for it.
     Ask(Box<Ask>, Poll),
-    /// Continues a poll. It never makes a request, because the caller may have released the grant meanwhile.
-    Resume(Name, Poll),
+    /// Continues the poll of a request with these [terms](Ask::terms). It never makes a request, because the caller
+    /// may have released the grant meanwhile.
+    Resume(Name, Hash, Poll),
     /// Ends the poll with this number, whose caller has gone. Gives back a grant that only this poll was promised.
     Abandon(Name, u64),
     /// Ends a request that waits.
@@ -331,7 +332,7 @@ mod tests {
             (Action::Renew, &[&[0]]),
             (Action::Close, &[&[1]]),
             (Action::Ask(ask().into(), POLL), &[&[2], NAME, &[0; 16], &asked]),
-            (Action::Resume(name(), POLL), &[&[3], NAME, &[4, 6]]),
+            (Action::Resume(name(), [0; 16], POLL), &[&[3], NAME, &[0; 16], &[4, 6]]),
             (Action::Abandon(name(), 4), &[&[4], NAME, &[4]]),
             (Action::Withdraw(name()), &[&[5], NAME]),
             (Action::End { name: name(), number: 8, how: 2, call: None }, &[&[6], NAME, &[8, 2, 0]]),

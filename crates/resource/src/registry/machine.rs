@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::releases::Release;
 use super::stopped::{Notification, guarded, is_guarded};
-use crate::delegation::Standing;
+use crate::delegation::{Commands, Standing};
 use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
 use crate::encoding::{Encoding, exceeds_limits, without_unknown_fields};
@@ -83,6 +83,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     /// Ignores a configuration that does not decode.
     fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool);
     fn session_closes(&mut self, session: SessionId);
+    fn leader_changed(&mut self, cx: &mut Context<'_>);
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
     fn size_change(&self, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
     fn standing(&self, request: Caller) -> Standing;
@@ -168,6 +169,12 @@ impl<R: Resource> Machine for R {
         }
     }
 
+    fn leader_changed(&mut self, cx: &mut Context<'_>) {
+        if let Some(leader_changed) = R::HOOKS.leader_changed {
+            leader_changed(self, cx);
+        }
+    }
+
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges> {
         (R::HOOKS.queue_gauges)(self, now)
     }
@@ -177,7 +184,7 @@ impl<R: Resource> Machine for R {
     }
 
     fn standing(&self, request: Caller) -> Standing {
-        R::HOOKS.standing.map_or(Standing::Gone, |standing| standing(self, request))
+        R::HOOKS.holdable.map_or(Standing::Gone, |holdable| (holdable.standing)(self, request))
     }
 
     fn version(&self) -> u16 {
@@ -242,8 +249,9 @@ pub(crate) struct Kind {
     pub(crate) is_removed_unwritten: bool,
     pub(crate) keeps_configuration: bool,
     pub(crate) notes_closing: bool,
-    /// Whether delegated sessions can hold its grants.
-    pub(crate) has_standings: bool,
+    pub(crate) notes_leaders: bool,
+    /// The commands of delegated sessions, if they can hold its grants.
+    pub(crate) delegated: Option<Commands>,
     /// Whether the client that creates a resource has a configuration to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
@@ -308,7 +316,8 @@ impl Kind {
             is_removed_unwritten: R::HOOKS.has_written.is_some(),
             keeps_configuration: R::HOOKS.opened_unused.is_some(),
             notes_closing: R::HOOKS.session_closes.is_some(),
-            has_standings: R::HOOKS.standing.is_some(),
+            notes_leaders: R::HOOKS.leader_changed.is_some(),
+            delegated: R::HOOKS.holdable.map(|holdable| holdable.commands),
             has_settings: size_of::<R::Configuration>() > 0,
             confirms_delivery: R::CONFIRMS_DELIVERY,
             admits: admits::<R>,

@@ -310,6 +310,16 @@ impl Registry {
         }
     }
 
+    /// Tells the resources that want to know of a new leader.
+    fn note_leader(&mut self, cx: &mut EntryContext<'_>) {
+        for kind in self.kinds.values().filter(|kind| kind.notes_leaders) {
+            let resources = self.state.resources.iter().filter(|(_, slot)| slot.kind == kind.name);
+            for resource in Vec::from_iter(resources.map(|(resource, _)| *resource)) {
+                self.state.change(cx, resource, |machine, mut context| machine.leader_changed(&mut context));
+            }
+        }
+    }
+
     /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path.
     fn resume(&mut self, cx: &mut EntryContext<'_>, resume: &Resume) -> Option<ResumeReply> {
         let resource = *self.state.paths.get(resume.path.as_str())?;

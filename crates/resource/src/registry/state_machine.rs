@@ -223,6 +223,9 @@ impl StateMachine for Registry {
 
     fn leader_changed(&mut self, cx: &mut EntryContext<'_>) {
         self.state.delegations.reprieve(cx);
+        if self.is_on(cx, Feature::LeaderChanges) {
+            self.note_leader(cx);
+        }
     }
 
     fn kinds(&self) -> Vec<KindLevel> {

@@ -7,10 +7,10 @@ use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
 use atomix_session::QueueGauges;
 use bytes::Bytes;
 
-use super::context::Caller;
+use super::context::{Caller, Context};
 use super::resource::Resource;
 use super::size::{SizeChange, StateSize};
-use crate::delegation::Standing;
+use crate::delegation::Holdable;
 use crate::fencing::FenceRefusal;
 use crate::own_writes::footprint::{KeysRead, KeysWritten};
 
@@ -64,13 +64,14 @@ pub struct Hooks<R: Resource> {
     /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after
     /// an expiry.
     pub session_closes: Option<fn(&mut R, SessionId)>,
+    /// Learns of the first entry of a leader, before the timers of that entry fire.
+    pub leader_changed: Option<fn(&mut R, &mut Context<'_>)>,
     /// Takes the place of [`Resource::cluster_restored`]. It also gets the first index of the new log.
     pub restored_at: Option<fn(&mut R, Index, u64)>,
     /// Returns the numbers of a queue at a time, for metrics and `atomix doctor`. It must not panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
-    /// Returns what has become of a request. With it, [delegated sessions](crate::delegation) can hold the kind's
-    /// grants. The kind must publish an event to a request that stops waiting, or whose grant is revoked.
-    pub standing: Option<fn(&R, Caller) -> Standing>,
+    /// Lets [delegated sessions](crate::delegation) hold the kind's grants.
+    pub holdable: Option<Holdable<R>>,
     /// [`Hooks::IN_PIECES`] for a kind whose state can be large. It takes the place of [`Resource::restore`].
     pub read_in_pieces: Option<ReadInPieces<R>>,
 }
@@ -95,9 +96,10 @@ impl<R: Resource> Hooks<R> {
         judge_token: |_, _| None,
         opened_unused: None,
         session_closes: None,
+        leader_changed: None,
         restored_at: None,
         queue_gauges: |_, _| None,
-        standing: None,
+        holdable: None,
         read_in_pieces: None,
     };
 

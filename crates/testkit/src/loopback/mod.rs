@@ -164,6 +164,14 @@ impl Loopback {
         world.settle();
     }
 
+    /// Applies the first entry of a new leader. Only Atomix's own kinds notice that.
+    #[doc(hidden)]
+    pub fn change_leader(&self) {
+        let mut world = self.world.lock();
+        let effects = world.append_as(EntryKind::NoOp, &SessionEntry::Time);
+        world.deliver_all(effects);
+    }
+
     /// Lets a session expire: its client falls silent, and the time advances until the leader ends the
     /// session. Later entries clean up what the session owned. [`Loopback::settle`] completes that at once.
     ///
@@ -293,11 +301,15 @@ impl World {
     }
 
     fn append_one(&mut self, request: &SessionEntry) -> Vec<Effect> {
+        self.append_as(EntryKind::Session, request)
+    }
+
+    fn append_as(&mut self, kind: EntryKind, request: &SessionEntry) -> Vec<Effect> {
         let (applied, _) = self.table.applied();
         let entry = Entry {
             id: EntryId::new(TERM, applied.next()),
             time: ClusterTime(self.now().0 / 1_000),
-            kind: EntryKind::Session,
+            kind,
             payload: request.encode(),
         };
         let effects = self.table.apply(&entry, &mut *self.machine);

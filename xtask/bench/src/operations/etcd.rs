@@ -71,7 +71,6 @@ fn store(stage: Stage, size: u32) -> Scene {
         .command(2, "delete of a fifth of the keys", me, only((DELETE, fifth, false)))
         .gives(FIRST)
         .because("the history gets a deletion for each key, at most 25,000");
-    scene.command(13, "LeaderChanged", me, ());
     scene.command(14, "put, with the higher limit", me, (only(put(it, 0)), QUOTA)).gives(FIRST);
     scene
         .command(15, "delete of all keys", me, only((DELETE, &all, false)))

@@ -21,11 +21,12 @@ mod task_map;
 mod tasks;
 mod waiting;
 
+use atomix_resource::delegation::{Commands, Holdable};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Caller, Context, Deletion, Hooks, Index, InstanceId, Participants, Resource, Sequence,
-    SessionId, Slice, TimerId,
+    BadConfiguration, Caller, Context, Deletion, Hooks, Index, InstanceId, Operation, Participants, Resource,
+    Sequence, SessionId, Slice, TimerId,
 };
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,8 @@ use self::task::Task;
 use self::task_map::TaskMap;
 use self::waiting::WaitingTasks;
 use super::op::{
-    BATCH_TASKS, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader, Returned, ScheduleRecord, Span,
+    BATCH_TASKS, Claim, Done, Extend, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader,
+    Returned, ScheduleRecord, Span, Take,
 };
 use super::settings::QueueSettings;
 
@@ -116,7 +118,14 @@ impl Resource for Queue {
         opened_unused: Some(Self::opened_unused),
         session_closes: Some(Self::session_closes),
         queue_gauges: Self::gauges,
-        standing: Some(Self::standing),
+        holdable: Some(Holdable {
+            standing: Self::standing,
+            commands: Commands {
+                requests: &[Take::NUMBER, Claim::NUMBER],
+                changes: &[Extend::NUMBER],
+                endings: &[Done::NUMBER, Fail::NUMBER, Leave::NUMBER],
+            },
+        }),
         read_in_pieces: Hooks::IN_PIECES,
         size_change: Self::size_change,
         completed_request: Self::completed_request,

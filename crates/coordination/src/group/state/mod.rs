@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use atomix_resource::delegation::{Held, Standing};
+use atomix_resource::delegation::{Commands, Held, Holdable, Standing};
 use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
-    InstanceId, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId,
+    InstanceId, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice,
+    StateSize, TimerId,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -219,8 +220,18 @@ impl Resource for Group {
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        holdable: Some(Holdable {
+            standing: Self::standing,
+            commands: Commands {
+                requests: &[Join::NUMBER],
+                changes: &[SetData::NUMBER],
+                endings: &[Leave::NUMBER],
+            },
+        }),
+        ..Hooks::NONE
+    };
     type Operations = GroupOperations;
     type Configuration = ();
     type Event = GroupEvent;

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use atomix_resource::delegation::{Held, Standing};
+use atomix_resource::delegation::{Commands, Held, Holdable, Standing};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::WaitQueue;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Hooks, Index, Participants,
-    QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId, limits,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Context, Deletion, Hooks, Index, Operation,
+    Participants, QueryContext, Resource, Right, SessionId, Slice, StateSize, TimerId, limits,
 };
 use serde::{Deserialize, Serialize};
 
@@ -54,8 +54,14 @@ impl LockState {
 impl Resource for LockState {
     const KIND: &'static str = "lock";
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        holdable: Some(Holdable {
+            standing: Self::standing,
+            commands: Commands { requests: &[Acquire::NUMBER], changes: &[], endings: &[Cancel::NUMBER] },
+        }),
+        ..Hooks::NONE
+    };
     type Operations = LockOperations;
     type Configuration = ();
     type Event = LockEvent;

@@ -4,11 +4,11 @@
 
 pub(super) mod limit;
 
-use atomix_resource::delegation::Standing;
+use atomix_resource::delegation::{Commands, Holdable, Standing};
 use atomix_resource::grant::{GrantEvent, Granting, Grants, Verdict};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, QueryContext, Resource, Right, StateSize,
-    serve_grants,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Hooks, Operation, QueryContext, Resource, Right,
+    StateSize, serve_grants,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,8 +26,14 @@ impl Resource for Semaphore {
     const KIND: &'static str = "std/semaphore";
     const IS_REMOVED_UNUSED: bool = true;
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), standing: Some(Self::standing), ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        holdable: Some(Holdable {
+            standing: Self::standing,
+            commands: Commands { requests: &[Acquire::NUMBER], changes: &[], endings: &[Leave::NUMBER] },
+        }),
+        ..Hooks::NONE
+    };
     type Operations = SemaphoreOperations;
     type Configuration = Option<u32>;
     type Event = GrantEvent<()>;

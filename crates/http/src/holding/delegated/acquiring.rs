@@ -36,8 +36,9 @@ impl Visit {
         // The handle compares the number of permits, and keeps a new semaphore until the session has it open.
         let _semaphore: Option<DistributedSemaphore> = match wanted {
             Wanted::Permits { permits, .. } => {
-                let opened = contact.client.atomix.open(path, permits, Sharing::Shared).await;
-                Some(opened.map_err(|error| contact.client.explain(path, Problem::from(error).of_read()))?)
+                let client = self.caller.client().await?;
+                let opened = client.atomix.open(path, permits, Sharing::Shared).await;
+                Some(opened.map_err(|error| client.explain(path, Problem::from(error).of_read()))?)
             }
             _ => None,
         };
@@ -85,7 +86,9 @@ impl Polling<'_> {
                 Answer::Waiting => {
                     let _ = timeout(Duration::from_millis(poll.wait_ms), self.wakes.next()).await;
                     poll = self.poll(contact.session.now());
-                    contact.send(path, Action::Resume(request.ask.name.clone(), poll)).await?
+                    contact
+                        .send(path, Action::Resume(request.ask.name.clone(), request.ask.terms, poll))
+                        .await?
                 }
                 Answer::Dismissed => {
                     poll = self.poll(contact.session.now());
@@ -155,7 +158,9 @@ impl Contact<'_> {
     /// Waits until the clients that follow a group know of a member, as a join in Rust does.
     async fn await_delivery(&self, index: atomix::Index) -> Result<()> {
         let patience = self.visit.caller.shared.limits.operation_time;
-        let delivered = timeout(patience, delegation::await_delivery(&*self.session, index)).await;
+        // The answers to renewals would wait behind this query.
+        let session = self.visit.caller.client().await?.atomix.session().await?;
+        let delivered = timeout(patience, delegation::await_delivery(&*session, index)).await;
         Ok(delivered
             .map_err(|_| Problem::new(Code::OutcomeUnknown, "not all clients know of the member yet"))??)
     }

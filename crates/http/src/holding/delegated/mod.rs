@@ -1,7 +1,7 @@
 //! Delegated sessions, which the cluster keeps, and which any gateway serves (L31).
 //!
-//! Each request of a caller becomes one command of [`delegation`]. The gateway sends it through the client that all
-//! requests with the caller's credentials share.
+//! Each request of a caller becomes one command of [`delegation`]. The gateway sends it through a client that all
+//! sessions with the caller's credentials share.
 
 mod acquiring;
 mod id;
@@ -35,6 +35,8 @@ const RECONNECTION: Duration = Duration::from_secs(2);
 pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Opened> {
     let Connection { cluster, ttl, .. } = &connection;
     let (sessions, identity) = (&caller.shared.sessions, caller.identity());
+    // At the limit of the caller's sessions, it could open this one but not use it.
+    caller.holding_client().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a new id can be read");
     let (most, share) = sessions.places.limits(&identity);
@@ -115,7 +117,7 @@ impl Visit {
     }
 
     async fn contact(&self) -> Result<Contact<'_>> {
-        let client = timeout(self.patience().max(RECONNECTION), self.caller.client()).await;
+        let client = timeout(self.patience().max(RECONNECTION), self.caller.holding_client()).await;
         let client = client.map_err(|_| refusals::unconfirmed())??;
         let session = client.atomix.session().await?;
         Ok(Contact { visit: self, arrived: session.now(), client, session })

@@ -7,10 +7,11 @@ use atomix_protocol::envelope::{OpenReply, OpenResource, Sharing};
 use atomix_protocol::{InstanceId, SessionId, limits};
 use bytes::Bytes;
 
-use super::Agent;
+use super::{Agent, CHANGE, REQUESTING};
 use crate::delegation::session::{Asked, Holding, PollId, Promised, Stage};
 use crate::delegation::wire::{Answer, Ask, Call, Name, Poll, Shortage};
 use crate::delegation::{Held, Standing};
+use crate::receipts::wire::Hash;
 
 /// Most bytes of the grants in a renewal.
 const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
@@ -49,7 +50,7 @@ impl Agent<'_, '_> {
             refusal => return Answer::NotOpened(refusal),
         };
         let Ask { name, terms, request, cancel, release, is_released_at_close, .. } = ask;
-        let reply = self.call(instance, &request);
+        let reply = self.call(instance, REQUESTING, &request);
         let stage = Stage::Asked(Asked { polls: Vec::new(), until: self.cx.time() });
         let holding = Holding { name: name.clone(), terms, cancel, release, is_released_at_close, stage };
         self.session.holdings.insert(instance, holding);
@@ -65,8 +66,9 @@ impl Agent<'_, '_> {
         answer
     }
 
-    pub(super) fn resume(&mut self, name: &Name, gateway: SessionId, poll: Poll) -> Answer {
-        match self.find(name) {
+    pub(super) fn resume(&mut self, name: &Name, terms: Hash, gateway: SessionId, poll: Poll) -> Answer {
+        // The caller may have withdrawn this request, and made another one with the same name.
+        match self.find(name).filter(|instance| self.session.holdings[instance].terms == terms) {
             Some(instance) => self.collect(instance, gateway, poll, None),
             None => self.conclude(name),
         }
@@ -120,7 +122,7 @@ impl Agent<'_, '_> {
     }
 
     fn open(&mut self, open: &OpenResource) -> OpenReply {
-        if !self.registry.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.has_standings) {
+        if self.registry.kinds.get(open.kind.as_str()).is_none_or(|kind| kind.delegated.is_none()) {
             return OpenReply::UnknownKind;
         }
         self.registry.reconfigure_unused(self.cx, open);
@@ -150,7 +152,7 @@ impl Agent<'_, '_> {
                     self.session.last_number += 1;
                     promised.number = self.session.last_number;
                 }
-                let reply = repeat.map(|call| self.call(instance, call));
+                let reply = repeat.map(|call| self.call(instance, CHANGE, call));
                 self.promise(instance).map_or(Answer::Lost, |promise| Answer::Granted(promise.into(), reply))
             }
             (Stage::Asked(asked), Standing::Held(held)) => {

@@ -2,7 +2,7 @@
 
 use atomix_protocol::InstanceId;
 
-use super::Agent;
+use super::{Agent, CHANGE};
 use crate::delegation::Standing;
 use crate::delegation::session::{EndedTake, ShortHash};
 use crate::delegation::wire::{Answer, Call, Name};
@@ -34,7 +34,7 @@ impl Agent<'_, '_> {
     pub(super) fn extend(&mut self, place: &Name, number: u64, call: &Call) -> Answer {
         match self.numbered(place, number, None) {
             Ok(instance) => {
-                let reply = self.call(instance, call);
+                let reply = self.call(instance, CHANGE, call);
                 self.promise(instance)
                     .map_or(Answer::Lost, |promise| Answer::Granted(promise.into(), Some(reply)))
             }

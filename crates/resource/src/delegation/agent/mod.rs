@@ -6,20 +6,29 @@ mod ending;
 use std::time::Duration;
 
 use atomix_protocol::client::EndReason;
+use atomix_protocol::envelope::OperationStatus;
 use atomix_protocol::{ClusterTime, InstanceId, SessionId};
 use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 
-use super::Standing;
 use super::session::{Delegate, Lost, Promised, Stage};
 use super::wire::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
+use super::{Commands, Standing};
 use crate::registry::Registry;
 use crate::registry::state::Slot;
 use crate::state::context::Caller;
+use crate::state::operation::Reply;
 
 /// Bytes of an entry's events from which it gives back no further grant by itself. Each one may hand a task to
 /// the same worker, whose events must fit into one frame.
 const EVENT_BYTES: u64 = 256 << 10;
+
+/// Selects the commands for one step of a holding.
+type Step = fn(Commands) -> &'static [u16];
+
+const REQUESTING: Step = |commands| commands.requests;
+const CHANGE: Step = |commands| commands.changes;
+const ENDING: Step = |commands| commands.endings;
 
 /// A session that is taken out of the table, with the means to act for it.
 pub(super) struct Agent<'a, 'e> {
@@ -47,7 +56,7 @@ impl Agent<'_, '_> {
             }
             Action::Renew => Answer::Renewed(self.renew()),
             Action::Ask(ask, poll) => self.ask(*ask, gateway, poll),
-            Action::Resume(name, poll) => self.resume(&name, gateway, poll),
+            Action::Resume(name, terms, poll) => self.resume(&name, terms, gateway, poll),
             Action::Abandon(name, poll) => self.abandon(&name, gateway, poll),
             Action::Withdraw(name) => self.withdraw(&name),
             Action::End { name, number, how, call } => self.end(&name, number, how, call),
@@ -140,7 +149,7 @@ impl Agent<'_, '_> {
                 Stage::Promised(_) => continue,
             };
             if self.has_room_for_events() {
-                self.call(instance, &call);
+                self.call(instance, ENDING, &call);
             }
         }
     }
@@ -176,8 +185,12 @@ impl Agent<'_, '_> {
         self.slot(instance).map_or(Standing::Gone, |slot| slot.machine.standing(self.caller(instance)))
     }
 
-    /// Applies a command at the resource of a holding, and returns the reply.
-    fn call(&mut self, instance: InstanceId, Call { number, body }: &Call) -> Bytes {
+    /// Applies a command at the resource of a holding, if it is fit for this step. Returns the reply.
+    fn call(&mut self, instance: InstanceId, step: Step, Call { number, body }: &Call) -> Bytes {
+        let commands = self.slot(instance).and_then(|slot| self.registry.kinds.get(slot.kind)?.delegated);
+        if commands.is_some_and(|commands| !step(commands).contains(number)) {
+            return Reply::refused(OperationStatus::UnknownOperation).into_bytes();
+        }
         let caller = self.caller(instance);
         self.registry.command_of(self.cx, caller, *number, body, None).into_bytes()
     }
@@ -186,7 +199,7 @@ impl Agent<'_, '_> {
     /// stopped resource, the instance stays, so that the end of the session reaches the resource. Only then
     /// does this return the reply.
     fn call_last(&mut self, instance: InstanceId, call: &Call) -> Option<Bytes> {
-        let reply = self.call(instance, call);
+        let reply = self.call(instance, ENDING, call);
         if self.standing(instance) != Standing::Gone {
             return Some(reply);
         }

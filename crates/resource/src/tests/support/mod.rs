@@ -296,6 +296,7 @@ impl Registry {
             deleted_kinds,
             revocations: _,
             receipts: _,
+            delegations,
             totals: _,
             releases: _,
             completions: _,
@@ -304,6 +305,7 @@ impl Registry {
             last_call: _,
         } = &self.state;
         instances.is_empty()
+            && delegations.is_empty()
             && openings.is_empty()
             && users.is_empty()
             && deleted_kinds.is_empty()
