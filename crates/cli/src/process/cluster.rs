@@ -47,6 +47,8 @@ pub struct Cluster {
 #[derive(Debug)]
 struct Server {
     address: String,
+    /// Where the server listens, if a proxy has its address.
+    behind_proxy: Option<String>,
     /// `--bootstrap`, `--join` or `--seeds` for `atomix serve`.
     entry: Vec<String>,
     process: Option<Child>,
@@ -99,7 +101,7 @@ impl Cluster {
         let missing = || io::Error::other("the guard created no directory for the data");
         let root = PathBuf::from(BufReader::new(output).lines().next().ok_or_else(missing)??);
         let entry = ["--bootstrap".to_owned(), addresses.join(",")].to_vec();
-        let server = |address| Server { address, entry: entry.clone(), process: None };
+        let server = |address| Server { address, behind_proxy: None, entry: entry.clone(), process: None };
         let servers = addresses.into_iter().map(server).collect();
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         let executable = executable.into();
@@ -117,6 +119,11 @@ impl Cluster {
         self.executable = executable.into();
     }
 
+    /// Lets a server listen elsewhere from its next start on, so that a proxy can have its address.
+    pub fn put_behind_proxy(&mut self, server: usize, listen: String) {
+        self.servers[server].behind_proxy = Some(listen);
+    }
+
     /// Adds a server that knows the addresses of the others, and starts it. Returns its number.
     ///
     /// # Errors
@@ -129,7 +136,7 @@ impl Cluster {
             Entry::Joins(kind) => &["--join", &others, "--as", status::kind_in_words(kind)],
         };
         let entry = entry.iter().map(|argument| (*argument).to_owned()).collect();
-        self.servers.push(Server { address, entry, process: None });
+        self.servers.push(Server { address, behind_proxy: None, entry, process: None });
         let server = self.servers.len() - 1;
         self.start_server(server)?;
         Ok(server)
@@ -140,7 +147,7 @@ impl Cluster {
     pub(crate) fn start_from_seeds(&mut self, server: usize) -> io::Result<()> {
         if server == self.size() {
             let address = free_addresses(1)?.remove(0);
-            self.servers.push(Server { address, entry: Vec::new(), process: None });
+            self.servers.push(Server { address, behind_proxy: None, entry: Vec::new(), process: None });
         }
         let seeds =
             self.servers.iter().filter(|other| other.process.is_some()).chain([&self.servers[server]]);
@@ -164,9 +171,11 @@ impl Cluster {
     /// If the system refuses.
     pub fn start_server_under(&mut self, server: usize, program: &[&str]) -> io::Result<()> {
         let line: Vec<&Path> = program.iter().map(Path::new).chain([self.executable.as_path()]).collect();
+        let Server { address, behind_proxy, .. } = &self.servers[server];
         let process = config::unconfigured(line[0])
             .args(&line[1..])
-            .args(["serve", "--exit-with-stdin", "--listen", &self.servers[server].address])
+            .args(["serve", "--exit-with-stdin", "--listen", behind_proxy.as_ref().unwrap_or(address)])
+            .args(behind_proxy.iter().flat_map(|_| ["--advertise", address]))
             .args(&self.servers[server].entry)
             .arg("--data-dir")
             .arg(self.directory(server))

@@ -1,5 +1,6 @@
 //! The clients of a run. Each uses a random gateway, and another one after a failure.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
@@ -14,12 +15,13 @@ use rand::rngs::Xoshiro256PlusPlus as Random;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Answer, Claim, History, KEYS, Outcome, SIGNATURE, Write, cell_of, state_of};
+use super::holders::Lease;
 use crate::etcd::servers::{COMPACT, PUT, RANGE, TXN, WATCH};
 use crate::task::Result;
 
 /// Time after which a client leaves a silent server. Some freezes last longer, and some don't.
-const PATIENCE: Duration = Duration::from_millis(1_500);
-const PAUSE: Duration = Duration::from_millis(20);
+pub(super) const PATIENCE: Duration = Duration::from_millis(1_500);
+pub(super) const PAUSE: Duration = Duration::from_millis(20);
 /// Length of the values. With it, a watch that catches up needs several responses.
 const VALUE_BYTES: usize = 3_000;
 
@@ -27,6 +29,8 @@ const VALUE_BYTES: usize = 3_000;
 pub(super) struct World {
     pub(super) clients: Vec<Client>,
     pub(super) history: Mutex<History>,
+    /// The leases that holders have not revoked.
+    pub(super) leases: Mutex<BTreeMap<i64, Lease>>,
     /// Highest revision in an answer.
     pub(super) answered: AtomicI64,
     pub(super) is_over: AtomicBool,
@@ -47,7 +51,7 @@ fn revision_of(header: Option<&m::Header>) -> i64 {
 }
 
 impl World {
-    fn any(&self, random: &mut Random) -> &Client {
+    pub(super) fn any(&self, random: &mut Random) -> &Client {
         &self.clients[random.random_range(0..self.clients.len())]
     }
 

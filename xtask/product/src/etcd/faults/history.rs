@@ -136,6 +136,11 @@ impl History {
         let mut needed = vec![0, 0];
         let mut applied = BTreeSet::new();
         for revision in 2..=self.states.len() as i64 {
+            // The holders of leases write other keys. Each write with an answer must still be found below.
+            if self.state(revision)? == self.state(revision - 1)? {
+                needed.push(needed[needed.len() - 1]);
+                continue;
+            }
             let number = self.writer(revision)?;
             ensure!(applied.insert(number), "write {number} was applied again at revision {revision}");
             let write = self

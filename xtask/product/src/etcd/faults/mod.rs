@@ -1,7 +1,9 @@
-//! Writers, readers, watchers and compaction at once, while servers are killed and frozen.
+//! Writers, readers, watchers, holders of leases and compaction at once, while servers are killed, frozen and cut off.
 
 mod actors;
 mod history;
+mod holders;
+mod network;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -15,11 +17,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::actors::World;
 use self::history::KEYS;
+use self::network::Network;
 use super::servers::{Servers, wait_for};
 use crate::task::{Context as _, End, Result};
 use crate::{mutants, server};
 
 const WORKERS: usize = 6;
+const HOLDERS: usize = 4;
 /// Longest time in which auditor and watchers must reach the final revision.
 const CATCH_UP: Duration = Duration::from_secs(60);
 /// Time after which no abandoned write takes effect any more.
@@ -56,6 +60,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<End> {
         events > 0 && history.counts.contains_key("reports of progress"),
         "the watchers got nothing to check"
     );
+    ensure!(history.counts.contains_key("locks"), "no holder got the lock");
     println!(
         "etcd faults: {} s, seed {seed}: {} answers are linearizable, and {events} events equal the history of {} revisions",
         arguments.seconds,
@@ -67,11 +72,13 @@ pub(super) async fn run(arguments: &Arguments) -> Result<End> {
 }
 
 async fn run_on(servers: &mut Servers, mut random: Random, length: Duration) -> Result<Arc<World>> {
+    let network = Network::between(&mut servers.cluster).await?;
     servers.start_all().await?;
     let clients = (0..3).map(|server| servers.client(server)).collect::<Result<_>>()?;
     let world = Arc::new(World {
         clients,
         history: <_>::default(),
+        leases: <_>::default(),
         answered: 1.into(),
         is_over: false.into(),
         last: 0.into(),
@@ -80,6 +87,9 @@ async fn run_on(servers: &mut Servers, mut random: Random, length: Duration) -> 
     let (mut workers, mut followers) = (JoinSet::new(), JoinSet::new());
     for (world, random) in (0..WORKERS).map(|_| cast()) {
         workers.spawn(async move { world.work(random).await });
+    }
+    for (world, random) in (0..HOLDERS).map(|_| cast()) {
+        workers.spawn(async move { world.hold(random).await });
     }
     for keys in [0..KEYS, 0..KEYS, 0..3, 2..6, 1..2, 5..6] {
         let (world, random) = cast();
@@ -90,15 +100,18 @@ async fn run_on(servers: &mut Servers, mut random: Random, length: Duration) -> 
 
     let end = Instant::now() + length;
     while Instant::now() < end {
-        let fault = disturb(servers, &mut random).await?;
+        let fault = disturb(servers, &network, &mut random).await?;
         world.history.lock().count(fault);
-        if let Some(ended) = followers.try_join_next() {
+        if let Some(ended) = followers.try_join_next().or_else(|| workers.try_join_next()) {
             ended??;
         }
     }
     world.is_over.store(true, SeqCst);
     workers.join_all().await.into_iter().collect::<Result<()>>()?;
     servers.start_all().await?;
+    timeout(CATCH_UP, world.await_expiry(random))
+        .await
+        .context("the lease of a silent holder does not end")?;
     finish(&world, followers).await?;
     Ok(world)
 }
@@ -119,7 +132,7 @@ async fn finish(world: &World, followers: JoinSet<Result<()>>) -> Result<()> {
 }
 
 /// Causes one fault, and ends it. Returns its name.
-async fn disturb(servers: &mut Servers, random: &mut Random) -> Result<&'static str> {
+async fn disturb(servers: &mut Servers, network: &Network, random: &mut Random) -> Result<&'static str> {
     let mut pause = |most| sleep(Duration::from_millis(random.random_range(100..most)));
     let (before, during) = (pause(2_000), pause(1_500).deadline() - Instant::now());
     before.await;
@@ -132,6 +145,20 @@ async fn disturb(servers: &mut Servers, random: &mut Random) -> Result<&'static 
     let follower = (leader + random.random_range(1..3)) % 3;
     // A long fault outlasts the session of a gateway.
     let during = if random.random_bool(0.05) { Duration::from_secs(7) } else { during };
+    if random.random_bool(0.3) {
+        let third = 3 - leader - follower;
+        let (name, server, others): (_, _, &[usize]) = match random.random_range(0..4) {
+            0..2 => ("partitions of the leader", leader, &[follower, third]),
+            2 => ("partitions of a follower", follower, &[leader, third]),
+            _ => ("cuts between the leader and a follower", leader, &[follower]),
+        };
+        network.cut(&servers.cluster, server, others);
+        sleep(2 * during).await;
+        // This shows that the proxies have found the servers' connections.
+        let has_ended_term = others.len() == 2 && server == leader && servers.leader().await? != leader;
+        network.heal();
+        return Ok(if has_ended_term { "partitions that deposed the leader" } else { name });
+    }
     let (name, victims, kills): (_, &[usize], _) = match random.random_range(0..11) {
         0..3 => ("kills of the leader", &[leader], true),
         3..6 => ("freezes of the leader", &[leader], false),
