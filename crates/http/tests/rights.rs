@@ -106,8 +106,9 @@ async fn rights_at_another_prefix_open_no_resource() {
             let caller =
                 if path.contains("/take/") { caller.with("idempotency-key", "1") } else { caller.clone() };
             let reply = caller.send(&method.to_uppercase(), &uri, body).await;
-            // The session has got no grant that it could name.
-            if reply.status != if uri.contains("&grant=") { 404 } else { 403 } {
+            // A release needs no right, and the session has got no grant that it could name.
+            let is_report = ["/done/", "/extend/", "/fail/"].iter().any(|step| path.contains(step));
+            if reply.status != if uri.contains("&grant=") && !is_report { 404 } else { 403 } {
                 wrong.push(format!("{method} {uri}: {}", reply.json));
             }
         }

@@ -111,6 +111,20 @@ fn l31_a_grant_that_no_poll_collects_passes_on() {
 }
 
 #[test]
+fn l31_a_session_outlasts_a_poll_that_its_gateway_does_not_resume() {
+    for (is_in_time, after_poll) in [(true, TTL - Duration::from_millis(1)), (false, TTL)] {
+        let scene = Scene::new();
+        let lock = scene.lock();
+        let _guard = ready(lock.lock()).unwrap();
+        assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+        scene.cluster.advance(TTL);
+        assert_eq!(ready(lock.queue_len()).unwrap(), 0);
+        scene.cluster.advance(Duration::from_millis(POLL.wait_ms) + after_poll - TTL);
+        assert_eq!(matches!(scene.act(Action::Renew), Answer::Renewed(_)), is_in_time);
+    }
+}
+
+#[test]
 fn l31_a_new_leader_gives_a_session_time_but_revives_none() {
     let scene = Scene::new();
     scene.cluster.advance(TTL - Duration::from_millis(1));

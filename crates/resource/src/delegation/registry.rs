@@ -57,7 +57,7 @@ impl Registry {
             // After a restore, servers wait for the longest session timeout before a grant counts (S13).
             promise_ms: ttl_ms.min(millis(timeout)),
             last_request: cx.time(),
-            reprieved_until: ClusterTime::ZERO,
+            kept_until: ClusterTime::ZERO,
             is_cut_off: false,
             last_number: 0,
             holdings: BTreeMap::new(),

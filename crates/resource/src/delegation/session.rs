@@ -30,8 +30,9 @@ pub(super) struct Delegate {
     pub(super) promise_ms: u64,
     /// Invariant: no promise ends after this time plus `promise_ms`.
     pub(super) last_request: ClusterTime,
-    /// The session stays until then, because a new leader gives gateways the time to reconnect.
-    pub(super) reprieved_until: ClusterTime,
+    /// The session stays until then although no request shows it: a new leader gives gateways the time to
+    /// reconnect, and a poll still counts after its gateway has failed to resume it.
+    pub(super) kept_until: ClusterTime,
     /// Whether the session answers no request any more, and only waits for the end of its promises.
     pub(super) is_cut_off: bool,
     pub(super) last_number: u64,
@@ -142,7 +143,7 @@ impl Delegate {
         }
         let polls = self.holdings.values().filter_map(Holding::asked).flat_map(|asked| &asked.polls);
         let last = polls.map(|(_, until)| *until).fold(self.last_request, Ord::max);
-        last.plus(self.ttl()).max(self.reprieved_until)
+        last.plus(self.ttl()).max(self.kept_until)
     }
 
     /// Returns the next time at which the session or one of its holdings needs the registry.

@@ -138,7 +138,7 @@ impl Delegations {
         let (now, until) = (cx.time(), cx.time().plus(REPRIEVE));
         self.change_all(|delegate| {
             if now < delegate.end() {
-                delegate.reprieved_until = until;
+                delegate.kept_until = delegate.kept_until.max(until);
             }
             for holding in delegate.holdings.values_mut() {
                 if let Stage::Asked(asked) = &mut holding.stage
@@ -210,7 +210,7 @@ mod tests {
             ttl_ms: 5,
             promise_ms: 6,
             last_request: ClusterTime(7),
-            reprieved_until: ClusterTime(8),
+            kept_until: ClusterTime(8),
             is_cut_off: false,
             last_number: 9,
             holdings: stages.map(|(instance, stage)| (InstanceId(instance), holding(stage))).into(),

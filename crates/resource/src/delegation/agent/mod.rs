@@ -128,7 +128,11 @@ impl Agent<'_, '_> {
             }
             let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
             match &mut holding.stage {
-                Stage::Asked(_) => self.cancel(instance),
+                Stage::Asked(_) => {
+                    // The caller may still wait for its answer, and does not renew meanwhile.
+                    self.session.kept_until = self.session.end();
+                    self.cancel(instance);
+                }
                 Stage::Promised(Promised { loss: Some(loss), .. }) if !loss.is_given_back => {
                     loss.is_given_back = true;
                     let release = holding.release.clone();
