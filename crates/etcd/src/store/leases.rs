@@ -16,6 +16,9 @@ const LONGEST: i64 = 9_000_000_000;
 /// Time after a change of leader in which no lease ends, unless its lifetime is shorter. It is longer than the usual
 /// timeout of a call. The whole lifetime, as in etcd, would let frequent elections keep a dead holder's lease for ever.
 const REPRIEVE: Duration = Duration::from_secs(15);
+/// What a shorter lease gets beyond its lifetime. etcd elects later and adds an election timeout, and the timeouts of
+/// its clients rely on that.
+const MARGIN: Duration = Duration::from_secs(2);
 /// An odd number that spreads log indexes over all ids. So chosen ids rarely meet those that clients choose.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -86,7 +89,9 @@ impl Store {
         let since_change =
             REPRIEVE.saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
         let lifetime = lease.lifetime();
-        lifetime.saturating_sub(since_import).max(lifetime.min(REPRIEVE).saturating_sub(since_change))
+        lifetime
+            .saturating_sub(since_import)
+            .max((lifetime + MARGIN).min(REPRIEVE).saturating_sub(since_change))
     }
 
     /// Deletes a lease, and its keys in one revision. Returns their weight.

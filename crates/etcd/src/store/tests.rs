@@ -338,7 +338,7 @@ fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
     }
     it.pass(5);
     it.cluster.change_leader();
-    it.pass(5);
+    it.pass(7);
     assert!(it.seconds_left(1).is_some(), "its holder had no time to find the new leader");
     it.pass(2);
     assert_eq!(it.seconds_left(1), None);
@@ -347,7 +347,7 @@ fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
     assert!(it.seconds_left(2).is_some());
     it.pass(2);
     assert_eq!(it.seconds_left(2), None);
-    assert!(it.seconds_left(3) <= Some(600 - 28), "a long lease is prolonged");
+    assert!(it.seconds_left(3) <= Some(600 - 30), "a long lease is prolonged");
 }
 
 #[test]
