@@ -107,7 +107,8 @@ async fn rights_at_another_prefix_open_no_resource() {
                 if path.contains("/take/") { caller.with("idempotency-key", "1") } else { caller.clone() };
             let reply = caller.send(&method.to_uppercase(), &uri, body).await;
             // A release needs no right, and the session has got no grant that it could name.
-            let is_report = ["/done/", "/extend/", "/fail/"].iter().any(|step| path.contains(step));
+            let reports = ["/done/", "/extend/", "/tasks/fail/"];
+            let is_report = reports.iter().any(|step| path.contains(step));
             if reply.status != if uri.contains("&grant=") && !is_report { 404 } else { 403 } {
                 wrong.push(format!("{method} {uri}: {}", reply.json));
             }
