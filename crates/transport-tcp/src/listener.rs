@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, TransportError};
@@ -14,11 +14,15 @@ use crate::transport::{TcpOptions, connection};
 /// Pause after the system ran out of file descriptors or memory. Without it the listener would try again at
 /// once, in an endless loop.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
+/// Shortest time between two warnings of that.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct TcpFrameListener {
     pub(crate) socket: TcpListener,
     pub(crate) address: String,
     pub(crate) options: TcpOptions,
+    /// Time of the last warning.
+    pub(crate) warned: Option<Instant>,
 }
 
 #[async_trait]
@@ -34,7 +38,10 @@ impl Listener for TcpFrameListener {
                     debug!(%error, "connection failed before it was accepted");
                 }
                 Err(error) => {
-                    warn!(address = %self.address, %error, "can't accept connections; trying again. If this continues, raise the limit of open files");
+                    if self.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+                        self.warned = Some(Instant::now());
+                        warn!(address = %self.address, %error, "can't accept connections; trying again. If this continues, raise the limit of open files");
+                    }
                     tokio::time::sleep(EXHAUSTED_PAUSE).await;
                 }
             }

@@ -125,7 +125,7 @@ impl Transport for TcpTransport {
             Some((host, "0")) => format!("{host}:{}", bound.port()),
             _ => address.into(),
         };
-        Ok(Box::new(TcpFrameListener { socket, address, options: self.options.clone() }))
+        Ok(Box::new(TcpFrameListener { socket, address, options: self.options.clone(), warned: None }))
     }
 
     async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
