@@ -171,9 +171,7 @@ async fn execute(
         Command::Holders(args) => holders::run(&args).await?,
         Command::Session(args) => session::run(args).await?,
         Command::Log(args) => return log::run(&args),
-        Command::Backup { file, verified, allow_unknown_kinds, cluster } => {
-            backup::run(&file, verified.as_deref(), allow_unknown_kinds, &cluster, register).await?
-        }
+        Command::Backup(args) => backup::run(&args, register).await?,
         Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register, storages)?,
         Command::Status(args) => status::run(&args).await?,
         Command::Doctor(args) => return doctor::run(&args).await,

@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse};
+use atomix_protocol::handshake::{Hello, UPGRADES};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::status::Status;
-use atomix_protocol::{Address, Index, MemberKind};
+use atomix_protocol::{Address, ClusterId, Index, MemberKind, backup_report};
 use atomix_transport::Transport;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::ClientError;
 use crate::dialogue::{Dialogue, Failure, is_name};
+use crate::leader_search::{Answer, Request, search};
 use crate::status::{fittest, status_on};
 
 /// Pause between two requests while the server takes the snapshot.
@@ -89,6 +91,35 @@ impl Backup {
             Err(_) => format!("no answer within {} s", self.time_limit.as_secs_f32()),
         };
         Err(ClientError::Unreachable { tried: vec![self.address.clone()], reason })
+    }
+}
+
+/// Tells the leader of a cluster that a backup is complete. A leader before 0.1.3 keeps no such record.
+///
+/// # Errors
+/// As [`manage()`](crate::manage()).
+#[doc(hidden)]
+pub async fn report_backup(
+    transport: Arc<dyn Transport>,
+    addresses: &[Address],
+    cluster: ClusterId,
+    time_limit: Duration,
+) -> Result<(), ClientError> {
+    search(transport, addresses, Some(cluster), Report, time_limit).await
+}
+
+struct Report;
+
+impl Request for Report {
+    type Outcome = ();
+
+    async fn send(&self, dialogue: &mut Dialogue, hello: &Hello) -> Result<Answer<()>, Failure> {
+        if hello.feature_level < UPGRADES {
+            return Ok(Answer::Outcome(()));
+        }
+        dialogue
+            .ask_leader(backup_report::frame(), |frame| backup_report::is_frame(frame).then_some(()))
+            .await
     }
 }
 

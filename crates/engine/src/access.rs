@@ -8,6 +8,7 @@ use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
+use crate::audit;
 use crate::members::retired;
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -144,7 +145,12 @@ pub(crate) fn authorize_owner(
         Some(owner) => name == Some(owner),
     };
     // Only a manager may use or replace the session of another client.
-    authorize(node, id, if is_own { Action::Connect } else { Action::Manage })
+    authorize(node, id, if is_own { Action::Connect } else { Action::Manage })?;
+    if !is_own {
+        let owner = node.table.principal(client).unwrap_or_default();
+        audit::report(node, id, "session-take", format!("a session of {owner}"), "allowed".into());
+    }
+    Ok(())
 }
 
 /// Returns why the certificate of a link does not fit what its handshake claims.

@@ -1,5 +1,8 @@
 //! Everything that can happen to a server.
 
+use std::collections::BTreeMap;
+
+use atomix_protocol::access::Limit;
 use atomix_protocol::comparison::Page;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::sizes::Space;
@@ -100,6 +103,8 @@ pub enum Input {
     Leave,
     /// The addresses that the seeds have now.
     Seeds(Vec<Address>),
+    /// Replaces [`Options::limits`](crate::Options::limits).
+    Limits(BTreeMap<Limit, u64>),
     /// Answer to [`Output::Scrub`](crate::Output::Scrub): the bytes that were read. Zero ends the pass.
     Scrubbed(u64),
     /// Stored data is damaged, missing or unreadable; the text says where. If a read has met the damage, this

@@ -4,6 +4,7 @@ use atomix_protocol::Index;
 use atomix_protocol::overview::ClientInfo;
 use atomix_session::Intervention;
 
+use crate::audit::AuditRecord;
 use crate::node::Node;
 use crate::output::Notice;
 
@@ -28,6 +29,20 @@ pub(crate) fn report(node: &mut Node, index: Index) {
     let is_replayed = index <= node.stats.recovered_index;
     for intervention in node.table.interventions().to_vec() {
         let operator = intervention.operator().and_then(|session| node.table.client(session));
+        if let Intervention::Audited { act, object, result, .. } = intervention {
+            // Each restart would repeat the record, with a wrong time.
+            if !is_replayed {
+                let operator = operator.unwrap_or_default();
+                node.notice(Notice::Audit(Box::new(AuditRecord {
+                    act,
+                    object,
+                    result,
+                    operator,
+                    index: Some(index),
+                })));
+            }
+            continue;
+        }
         let client = node.table.client(intervention.session());
         let report = InterventionReport { index, is_replayed, intervention, operator, client };
         node.notice(Notice::Intervention(Box::new(report)));

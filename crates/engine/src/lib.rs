@@ -44,6 +44,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod access;
+mod audit;
 mod autopilot;
 mod calls;
 mod checksums;
@@ -57,6 +58,7 @@ mod engine;
 mod forming;
 mod input;
 mod interventions;
+mod last_backup;
 mod leader;
 mod limits;
 mod members;
@@ -81,6 +83,7 @@ mod storage;
 
 pub use atomix_raft::{ChunkOutcome, Role};
 pub use atomix_session::Intervention;
+pub use audit::AuditRecord;
 pub use autopilot::AutopilotOptions;
 pub use autopilot::policy::{Reason, Step};
 pub use calls::{Call, Returned};

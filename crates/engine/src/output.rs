@@ -302,6 +302,8 @@ pub enum Notice {
     Expired(SessionId, Box<ClientInfo>),
     /// An operator has revoked a grant or ended a session, or a holder has ignored a revocation.
     Intervention(Box<InterventionReport>),
+    /// A client has requested something that belongs in the audit log.
+    Audit(Box<crate::AuditRecord>),
     /// A received snapshot is in use.
     SnapshotInstalled(Index),
     /// An own snapshot is published.

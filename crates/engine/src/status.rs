@@ -90,7 +90,9 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         let refusals = node.accounts.refusals.get(limit).copied().unwrap_or(0);
         (format!("{}_refusals_total", limit.name().replace('-', "_")), refusals)
     });
-    let own = own.into_iter().chain(repair::counters(node)).map(|(name, value)| (name.into(), value));
+    let backup = crate::last_backup::age(node).map(|age| ("backup_age_seconds", age.as_secs()));
+    let own =
+        own.into_iter().chain(backup).chain(repair::counters(node)).map(|(name, value)| (name.into(), value));
     own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()
 }
 

@@ -142,6 +142,8 @@ pub enum Record {
     Hold,
     /// A data directory whose member an operator has removed.
     Removed,
+    /// The time of the last backup.
+    Backup,
 }
 
 impl Record {
@@ -150,6 +152,7 @@ impl Record {
             Record::Retired => "(retired) ",
             Record::Hold => "(hold) ",
             Record::Removed => "(removed) ",
+            Record::Backup => "(backup) ",
         }
     }
 

@@ -68,3 +68,4 @@ pub(crate) const CHECKSUM_REPORT: u8 = 75;
 pub(crate) const AUTOPILOT: u8 = 76;
 pub(crate) const READ_INDEX_REQUEST: u8 = 77;
 pub(crate) const READ_INDEX_REPLY: u8 = 78;
+pub(crate) const BACKUP_REPORT: u8 = 79;

@@ -46,6 +46,8 @@ extern crate alloc;
 pub mod access;
 #[doc(hidden)]
 pub mod autopilot;
+#[doc(hidden)]
+pub mod backup_report;
 pub mod bootstrap;
 pub mod change;
 pub mod client;
@@ -68,6 +70,8 @@ pub mod ids;
 pub mod introduction;
 mod kinds;
 pub mod limits;
+#[doc(hidden)]
+pub mod load;
 #[doc(hidden)]
 pub mod mark;
 pub mod member;

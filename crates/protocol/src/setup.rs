@@ -12,6 +12,7 @@ use crate::codec;
 use crate::comparison::Difference;
 use crate::ids::GroupId;
 use crate::kinds::{SETUP, SETUP_REQUEST};
+use crate::load::Load;
 use crate::slow_call::SlowCall;
 
 /// Version and settings of a server. A client needs the right `manage` at `/` to request them, and no session.
@@ -36,6 +37,10 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub outlooks: Vec<Outlook>,
+    /// The busiest clients and resources at this server.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub load: Load,
 }
 
 impl Setup {
@@ -55,15 +60,11 @@ impl Setup {
     /// Encodes the frame of the answer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        if self.differences.is_empty() && self.slow_calls.is_empty() && self.outlooks.is_empty() {
+        let tail = (&self.differences, &self.slow_calls, &self.outlooks, &self.load);
+        if tail == (&Vec::new(), &Vec::new(), &Vec::new(), &Load::default()) {
             codec::frame(SETUP, GroupId::DEFAULT, self, &[])
         } else {
-            codec::frame(
-                SETUP,
-                GroupId::DEFAULT,
-                &(self, &self.differences, &self.slow_calls, &self.outlooks),
-                &[],
-            )
+            codec::frame(SETUP, GroupId::DEFAULT, &(self, tail), &[])
         }
     }
 
@@ -71,9 +72,9 @@ impl Setup {
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (setup, rest) = codec::later_frame(SETUP, frame)?;
-        let (differences, slow_calls, outlooks) =
+        let (differences, slow_calls, outlooks, load) =
             codec::take_from_bytes(&rest).map(|(found, _)| found).unwrap_or_default();
-        Some(Setup { differences, slow_calls, outlooks, ..setup })
+        Some(Setup { differences, slow_calls, outlooks, load, ..setup })
     }
 }
 
@@ -92,6 +93,7 @@ mod tests {
             differences: Vec::new(),
             slow_calls: Vec::new(),
             outlooks: Vec::new(),
+            load: Load::default(),
         };
         assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
         assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
@@ -101,9 +103,15 @@ mod tests {
         let grown = Bytes::from([&setup.encode()[..], b"later"].concat());
         assert_eq!(Setup::decode(&grown), Some(setup.clone()));
         let differing = Setup { differences: alloc::vec![Difference::default()], ..setup.clone() };
-        assert_eq!(differing.encode()[9..], [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(
+            differing.encode()[9..],
+            [&setup.encode()[9..], &[1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
+        );
         let slow = Setup { slow_calls: alloc::vec![SlowCall::default()], ..setup.clone() };
-        assert_eq!(slow.encode()[9..], [&setup.encode()[9..], &[0, 1, 0, 0, 0, 0, 0, 0, 0, 0]].concat());
+        assert_eq!(
+            slow.encode()[9..],
+            [&setup.encode()[9..], &[0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
+        );
         assert_eq!(Setup::decode(&slow.encode()), Some(slow));
         assert_eq!(Setup::decode(&differing.encode()), Some(differing));
     }

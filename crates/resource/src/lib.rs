@@ -100,6 +100,7 @@
 // The code that `#[resource]` writes in the tests of this crate names it so.
 extern crate self as atomix_resource;
 
+mod audit_log;
 mod client;
 #[doc(hidden)]
 pub mod delegation;

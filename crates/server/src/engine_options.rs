@@ -1,5 +1,6 @@
 //! Checks the options of a server, and derives those of its engine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix_engine::{AutopilotOptions, Options};
@@ -126,15 +127,7 @@ pub(crate) fn engine_options(
     engine.outbox_bytes = bytes
         .max(limits::OPTIONAL_EVENTS_BYTES)
         .saturating_add(limits::ROOM_BYTES - limits::OPTIONAL_EVENTS_BYTES / 2);
-    if let Some((limit, _)) = options.limits.iter().find(|(_, most)| **most == 0) {
-        return Err(ServerError::Settings(format!(
-            "the limit `{limit}` is zero, which allows nothing: raise it"
-        )));
-    }
-    engine.limits.clone_from(&options.limits);
-    // The engine must reach its limit before the links do, because it keeps room for other servers.
-    let links = engine.limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
-    *links = (*links).min(options.links.min(descriptors_for_links()) as u64);
+    engine.limits = engine_limits(options.limits.clone(), options.links)?;
     engine.hold = options.hold_upgrades;
     if options.resource_timeout.is_zero() {
         return Err(ServerError::Settings(
@@ -154,4 +147,20 @@ pub(crate) fn engine_options(
     };
     engine.raft.validate().map_err(|error| ServerError::Settings(error.to_string()))?;
     Ok(engine)
+}
+
+/// Checks the limits that an operator has set, and fits them to a server with at most so many links.
+pub(crate) fn engine_limits(
+    mut limits: BTreeMap<Limit, u64>,
+    links: usize,
+) -> Result<BTreeMap<Limit, u64>, ServerError> {
+    if let Some((limit, _)) = limits.iter().find(|(_, most)| **most == 0) {
+        return Err(ServerError::Settings(format!(
+            "the limit `{limit}` is zero, which allows nothing: raise it"
+        )));
+    }
+    // The engine must reach its limit before the links do, because it keeps room for other servers.
+    let most = limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
+    *most = (*most).min(links.min(descriptors_for_links()) as u64);
+    Ok(limits)
 }

@@ -120,6 +120,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
             info!(server, term, session = session.0, client = client.to_string(), "session expired")
         }
         Notice::Intervention(report) => crate::interventions::log(server, term, report),
+        Notice::Audit(record) => crate::audit::log(server, record),
         Notice::UpgradeHeld(Some(time)) => {
             info!(server, term, "upgrades are held for {time:?}: until then, nothing new is switched on")
         }

@@ -2,17 +2,24 @@
 //!
 //! A backup has 16 bytes that name its format, the length of the description (`u32`, little-endian), the
 //! description, its CRC-32C, and a snapshot. The description has the length and the CRC-32C of the snapshot.
+//!
+//! In format 2, the description ends with the time of the backup. Versions before 0.1.3 refuse that format, so only
+//! a snapshot that they would refuse anyway gets it.
 
 use std::io::{self, Read, Write};
+use std::time::{Duration, SystemTime};
 
-use atomix_protocol::codec;
 use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::{codec, mark};
 use crc32c::Crc32cWriter;
 
 use super::BackupError;
+use crate::{ClusterId, Index};
 
 /// The first bytes of a backup.
 const FORMAT: &[u8; 16] = b"atomix backup 1\n";
+/// The first bytes of a backup with a time.
+const DATED_FORMAT: &[u8; 16] = b"atomix backup 2\n";
 /// The first bytes of a backup of any version.
 const ANY_FORMAT: &[u8] = b"atomix backup ";
 /// Longest description.
@@ -26,18 +33,60 @@ const COMPRESSED: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "unzip -p"),
 ];
 
-/// Returns the bytes before the snapshot.
-pub(super) fn header(meta: &SnapshotMeta) -> Vec<u8> {
-    let description = codec::to_bytes(meta);
+/// What a backup says of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Header {
+    pub(super) meta: SnapshotMeta,
+    time: Option<SystemTime>,
+}
+
+impl Header {
+    /// Reads the first bytes of a backup, and leaves its state unchecked.
+    ///
+    /// # Errors
+    /// If they are not those of a backup, or are damaged.
+    pub fn read(mut backup: impl Read) -> Result<Self, BackupError> {
+        read_header(&mut backup)
+    }
+
+    /// Returns the cluster whose state this is.
+    #[must_use]
+    pub fn cluster(&self) -> ClusterId {
+        self.meta.configuration.cluster
+    }
+
+    /// Returns the index of the last log entry in the state.
+    #[must_use]
+    pub fn index(&self) -> Index {
+        self.meta.last.index
+    }
+
+    /// Returns when the backup began, by the clock of the program that wrote it. `None` if the cluster had not
+    /// finished its upgrade to 0.1.3, or if that program had an earlier version.
+    #[must_use]
+    pub fn time(&self) -> Option<SystemTime> {
+        self.time
+    }
+}
+
+/// Returns the bytes before a snapshot that begins with `head`.
+pub(super) fn header(meta: &SnapshotMeta, head: &[u8], time: SystemTime) -> Vec<u8> {
+    let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (format, description) = if mark::is_in_snapshot(head) {
+        (DATED_FORMAT, codec::to_bytes(&(meta, seconds)))
+    } else {
+        (FORMAT, codec::to_bytes(meta))
+    };
     let length = (description.len() as u32).to_le_bytes();
     let checksum = crc32c::crc32c(&description).to_le_bytes();
-    [&FORMAT[..], &length, &description, &checksum].concat()
+    [&format[..], &length, &description, &checksum].concat()
 }
 
 /// Reads a backup to its end, and passes its snapshot to `snapshot`. Those bytes count only if the call
 /// succeeds.
-pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<SnapshotMeta, BackupError> {
-    let meta = read_header(source)?;
+pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<Header, BackupError> {
+    let header = read_header(source)?;
+    let meta = &header.meta;
     let mut snapshot = Crc32cWriter::new(snapshot);
     let size = io::copy(&mut source.take(meta.size), &mut snapshot)?;
     if size < meta.size {
@@ -49,12 +98,13 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<Sn
     if !up_to(source, 1)?.is_empty() {
         return Err(damaged("other bytes follow its end"));
     }
-    Ok(meta)
+    Ok(header)
 }
 
 /// Reads the bytes before the snapshot.
-pub(super) fn read_header(source: &mut dyn Read) -> Result<SnapshotMeta, BackupError> {
-    check_format(&up_to(source, FORMAT.len() as u32)?)?;
+fn read_header(source: &mut dyn Read) -> Result<Header, BackupError> {
+    let format = up_to(source, FORMAT.len() as u32)?;
+    check_format(&format)?;
     let wrong = || BackupError::Damaged("the description of the backup is damaged".into());
     let length = number(source)?;
     if length > DESCRIPTION_BYTES {
@@ -64,7 +114,11 @@ pub(super) fn read_header(source: &mut dyn Read) -> Result<SnapshotMeta, BackupE
     if number(source)? != crc32c::crc32c(&description) {
         return Err(wrong());
     }
-    codec::from_bytes(&description).map_err(|_| wrong())
+    if format == FORMAT {
+        return Ok(Header { meta: codec::from_bytes(&description).map_err(|_| wrong())?, time: None });
+    }
+    let (meta, seconds) = codec::from_bytes(&description).map_err(|_| wrong())?;
+    Ok(Header { meta, time: SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds)) })
 }
 
 fn check_format(first: &[u8]) -> Result<(), BackupError> {
@@ -73,12 +127,12 @@ fn check_format(first: &[u8]) -> Result<(), BackupError> {
         return foreign(&format!("it is compressed, and `{program}` unpacks it"));
     }
     match first.strip_prefix(ANY_FORMAT) {
-        _ if first == FORMAT => Ok(()),
+        _ if first == FORMAT || first == DATED_FORMAT => Ok(()),
         _ if first.is_empty() => foreign("it is empty"),
-        _ if FORMAT.starts_with(first) => Err(cut_in_header()),
-        Some(b"1\r") => Err(damaged("a terminal or a transfer as text has changed its line breaks")),
-        Some([b'2'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => Err(BackupError::OtherVersion),
-        _ => foreign("it does not begin with `atomix backup 1`"),
+        _ if FORMAT.starts_with(first) || DATED_FORMAT.starts_with(first) => Err(cut_in_header()),
+        Some(b"1\r" | b"2\r") => Err(damaged("a terminal or a transfer as text has changed its line breaks")),
+        Some([b'3'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => Err(BackupError::OtherVersion),
+        _ => foreign("it does not begin with `atomix backup`"),
     }
 }
 
@@ -116,7 +170,7 @@ pub(super) mod tests {
             size: 5,
             checksum: crc32c::crc32c(b"state"),
         };
-        [&header(&meta)[..], b"state"].concat()
+        [&header(&meta, b"state", SystemTime::UNIX_EPOCH)[..], b"state"].concat()
     }
 
     fn check(mut bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -139,6 +193,17 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn only_a_snapshot_that_earlier_versions_refuse_gets_a_time() {
+        let meta = read_header(&mut &backup(7, 9)[..]).unwrap().meta;
+        let time = SystemTime::UNIX_EPOCH + Duration::from_secs(300);
+        let [plain, dated] = [&b"state"[..], mark::SNAPSHOT_HEAD].map(|head| header(&meta, head, time));
+        assert!(plain.starts_with(b"atomix backup 1\n") && dated.starts_with(b"atomix backup 2\n"));
+        assert_eq!(dated[20..dated.len() - 4], [&plain[20..plain.len() - 4], &[0xac, 2]].concat());
+        assert_eq!(Header::read(&plain[..]).unwrap(), Header { meta: meta.clone(), time: None });
+        assert_eq!(Header::read(&dated[..]).unwrap(), Header { meta, time: Some(time) });
+    }
+
+    #[test]
     fn other_bytes_are_named() {
         let whole = backup(7, 9);
         for (bytes, words) in [
@@ -146,7 +211,7 @@ pub(super) mod tests {
             (b"\x1f\x8b\x08\x00", "`gzip -dc`"),
             (b"\x28\xb5\x2f\xfd\x04", "`zstd -dc`"),
             (b"atomix backup 1\r\n", "line breaks"),
-            (b"atomix backup 2\n", "later version"),
+            (b"atomix backup 3\n", "later version"),
             (b"<html>403 Forbidden</html>", "does not begin with"),
             (&[&whole[..], b"\n"].concat(), "other bytes follow"),
             (&whole.repeat(2), "other bytes follow"),
@@ -158,7 +223,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_claimed_size_reserves_no_memory() {
-        let meta = SnapshotMeta { size: u64::MAX, ..read_header(&mut &backup(7, 9)[..]).unwrap() };
-        assert!(check(&header(&meta)).unwrap_err().contains("cut off"));
+        let meta = SnapshotMeta { size: u64::MAX, ..read_header(&mut &backup(7, 9)[..]).unwrap().meta };
+        assert!(check(&header(&meta, b"", SystemTime::UNIX_EPOCH)).unwrap_err().contains("cut off"));
     }
 }

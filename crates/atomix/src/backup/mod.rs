@@ -33,5 +33,6 @@ mod writing;
 
 pub use self::destination::Saved;
 pub use self::error::BackupError;
+pub use self::format::Header;
 pub use self::own_storage::{restore_between, restore_into};
 pub use self::restoring::{Checked, Summary, check, restore, restore_from, verify};

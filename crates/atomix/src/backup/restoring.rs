@@ -3,45 +3,56 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::time::SystemTime;
 
 use atomix_host::files::{self, Need};
 use atomix_protocol::EntryId;
-use atomix_protocol::peer::SnapshotMeta;
 use atomix_resource::Registry;
 use atomix_server::{Remains, ServerError};
 use atomix_session::table::Restored;
 use atomix_storage_file::{ReadOnlyStorage, UnfinishedDirectory};
 
-use super::{BackupError, format};
+use super::{BackupError, Header, format};
 use crate::families::families;
-use crate::{ClusterId, Error, Index};
+use crate::{ClusterId, Error, Index, ResourceSize};
 
 /// What a verified backup contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    cluster: ClusterId,
-    index: Index,
-    state_bytes: u64,
+    header: Header,
     version: &'static str,
+    resources: Vec<ResourceSize>,
 }
 
 impl Summary {
     /// Returns the cluster whose state this is.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        self.cluster
+        self.header.cluster()
     }
 
     /// Returns the index of the last log entry in the state.
     #[must_use]
     pub fn index(&self) -> Index {
-        self.index
+        self.header.index()
     }
 
     /// Returns the length of the state.
     #[must_use]
     pub fn state_bytes(&self) -> u64 {
-        self.state_bytes
+        self.header.meta.size
+    }
+
+    /// Returns when the backup began: see [`Header::time`].
+    #[must_use]
+    pub fn time(&self) -> Option<SystemTime> {
+        self.header.time()
+    }
+
+    /// Returns the resources, in the order of their paths.
+    #[must_use]
+    pub fn resources(&self) -> &[ResourceSize] {
+        &self.resources
     }
 
     /// Returns the version of Atomix whose features the cluster had switched on. That version and later ones
@@ -63,8 +74,8 @@ pub fn verify(
     mut backup: impl Read,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<Summary, BackupError> {
-    let (remains, meta) = read(&mut backup)?;
-    summarize(remains, &meta, register(families()))
+    let (remains, header) = read(&mut backup)?;
+    summarize(remains, header, register(families()))
 }
 
 /// What [`check`] has found.
@@ -85,28 +96,23 @@ pub fn check(
     mut backup: impl Read,
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<Checked, BackupError> {
-    let (remains, meta) = read(&mut backup)?;
+    let (remains, header) = read(&mut backup)?;
     let registry = register(families());
     let parts = remains.snapshot.as_ref().and_then(|(_, bytes)| Restored::split(bytes).ok());
     let unknown = parts.map(|(_, resources)| registry.unknown_kinds(resources)).unwrap_or_default();
     if unknown.is_empty() {
-        summarize(remains, &meta, registry).map(Checked::Restorable)
+        summarize(remains, header, registry).map(Checked::Restorable)
     } else {
         Ok(Checked::UnknownKinds(unknown.into_iter().collect()))
     }
 }
 
-fn summarize(remains: Remains, meta: &SnapshotMeta, mut registry: Registry) -> Result<Summary, BackupError> {
+fn summarize(remains: Remains, header: Header, mut registry: Registry) -> Result<Summary, BackupError> {
     let version = remains.needed_version(&mut registry).map_err(|error| match error {
         ServerError::Restore(reason) => BackupError::Unreadable(reason),
         error => BackupError::Unreadable(error.to_string()),
     })?;
-    Ok(Summary {
-        cluster: meta.configuration.cluster,
-        index: meta.last.index,
-        state_bytes: meta.size,
-        version,
-    })
+    Ok(Summary { header, version, resources: registry.all_sizes() })
 }
 
 /// Makes a new cluster of one server from a backup, or from the data directory of a stopped server. Returns
@@ -169,10 +175,10 @@ pub fn restore_from(
     })
 }
 
-pub(super) fn read(backup: &mut dyn Read) -> Result<(Remains, SnapshotMeta), BackupError> {
+pub(super) fn read(backup: &mut dyn Read) -> Result<(Remains, Header), BackupError> {
     let mut state = Vec::new();
-    let meta = format::read(backup, &mut state)?;
-    Ok((Remains { snapshot: Some((meta.clone(), state.into())), entries: Vec::new() }, meta))
+    let header = format::read(backup, &mut state)?;
+    Ok((Remains { snapshot: Some((header.meta.clone(), state.into())), entries: Vec::new() }, header))
 }
 
 fn refuse_occupied(data_dir: &Path) -> Result<(), Error> {

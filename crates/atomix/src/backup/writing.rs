@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use atomix_client::{Backup, ClientError};
 use atomix_host::files::{self, Need};
@@ -15,10 +16,12 @@ use tokio::sync::mpsc;
 use super::destination::{Saved, Target};
 use super::format;
 use super::locked_file::LockedFile;
-use crate::{Address, Atomix, Consistency, Error, Index, ResourceError};
+use crate::{Address, Atomix, ClusterId, Consistency, Error, Index, ResourceError};
 
 /// Most parts of a snapshot that wait for the disk.
 const WAITING: usize = 4;
+/// Longest search for the leader after a backup.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a backup was not written.
 enum Fault {
@@ -102,7 +105,10 @@ impl Atomix {
         let written = async {
             let through = self.acknowledged().await.map_err(Fault::Cluster)?;
             let (server, backup) = self.begin(&mut self.reach().0.servers.iter(), through).await?;
-            copy(backup, server, stream).await
+            let cluster = backup.meta.configuration.cluster;
+            let index = copy(backup, server, stream).await?;
+            self.report_backup(cluster).await;
+            Ok::<_, Fault>(index)
         };
         written.await.map_err(|fault| fault.into_error("the backup"))
     }
@@ -132,8 +138,13 @@ impl Atomix {
             let target = target.clone();
             let draft = Arc::new(blocking(move || drafting.draft()).await?);
             let _discard = Discard(draft.clone());
+            let cluster = backup.meta.configuration.cluster;
             match copy(backup, server, draft.file.try_clone()?).await {
-                Ok(_) => return Ok(blocking(move || target.publish(&draft)).await?),
+                Ok(_) => {
+                    let saved = blocking(move || target.publish(&draft)).await?;
+                    self.report_backup(cluster).await;
+                    return Ok(saved);
+                }
                 Err(Fault::Server(_)) if servers.len() > 0 => {}
                 // The last server gets a second attempt. If its snapshot was damaged, it now takes another.
                 Err(fault @ Fault::Server(_)) if first_fault.is_none() => {
@@ -142,6 +153,17 @@ impl Atomix {
                 }
                 Err(fault) => return Err(fault),
             }
+        }
+    }
+
+    /// Resets the age of the last backup. The backup is good even if that fails.
+    async fn report_backup(&self, cluster: ClusterId) {
+        let (options, transport) = self.reach();
+        let time_limit = options.connect_timeout.min(REPORT_TIMEOUT);
+        if let Err(error) =
+            atomix_client::report_backup(transport, &options.servers, cluster, time_limit).await
+        {
+            tracing::warn!(%error, "the backup is complete, but the cluster has not recorded its time");
         }
     }
 
@@ -181,11 +203,17 @@ async fn copy(
     mut out: impl Write + Send + 'static,
 ) -> Result<Index, Fault> {
     let (parts, mut waiting) = mpsc::channel::<Bytes>(WAITING);
-    let header = format::header(&backup.meta);
+    let mut unwritten = Some((backup.meta.clone(), SystemTime::now()));
     let write = blocking(move || {
-        out.write_all(&header)?;
         while let Some(part) = waiting.blocking_recv() {
+            if let Some((meta, time)) = unwritten.take() {
+                out.write_all(&format::header(&meta, &part, time))?;
+            }
             out.write_all(&part)?;
+        }
+        // If the server has failed at once, a reader finds a backup that is cut off.
+        if let Some((meta, time)) = unwritten {
+            out.write_all(&format::header(&meta, &[], time))?;
         }
         out.flush()
     });

@@ -1,7 +1,9 @@
 //! Findings about clients: those that send much, those that keep failing, and those that wait for long.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
+use atomix_protocol::load::{BusyClient, key_of};
 use atomix_session::FAILING;
 
 use super::evidence::Evidence;
@@ -18,13 +20,26 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     findings.extend(Limit::ALL.iter().filter_map(|limit| refusals(evidence, *limit)));
 
     let most = thresholds.requests_per_second.map_or(f64::INFINITY, |most| most as f64);
-    let busy = evidence.sessions.iter().filter(|session| session.requests_per_second >= most).map(|busy| {
+    let sessions = evidence.sessions.iter().filter(|session| session.requests_per_second >= most);
+    let named = BTreeSet::from_iter(sessions.clone().map(|session| key_of(&session.client)));
+    let mut clients = evidence.load().clients;
+    clients.retain(|busy| busy.requests_per_second as f64 >= most && !named.contains(&key_of(&busy.client)));
+    let clients = clients.iter().map(|busy| {
+        let mut remedy = String::from(
+            "stop or correct that program; to slow its writes, lower `max-client-log-bytes-per-second` and reload the servers",
+        );
+        if let Some(open) = evidence.sessions.iter().find(|open| key_of(&open.client) == key_of(&busy.client)) {
+            remedy += &format!("; `atomix session show {}` shows its busiest session", open.client.session);
+        }
+        Finding::new(Severity::Warning, Subject::BusyClient, &rate_of_client(busy), &remedy)
+    });
+    let sessions = sessions.map(|busy| {
         let id = busy.client.session;
         let remedy =
             format!("`atomix session show {id}` shows what it uses, and `atomix session end {id}` ends it");
         Finding::new(Severity::Warning, Subject::BusyClient, &rate(busy), &remedy)
     });
-    add_first(busy, findings);
+    add_first(sessions.chain(clients), findings);
     add_first(evidence.participants.iter().filter_map(sick_instance), findings);
 
     let long = longest_waits(evidence).into_iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
@@ -52,6 +67,10 @@ fn rate(session: &SessionSummary) -> String {
     )
 }
 
+fn rate_of_client(BusyClient { client, requests_per_second, .. }: &BusyClient) -> String {
+    format!("client {client} sends {requests_per_second} requests per second in all its sessions")
+}
+
 /// Returns a finding if a server refuses requests for a limit right now.
 fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     // The quota is no limit of one client, and has its own finding.
@@ -66,8 +85,11 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     let address = &evidence.members().map(|(server, _)| server).find(refuses)?.address;
     let mut problem = format!("{address} refuses requests at the limit `{limit}`");
     let is_about_load = matches!(limit, Limit::LogRate | Limit::BytesInFlight);
-    if let Some(busiest) = evidence.sessions.first().filter(|_| is_about_load) {
-        problem += &format!("; the busiest {}", rate(busiest));
+    // Servers before 0.1.3 know only the rates of open sessions.
+    let busiest =
+        evidence.load().clients.first().map(rate_of_client).or_else(|| evidence.sessions.first().map(rate));
+    if let Some(busiest) = busiest.filter(|_| is_about_load) {
+        problem += &format!("; the busiest {busiest}");
     }
     let remedy = format!(
         "find the clients in that server's log and with `atomix session list --sort rate`; correct them, or raise `{limit}`"

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use atomix_protocol::load::Load;
 use atomix_resource::management::{Trouble, troubles};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -69,6 +70,18 @@ impl Evidence {
     pub(super) fn members(&self) -> impl Iterator<Item = (&ServerReport, &Status)> {
         let members = self.servers.iter().filter(|server| server.member.is_some());
         members.filter_map(|server| Some((server, server.status.as_ref().ok()?)))
+    }
+
+    /// Adds up the requests at all members, since followers answer reads too.
+    pub(super) fn load(&self) -> Load {
+        let mut sum = Load::default();
+        for Load { clients, resources } in
+            self.members().filter_map(|(server, _)| Some(&server.setup.as_ref()?.load))
+        {
+            clients.iter().for_each(|busy| sum.add_client(&busy.client, busy.requests_per_second));
+            resources.iter().for_each(|busy| sum.add_resource(&busy.path, busy.requests_per_second));
+        }
+        sum
     }
 
     /// Returns the voters, whether or not they have answered.

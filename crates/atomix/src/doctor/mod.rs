@@ -13,6 +13,7 @@
 //! The examination changes nothing. It also works without a leader, as far as the servers answer. With rules,
 //! it needs the right `manage` at `/`. What it could not examine is a finding too.
 
+mod backups;
 mod calls;
 mod clients;
 mod copies;
@@ -34,6 +35,8 @@ use std::time::Duration;
 use atomix_client::ClientOptions;
 #[doc(hidden)]
 pub use atomix_protocol::autopilot::Outlook;
+#[doc(inline)]
+pub use atomix_protocol::load::{BusyClient, BusyResource};
 pub use atomix_protocol::setup::Setup;
 use atomix_transport::Transport;
 
@@ -66,6 +69,7 @@ struct Thresholds {
     resource_bytes: u64,
     wait: Duration,
     certificate: Duration,
+    backup: Duration,
     requests_per_second: Option<u64>,
 }
 
@@ -101,6 +105,7 @@ impl Doctor {
                 resource_bytes: 256 << 20,
                 wait: Duration::from_secs(5 * 60),
                 certificate: Duration::from_secs(14 * 86_400),
+                backup: Duration::from_secs(2 * 86_400),
                 requests_per_second: None,
             },
         }
@@ -144,8 +149,14 @@ impl Doctor {
         self
     }
 
-    /// Sets the rate from which on a session is a finding. By default, a client is one only while it reaches
-    /// a limit.
+    /// Sets the age from which on the last backup is a finding. The default is two days.
+    pub fn old_backup(mut self, age: Duration) -> Self {
+        self.thresholds.backup = age;
+        self
+    }
+
+    /// Sets the rate from which on a session, or a client with all its sessions, is a finding. By default, a
+    /// client is one only while it reaches a limit.
     pub fn busy_client(mut self, requests_per_second: u64) -> Self {
         self.thresholds.requests_per_second = Some(requests_per_second);
         self
@@ -163,17 +174,21 @@ impl Doctor {
         calls::examine(&evidence, &mut findings);
         findings.extend(elections::examine(&evidence));
         mixture::examine(&evidence, &self.thresholds, &mut findings);
+        findings.extend(backups::examine(&evidence, &self.thresholds));
         copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);
         clients::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(evidence.gaps.findings());
         // The sort is stable, so causes stay beside their effects.
         findings.sort_by_key(|finding| Reverse(finding.severity));
+        let load = evidence.load();
         Ok(Report {
             findings,
             survives: members::survives(&evidence),
             largest_resources: evidence.sizes.iter().take(TOP).cloned().collect(),
             busiest_sessions: evidence.sessions.iter().take(TOP).cloned().collect(),
+            busiest_clients: load.clients.into_iter().take(TOP).collect(),
+            busiest_resources: load.resources.into_iter().take(TOP).collect(),
             longest_waits: clients::longest_waits(&evidence).into_iter().take(TOP).cloned().collect(),
             servers: evidence.servers,
         })

@@ -5,7 +5,7 @@ use std::fmt;
 
 use atomix_protocol::text::escape_controls;
 
-use super::Setup;
+use super::{BusyClient, BusyResource, Setup};
 use crate::overview::{Participant, SessionSummary};
 use crate::{Address, Member, ResourceSize, Status};
 
@@ -23,6 +23,10 @@ pub struct Report {
     pub largest_resources: Vec<ResourceSize>,
     /// The three sessions with the most requests per second.
     pub busiest_sessions: Vec<SessionSummary>,
+    /// The three clients with the most requests per second, in all their sessions.
+    pub busiest_clients: Vec<BusyClient>,
+    /// The three resources with the most requests per second.
+    pub busiest_resources: Vec<BusyResource>,
     /// The first waiter of the three resources with the longest waits.
     pub longest_waits: Vec<Participant>,
 }
@@ -156,6 +160,8 @@ pub enum Subject {
     NextChange,
     /// A worker, or a member of shards, keeps failing while others do not.
     SickInstance,
+    /// The last backup is old.
+    OldBackup,
 }
 
 impl fmt::Display for Subject {
@@ -186,6 +192,7 @@ impl fmt::Display for Subject {
             Subject::HungResource => "hung-resource",
             Subject::NextChange => "next-change",
             Subject::SickInstance => "sick-instance",
+            Subject::OldBackup => "old-backup",
         })
     }
 }

@@ -25,7 +25,7 @@ pub use self::builder::ReplicaBuilder;
 pub use self::local::{LocalReader, LocalState};
 use self::own_client::OwnClient;
 use crate::credentials::Renewal;
-use crate::{AccessToken, Atomix, AtomixBuilder, Error};
+use crate::{AccessToken, Atomix, AtomixBuilder, Error, Limit};
 
 /// Longest wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
 /// it. The session then ends by its timeout.
@@ -214,6 +214,16 @@ impl Replica {
         };
         slot.replace(token);
         Ok(())
+    }
+
+    /// Replaces the quota and the limits of clients, without a restart. A limit that is not among them gets its
+    /// default again. A lower limit refuses further use, and takes nothing away that a client has.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if a limit is zero. The earlier limits then stay.
+    pub fn replace_limits(&self, limits: impl IntoIterator<Item = (Limit, u64)>) -> Result<(), Error> {
+        let replaced = self.server.replace_limits(limits.into_iter().collect());
+        replaced.map_err(|error| Error::starting(self.data_dir.as_deref(), error))
     }
 
     /// Returns the longest wait of a stop for the successor of a vote.

@@ -28,7 +28,10 @@ pub(crate) struct Doctor {
     /// Report certificates of servers that end within this time; critical in its last seventh [default: 14d]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) ending_certificate: Option<Duration>,
-    /// Report sessions from this many requests per second on [default: only while a limit refuses requests]
+    /// Report the last backup from this age on [default: 2d]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) old_backup: Option<Duration>,
+    /// Report clients and sessions from this many requests per second on [default: only while a limit refuses requests]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) busy_client: Option<u64>,
 }

@@ -1,6 +1,7 @@
 //! The command line. The comments of commands and options are their `--help` texts.
 
 mod access;
+mod backup;
 mod coordination;
 mod data;
 mod doctor;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser};
 
+pub(crate) use self::backup::Backup;
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,
@@ -179,31 +181,23 @@ about the size in a snapshot; in memory a resource needs more.")]
     /// Writes the state of a running cluster to a file, or checks such a backup
     #[command(override_usage = "\
 atomix backup [OPTIONS] --cluster <HOST:PORT,...> <FILE>
-       atomix backup verify [--allow-unknown-kinds] <BACKUP>")]
+       atomix backup verify [--allow-unknown-kinds] <BACKUP>
+       atomix backup inspect [--json] <BACKUP>")]
     #[command(mut_arg("cluster", |cluster| cluster.required(false).required_unless_present("verified")))]
     #[command(after_help = "\
 Examples:
   atomix backup atomix.backup --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
   atomix backup - --cluster 127.0.0.1:8701 | gzip > atomix.backup.gz
+  atomix backup /var/backups/atomix --keep 14 --cluster 127.0.0.1:8701
   atomix backup verify atomix.backup
+  atomix backup inspect atomix.backup
 
 The cluster continues to serve. The file has every write that was acknowledged before the command began. An existing file is replaced when the
 backup is complete and verified. If runs overlap, the later state stays. A copy of a running server's data directory is no backup.
 
 `verify` needs no cluster. It exits with 0 if this program can restore the backup, and with 6 otherwise. If the backup has kinds of resources
-that this program lacks, `verify` still compares the checksums, and names the kinds.")]
-    Backup {
-        /// The file to write, or - for standard output
-        file: PathBuf,
-        /// After `verify`: the backup to check, or - for standard input
-        #[arg(value_name = "BACKUP")]
-        verified: Option<PathBuf>,
-        /// After `verify`: exit with 0 if the checksums are right, also if this program lacks kinds of resources
-        #[arg(long, requires = "verified")]
-        allow_unknown_kinds: bool,
-        #[command(flatten)]
-        cluster: Cluster,
-    },
+that this program lacks, `verify` still compares the checksums, and names the kinds. `inspect` does the same, and lists the resources.")]
+    Backup(Backup),
     /// Creates a new cluster from a backup, or from the data directory of a stopped server
     #[command(after_help = "\
 Examples:

@@ -64,7 +64,7 @@ fn changes(command: &Command) -> bool {
         Command::Exists(_)
         | Command::List { .. }
         | Command::Holders(_)
-        | Command::Backup { .. }
+        | Command::Backup(_)
         | Command::Status(_)
         | Command::Doctor(_)
         | Command::Log(_)

@@ -1,7 +1,8 @@
 //! `atomix doctor`: prints the findings of an examination, and an overview.
 
-use atomix::doctor::{Doctor, Finding, Report, ServerReport, Severity};
+use atomix::doctor::{BusyClient, BusyResource, Doctor, Finding, Report, ServerReport, Severity};
 use atomix::parse_addresses;
+use atomix_http::json::ClusterClient;
 use serde_json::{Value, json};
 
 use crate::args;
@@ -32,6 +33,9 @@ pub(crate) async fn run(args: &args::Doctor) -> Result<u8> {
     if let Some(left) = args.ending_certificate {
         doctor = doctor.ending_certificate(left);
     }
+    if let Some(age) = args.old_backup {
+        doctor = doctor.old_backup(age);
+    }
     if let Some(rate) = args.busy_client {
         doctor = doctor.busy_client(rate);
     }
@@ -56,12 +60,17 @@ fn as_json(report: &Report) -> Value {
             "named_counters": server.gauges,
         })
     };
+    let client = |busy: &BusyClient| json!({ "client": ClusterClient::from(busy.client.clone()), "requests_per_second": busy.requests_per_second });
+    let resource =
+        |busy: &BusyResource| json!({ "path": busy.path, "requests_per_second": busy.requests_per_second });
     json!({
         "findings": Vec::from_iter(report.findings.iter().map(atomix_http::json::DoctorFinding::from)),
         "survives": report.survives,
         "servers": Vec::from_iter(report.servers.iter().map(server)),
         "largest_resources": Vec::from_iter(report.largest_resources.iter().map(size_json)),
         "busiest_sessions": Vec::from_iter(report.busiest_sessions.iter().map(super::session::as_json)),
+        "busiest_clients": Vec::from_iter(report.busiest_clients.iter().map(client)),
+        "busiest_resources": Vec::from_iter(report.busiest_resources.iter().map(resource)),
         "longest_waits": Vec::from_iter(report.longest_waits.iter().map(participant_json)),
     })
 }
@@ -121,6 +130,14 @@ fn overview(report: &Report) -> Vec<String> {
         let rate = format!("{:.1}", session.requests_per_second);
         sessions.mixed_row(&[&session.client.session, &rate, &session.client]);
     }
+    let mut clients = Table::new(["requests/s", "busiest clients"]);
+    for busy in &report.busiest_clients {
+        clients.mixed_row(&[&busy.requests_per_second, &busy.client]);
+    }
+    let mut targets = Table::new(["busiest resources", "requests/s"]);
+    for busy in &report.busiest_resources {
+        targets.mixed_row(&[&busy.path, &busy.requests_per_second]);
+    }
     let mut waits = Table::new(["longest waits", "for", "session", "client"]);
     for waiter in &report.longest_waits {
         waits.mixed_row(&[&waiter.path, &elapsed(waiter.duration), &waiter.client.session, &waiter.client]);
@@ -128,6 +145,8 @@ fn overview(report: &Report) -> Vec<String> {
     let tables = [
         (servers, report.servers.len()),
         (resources, report.largest_resources.len()),
+        (targets, report.busiest_resources.len()),
+        (clients, report.busiest_clients.len()),
         (sessions, report.busiest_sessions.len()),
         (waits, report.longest_waits.len()),
     ];

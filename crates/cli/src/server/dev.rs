@@ -29,6 +29,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     let _log = Log::start(
         from_environment("log").map(|filter| filter.to_string_lossy().into_owned()).as_deref(),
         "warn",
+        false,
     );
     allow_many_files();
     let mut signals = Signals::to(ENDINGS)?;

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
 use crate::output::stderr;
 use crate::output::text::excerpt;
@@ -37,9 +37,14 @@ pub(crate) struct Log {
 impl Log {
     /// Starts the log. A wrong filter keeps no server from starting: the log reports it, and uses its
     /// other parts or the default.
-    pub(crate) fn start(wanted: Option<&str>, default: &'static str) -> Self {
+    pub(crate) fn start(wanted: Option<&str>, default: &'static str, is_json: bool) -> Self {
         let (filter, handle) = reload::Layer::new(EnvFilter::new(default));
-        let lines = fmt::layer().with_writer(|| stderr::Writer).with_ansi(io::stderr().is_terminal());
+        let lines = fmt::layer().with_writer(|| stderr::Writer);
+        let lines = if is_json {
+            lines.json().flatten_event(true).with_span_list(false).boxed()
+        } else {
+            lines.with_ansi(io::stderr().is_terminal()).boxed()
+        };
         // A program that embeds the command line may have its own log.
         let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
         stderr::guard_panics();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::{future, io};
 
+use atomix::Limit;
 use atomix_service::Service;
 use atomix_service::internal::{HTTPS, Origin, TLS, ValidSettings, Values};
 use tokio::signal::unix::{self, SignalKind};
@@ -105,13 +106,15 @@ impl<'a> Reloader<'a> {
             changed.remove("token-file");
             reloaded.push("the token");
         }
+        service.replica().replace_limits(flags.limits)?;
+        changed.retain(|name| !Limit::ALL.iter().any(|limit| limit.name() == *name));
+        reloaded.push("the limits");
         if let Some(filter) = filter {
             self.log.set(filter);
             changed.remove("log");
             reloaded.push("the log filter");
         }
-        let reloaded = if reloaded.is_empty() { "nothing".into() } else { reloaded.join(", ") };
-        info!(target: LOG_TARGET, "SIGHUP: reloaded {reloaded}");
+        info!(target: LOG_TARGET, "SIGHUP: reloaded {}", reloaded.join(", "));
         if !changed.is_empty() {
             warn!(target: LOG_TARGET, "SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));
         }

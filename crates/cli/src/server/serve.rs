@@ -24,7 +24,7 @@ pub(crate) async fn run(
 ) -> Result {
     let hangups = Hangups::listen()?;
     let flags = settings.flags.clone();
-    let log = Log::start(flags.log.as_deref(), "info");
+    let log = Log::start(flags.log.as_deref(), "info", flags.logs_json == Some(true));
     allow_many_files();
     let etcd = etcd::Listener::bind(&flags, settings.tls.is_some())?;
     let data_dir = settings.data_dir.clone();

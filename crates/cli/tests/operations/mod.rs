@@ -1,6 +1,8 @@
 //! Commands of operators.
 
+mod audit;
 mod backup;
+mod busy;
 mod cluster;
 mod doctor;
 mod log;

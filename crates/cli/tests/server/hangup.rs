@@ -34,6 +34,29 @@ async fn a_server_reloads_its_filter_names_what_needs_a_restart_and_survives_a_b
 }
 
 #[tokio::test]
+async fn a_reload_raises_lowers_and_removes_the_quota() {
+    let mut shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    shell.export("ATOMIX_CLUSTER", &address);
+    shell.write("a.toml", "");
+    shell.write("value", "v".repeat(700_000));
+    let mut server =
+        shell.start(&format!("serve --config a.toml --listen {address} --bootstrap {address} --data-dir d"));
+    for key in 0..2 {
+        shell.out(&format!("map put /large {key} --file value --timeout 1m")).await;
+    }
+    let low = "max-state-bytes = '1MiB'";
+    for (key, (file, code)) in
+        [(low, 1), ("max-state-bytes = '1GiB'", 0), (low, 1), ("", 0)].into_iter().enumerate()
+    {
+        shell.write("a.toml", file);
+        server.signal(Signal::HUP);
+        server.says("reloaded the limits").await;
+        shell.run(&format!("map put /large new{key} v")).await.check(code, &[]);
+    }
+}
+
+#[tokio::test]
 async fn a_server_takes_certificates_from_other_paths() {
     let shell = Shell::new();
     let address = free_addresses(1).expect("a port").remove(0);

@@ -1,6 +1,5 @@
 //! Frames, deadlines and ends of links: each goes to the part that it concerns.
 
-use atomix_protocol::LinkId;
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse};
@@ -13,6 +12,7 @@ use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::setup::Setup;
 use atomix_protocol::upgrade::UpgradeAction;
+use atomix_protocol::{LinkId, backup_report};
 use atomix_raft::Role;
 use atomix_session::Action;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
-use crate::{access, autopilot, overview, sessions, setup};
+use crate::{access, autopilot, last_backup, overview, sessions, setup};
 
 impl Engine {
     /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
@@ -139,6 +139,8 @@ impl Engine {
                 }
                 (Ok(()), _) => node.respond(id, node.not_leader()),
             }
+        } else if is_client && backup_report::is_frame(bytes) {
+            last_backup::on_report(node, id);
         } else if is_client && let Some(introduction) = Introduction::decode(bytes) {
             overview::on_introduction(node, id, introduction);
         } else if is_client && let Some(RelayFrame::Request(to)) = RelayFrame::decode(bytes) {

@@ -105,6 +105,7 @@ impl Engine {
         self.node.outputs.extend(earlier.node.links.ids().into_iter().map(Output::Close));
         self.node.links.continue_after(&earlier.node.links);
         self.node.options.join.clone_from(&earlier.node.options.join);
+        self.node.options.limits.clone_from(&earlier.node.options.limits);
         self.node.push(Output::Retire(RetiredState(Box::new(earlier))));
     }
 
@@ -182,6 +183,7 @@ impl Engine {
             Input::HandOver => self.depart(Intent::Stop),
             Input::Leave => self.depart(Intent::Leave),
             Input::Seeds(seeds) => self.forming.on_seeds(node, seeds),
+            Input::Limits(limits) => node.options.limits = limits,
             Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
             Input::Damaged(reading, damage) => self.on_damaged(reading, damage),
             Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),

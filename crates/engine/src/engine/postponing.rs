@@ -73,6 +73,7 @@ pub(super) fn needs_state(input: &Input) -> bool {
         | Input::HandOver
         | Input::Leave
         | Input::Seeds(_)
+        | Input::Limits(_)
         | Input::DiskFailed(_)
         | Input::Room(_)
         | Input::Space(_) => false,
@@ -104,7 +105,11 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
         // The levels of a joining server come before its request, and need no state.
         Ok(Frame::Bootstrap(message)) => matches!(message, BootstrapMessage::Join(_)),
         Ok(_) => false,
-        Err(_) if is_client => node.lacks_rules() || UpgradeAction::decode(bytes).is_some(),
+        Err(_) if is_client => {
+            node.lacks_rules()
+                || UpgradeAction::decode(bytes).is_some()
+                || atomix_protocol::backup_report::is_frame(bytes)
+        }
         Err(_) => ChecksumRequest::decode(bytes).is_some() || ChecksumReport::decode(bytes).is_some(),
     }
 }

@@ -62,6 +62,7 @@ impl Engine {
             (client.session, client.session.or(client.reads_as), client.detached);
         let mut conditions = Conditions::of(node, id);
         for frame in run {
+            node.count_request(id, reader, &frame);
             match ClientRequest::decode(frame) {
                 Ok(ClientRequest::Command(payload))
                     if let Some((leader, session)) = self.leader.as_mut().zip(session) =>

@@ -14,6 +14,7 @@ use atomix_raft::Refused;
 
 use super::Leader;
 use super::levels::{Comparison, compare};
+use crate::audit;
 use crate::node::Node;
 use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::output::{Notice, Output};
@@ -64,7 +65,7 @@ impl Leader {
             let is_over = node.levels.hold.and_then(|hold| hold.end()).is_some_and(|end| end <= time);
             let situation = Some((node.levels.changes, is_over));
             if let Some(&(link, action)) = self.duties.upgrade.requests.front() {
-                self.carry_out(node, action)?;
+                self.carry_out(node, link, action)?;
                 self.duties.upgrade.requests.pop_front();
                 self.duties.upgrade.served = Some(link);
             } else if self.duties.upgrade.decided_for != situation {
@@ -106,19 +107,30 @@ impl Leader {
         }
     }
 
-    fn carry_out(&mut self, node: &mut Node, action: UpgradeAction) -> Result<(), Refused> {
+    fn carry_out(&mut self, node: &mut Node, link: LinkId, action: UpgradeAction) -> Result<(), Refused> {
         match action {
-            UpgradeAction::Hold(hold) => self.begin_hold(node, holds::millis(hold), None),
+            UpgradeAction::Hold(hold) => {
+                let millis = holds::millis(hold);
+                self.begin_hold(node, millis, None)?;
+                let end = |millis| format!("for {:?}", Duration::from_millis(millis));
+                let object = millis.map_or("until an operator finishes it".into(), end);
+                audit::report(node, link, "upgrade-hold", object, "begun".into());
+            }
             UpgradeAction::Finish => {
                 let comparison = compare(node);
-                if comparison.waiting_for.is_empty() {
-                    return self.finish(node, &comparison);
-                }
-                // The hold stays for the release that only some members have.
-                self.raise(node, &comparison)
+                let result = if comparison.waiting_for.is_empty() {
+                    self.finish(node, &comparison)?;
+                    "begun"
+                } else {
+                    // The hold stays for the release that only some members have.
+                    self.raise(node, &comparison)?;
+                    "begun: some members lack the release or do not answer, so the hold stays"
+                };
+                audit::report(node, link, "upgrade-finish", comparison.pending.join(", "), result.into());
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 
     /// Decides what follows from the members' programs. `is_over` tells whether the time of the hold is up.

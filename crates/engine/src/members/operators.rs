@@ -8,6 +8,7 @@ use atomix_raft::Role;
 
 use super::requests::Purpose;
 use super::{Members, OperatorRequest};
+use crate::audit;
 use crate::node::Node;
 
 /// Most waiting requests of operators on one link.
@@ -32,12 +33,20 @@ impl Members {
             ManageAction::Change(change) => {
                 return self.request(node, change, Purpose::Change { link: id, ticket });
             }
-            ManageAction::Transfer(to) => match transfer(node, to) {
-                Ok(term) => {
-                    return self.transfers.push(OperatorRequest { link: id, ticket, term, awaits: () });
+            ManageAction::Transfer(to) => {
+                let started = transfer(node, to);
+                // After these refusals, the client sends the same request again.
+                if !matches!(started, Err(TransferRefused::NotLeader { .. } | TransferRefused::Changing)) {
+                    let successor = to.map_or("any voter".into(), |server| format!("server {server}"));
+                    audit::report(node, id, "member-transfer", successor, audit::begun_or_refused(&started));
                 }
-                Err(refused) => ManageOutcome::TransferRefused(refused),
-            },
+                match started {
+                    Ok(term) => {
+                        return self.transfers.push(OperatorRequest { link: id, ticket, term, awaits: () });
+                    }
+                    Err(refused) => ManageOutcome::TransferRefused(refused),
+                }
+            }
         };
         node.respond(id, ClientResponse::Managed(Managed { ticket, outcome }));
     }

@@ -9,6 +9,7 @@ use atomix_protocol::{Address, EntryId, LinkId, LocalTime, Round, Term};
 use atomix_raft::Role;
 
 use super::{Members, OperatorRequest, joins, retired};
+use crate::audit::{self, begun_or_refused, change_in_words};
 use crate::autopilot::policy::Step;
 use crate::autopilot::removal;
 use crate::node::Node;
@@ -125,17 +126,39 @@ impl Members {
                     plan.map(Box::new).map_or_else(ManageOutcome::ChangeRefused, ManageOutcome::Planned),
                 )
             }
-            Purpose::Change { link, ticket } => match plan.and_then(|_| start_for_operator(node, &change)) {
-                Ok(EntryId { term, index }) => {
-                    return self.changes.push(OperatorRequest { link, ticket, term, awaits: index });
+            Purpose::Change { link, ticket } => {
+                let started = plan.and_then(|_| start_for_operator(node, &change));
+                // After these refusals, the client sends the same request again.
+                if !matches!(started, Err(ChangeRefused::NotLeader { .. } | ChangeRefused::NotEstablished)) {
+                    audit::report(
+                        node,
+                        link,
+                        "member-change",
+                        change_in_words(&change),
+                        begun_or_refused(&started),
+                    );
                 }
-                Err(refused) => (link, ticket, ManageOutcome::ChangeRefused(refused)),
-            },
+                match started {
+                    Ok(EntryId { term, index }) => {
+                        return self.changes.push(OperatorRequest { link, ticket, term, awaits: index });
+                    }
+                    Err(refused) => (link, ticket, ManageOutcome::ChangeRefused(refused)),
+                }
+            }
             // The policy asks again for a step that is refused.
             Purpose::Step(_) if plan.is_err() => return,
             Purpose::Step(step) => return start_step(node, &change, step),
             Purpose::Join { link, address } => {
                 let started = plan.and_then(|_| start(node, &change));
+                if started.is_ok() {
+                    audit::report(
+                        node,
+                        link,
+                        "member-join",
+                        change_in_words(&change),
+                        begun_or_refused(&started),
+                    );
+                }
                 return joins::report(node, link, address, &change, started);
             }
         };

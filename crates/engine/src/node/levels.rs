@@ -38,6 +38,8 @@ pub(crate) struct Levels {
     pub(crate) changes: u64,
     /// The hold that the applied levels have.
     pub(crate) hold: Option<LoggedHold>,
+    /// The time of the last backup, as the applied levels have it.
+    pub(crate) last_backup: Option<atomix_protocol::ClusterTime>,
     /// The features of this program for which `own` has no room.
     unannounced: Vec<Feature>,
     /// The kinds of `own` that have a revision, each with the name of that level.
@@ -128,6 +130,7 @@ impl Levels {
         }
         self.agreed = agreed.clone();
         self.hold = LoggedHold::find(agreed);
+        self.last_backup = crate::last_backup::find(agreed);
         self.changed();
         let is_lacking = |(name, level): &(&str, u16)| !feature::is_record(name) && *level > self.known(name);
         let lacking: Vec<_> = agreed.iter().filter(is_lacking).collect();

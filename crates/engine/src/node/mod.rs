@@ -10,6 +10,7 @@ pub(crate) mod holds;
 pub(crate) mod lending;
 pub(crate) mod levels;
 pub(crate) mod links;
+mod load;
 pub(crate) mod membership;
 mod pacing;
 mod peers;
@@ -75,6 +76,7 @@ pub(crate) struct Node {
     pub(crate) lag: Lag,
     pub(crate) links: Links,
     pub(crate) accounts: Accounts,
+    pub(crate) sampler: load::Sampler,
     pub(crate) peers: Peers,
     pub(crate) stats: Stats,
     /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
@@ -112,6 +114,7 @@ impl Node {
             lag: Lag::default(),
             links: Links::default(),
             accounts: Accounts::default(),
+            sampler: load::Sampler::default(),
             peers: Peers::new(options.seed),
             stats: Stats::default(),
             now,

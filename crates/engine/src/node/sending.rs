@@ -124,12 +124,18 @@ impl Node {
         if !self.is_lent() {
             return self.table.client(session);
         }
-        let origin = &self.links.link(link?)?.origin;
-        let mut client = ClientInfo::default();
+        let mut client = self.client_at(link?)?;
         client.session = session;
+        Some(client)
+    }
+
+    /// Returns what a link shows of its other end, without a session.
+    pub(crate) fn client_at(&self, link: LinkId) -> Option<ClientInfo> {
+        let origin = &self.links.link(link)?.origin;
+        let mut client = ClientInfo::default();
         client.name = origin.name().map(Into::into);
         client.address = Some(origin.host.trim_start_matches('@').into());
-        client.reported = self.links.client(link?)?.introduction.as_deref().cloned();
+        client.reported = self.links.client(link).and_then(|client| client.introduction.as_deref().cloned());
         Some(client)
     }
 

@@ -9,6 +9,7 @@ use atomix_protocol::{EntryId, Index, LinkId, LocalTime};
 use bytes::Bytes;
 
 use super::Snapshots;
+use crate::audit;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::Output;
@@ -89,9 +90,12 @@ impl Snapshots {
         // A server that is cut off, or has just started, may not know the rule that forbids this backup.
         let is_current = node.is_current();
         let Some(client) = node.links.client_mut(link) else { return };
-        client.backs_up |= is_current;
         if !client.backs_up {
-            return node.respond(link, ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new()));
+            if !is_current {
+                return node.respond(link, ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new()));
+            }
+            client.backs_up = true;
+            audit::report(node, link, "backup", "/".into(), "begun".into());
         }
         match asked {
             BackupRequest::Begin(index) => {

@@ -1,6 +1,7 @@
 //! Callers, and their clients. All requests with one token or certificate share one client.
 
 mod client;
+mod sources;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Once, OnceLock, Weak};
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use atomix::doctor::Doctor;
 use atomix::guests::{Guest, OnDemand, Pool, PoolError};
+use atomix::overview::Introduction;
 use atomix::resource::receipts::{Keyable, KeyedRequest};
 use atomix::{AtomixBuilder, Error, Transport, cluster_status_over};
 use axum::extract::FromRequestParts;
@@ -18,6 +20,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::client::{Client, Plain};
+pub(crate) use self::sources::Source;
+use self::sources::Sources;
 use crate::Limits;
 use crate::gateway::Shared;
 use crate::operators::Survey;
@@ -49,6 +53,7 @@ struct Known {
     admitted: Mutex<Instant>,
     client: OnDemand<Client>,
     holding_client: OnDemand<Client>,
+    sources: Sources,
     survey: OnceLock<Survey>,
 }
 
@@ -57,6 +62,7 @@ struct Known {
 pub(crate) struct Caller {
     pub(crate) shared: Arc<Shared>,
     pub(crate) address: Option<SocketAddr>,
+    source: Option<Source>,
     /// Set if the request is a write with an idempotency key.
     pub(crate) keyed: Option<KeyedRequest>,
     known: Arc<Known>,
@@ -69,18 +75,28 @@ impl Caller {
         shared: Arc<Shared>,
         guest: Guest,
         address: Option<SocketAddr>,
+        source: Option<Source>,
     ) -> Result<Self> {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
         let known = shared.callers.pool.get(&guest, Known::admit(&shared, &guest)).await;
         let known = known.map_err(|Refusal(problem)| problem)?;
         // While no server answers, a known caller stays admitted. It gets no data then.
-        if known.needs_admission()
+        if known.needs_admission(source)
             && let Err(denial @ Error::Denied(_)) = ask_servers(&shared, &known.transport).await
         {
             shared.callers.pool.remove(&guest);
             return Err(denial.into());
         }
-        Ok(Caller { shared, address, keyed: None, known })
+        let caller = Caller { shared, address, source, keyed: None, known };
+        if let Some(source) = source
+            && caller.known.sources.count(source)
+            && let Some(place) = caller.known.sources.reserve(source)
+        {
+            // Until it has connected, and if it fails, the requests use the shared client.
+            let caller = caller.clone();
+            tokio::spawn(async move { caller.connected(&place, Some(source)).await.is_ok() });
+        }
+        Ok(caller)
     }
 
     /// Returns a text that only requests with the same token or certificate have. It contains the token.
@@ -111,21 +127,38 @@ impl Caller {
 
     /// Returns the client that the caller's requests share. Opens a session if the last one has ended.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
-        self.connected(&self.known.client).await
+        match self.source.and_then(|source| self.known.sources.present(source)) {
+            Some(own) => Ok(own),
+            None => self.connected(&self.known.client, None).await,
+        }
+    }
+
+    /// Returns a client for an act that the audit log records. It reports the address of this request.
+    pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
+        let Some(source) = self.source else { return self.client().await };
+        let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
+        match self.connected(&place, Some(source)).await {
+            // An operator must be able to act at the limit of sessions or connections.
+            Err(problem) if problem.code == Code::Limit => self.client().await,
+            own => own,
+        }
     }
 
     /// Returns the client for the requests in delegated sessions. No other request of the caller can delay a renewal
     /// there.
     pub(crate) async fn holding_client(&self) -> Result<Arc<Client>> {
-        self.connected(&self.known.holding_client).await
+        self.connected(&self.known.holding_client, None).await
     }
 
-    async fn connected(&self, place: &OnDemand<Client>) -> Result<Arc<Client>> {
+    async fn connected(&self, place: &OnDemand<Client>, source: Option<Source>) -> Result<Arc<Client>> {
         if let Some(client) = place.present() {
             return Ok(client);
         }
         let connect = async {
-            let atomix = self.builder()?.label("HTTP").connect(self.shared.reception.servers()).await;
+            let mut reported = Introduction::default();
+            reported.host = source.map(Source::in_words).unwrap_or_default();
+            let builder = self.builder()?.on_behalf_of(&reported).label("HTTP");
+            let atomix = builder.connect(self.shared.reception.servers()).await;
             Ok(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?))
         };
         place.get(self.shared.limits.operation_time, connect).await.map_err(|Refusal(problem)| problem)
@@ -205,15 +238,18 @@ impl Known {
             admitted: Mutex::new(Instant::now()),
             client: OnDemand::new(Client::has_ended),
             holding_client: OnDemand::new(Client::has_ended),
+            sources: Sources::default(),
             survey: OnceLock::new(),
         })
     }
 
     /// Returns whether this request must ask the servers again. Other requests go on meanwhile.
-    fn needs_admission(&self) -> bool {
+    fn needs_admission(&self, source: Option<Source>) -> bool {
         // The cluster ends the session of a client that loses its last right.
-        let mut clients = [&self.client, &self.holding_client].into_iter().filter_map(OnDemand::present);
-        let is_connected = clients.any(|client| client.is_connected());
+        let shared = [&self.client, &self.holding_client].into_iter().filter_map(OnDemand::present);
+        let is_connected = shared
+            .chain(source.and_then(|source| self.sources.present(source)))
+            .any(|client| client.is_connected());
         let mut admitted = self.admitted.lock();
         let is_due = !is_connected && admitted.elapsed() >= ADMISSION;
         if is_due {
@@ -246,8 +282,10 @@ async fn sweep(gateway: Weak<Shared>) {
     loop {
         sleep(SWEEP).await;
         let Some(shared) = gateway.upgrade() else { return };
-        for client in shared.callers.pool.sweep().iter().filter_map(|known| known.client.present()) {
-            client.close_idle();
+        for known in shared.callers.pool.sweep() {
+            let own = known.sources.sweep();
+            let places = own.iter().map(|place| &**place).chain([&known.client]);
+            places.filter_map(OnDemand::present).for_each(|client| client.close_idle());
         }
     }
 }

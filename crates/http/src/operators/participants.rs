@@ -127,22 +127,24 @@ async fn revoke_grant(
     At(path): At,
     Params(revoke): Params<Revoke>,
 ) -> Result<(StatusCode, Json<ClusterHandover>)> {
-    let (code, detail) = match caller.client().await?.atomix.revoke(&path, revoke.revocation()).await? {
-        Revoked::Begun(handover) => {
-            let holder = |holder: &RevokedHolder| ClusterRevokedHolder {
-                session: holder.session.0,
-                token: holder.token.0,
-                grace_ms: milliseconds(holder.grace),
-                session_timeout_ms: milliseconds(holder.session_timeout),
-            };
-            let holders = handover.holders().iter().map(holder).collect();
-            return Ok((StatusCode::ACCEPTED, Json(ClusterHandover { holders })));
-        }
-        Revoked::OtherHolder => (Code::ConditionFailed, format!("{path} has another holder now")),
-        Revoked::SeveralHolders => {
-            (Code::Refused, format!("several sessions hold {path} with this token: name one with `session`"))
-        }
-        _ => (Code::NotFound, format!("no client holds {path}")),
-    };
+    let (code, detail) =
+        match caller.audited_client().await?.atomix.revoke(&path, revoke.revocation()).await? {
+            Revoked::Begun(handover) => {
+                let holder = |holder: &RevokedHolder| ClusterRevokedHolder {
+                    session: holder.session.0,
+                    token: holder.token.0,
+                    grace_ms: milliseconds(holder.grace),
+                    session_timeout_ms: milliseconds(holder.session_timeout),
+                };
+                let holders = handover.holders().iter().map(holder).collect();
+                return Ok((StatusCode::ACCEPTED, Json(ClusterHandover { holders })));
+            }
+            Revoked::OtherHolder => (Code::ConditionFailed, format!("{path} has another holder now")),
+            Revoked::SeveralHolders => (
+                Code::Refused,
+                format!("several sessions hold {path} with this token: name one with `session`"),
+            ),
+            _ => (Code::NotFound, format!("no client holds {path}")),
+        };
     Err(Problem::new(code, format!("nothing was changed: {detail}")))
 }

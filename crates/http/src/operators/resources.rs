@@ -106,7 +106,7 @@ struct Delete {
     (status = 409, description = "The resource has granted something"),
 ))]
 async fn delete_resource(caller: Caller, At(path): At, Params(delete): Params<Delete>) -> Result<StatusCode> {
-    let client = caller.client().await?;
+    let client = caller.audited_client().await?;
     let deleted = if delete.force == Some(true) {
         client.atomix.delete_forced(&path).await?
     } else if client.atomix.delete(&path).await? {

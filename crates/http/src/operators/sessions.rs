@@ -130,7 +130,7 @@ async fn end_cluster_session(
     caller: Caller,
     Params(One { id }): Params<One>,
 ) -> Result<(StatusCode, Json<ClusterSessionEnding>)> {
-    let ending = caller.client().await?.atomix.end_session(SessionId(id)).await?;
+    let ending = caller.audited_client().await?.atomix.end_session(SessionId(id)).await?;
     let ending = ending.ok_or_else(|| Problem::new(Code::NotFound, format!("session {id} is not open")))?;
     let client = ending.client().clone().into();
     Ok((

@@ -261,6 +261,20 @@ pub struct Loss {
 }
 
 impl Command {
+    /// Returns the path of the resource that the command concerns.
+    pub(crate) fn path(&self) -> Option<&str> {
+        let Command::Act(_, action) = self else { return None };
+        match action {
+            Action::Ask(ask, _) => Some(&ask.name.path),
+            Action::Resume(name, ..)
+            | Action::Abandon(name, _)
+            | Action::Withdraw(name)
+            | Action::End { name, .. }
+            | Action::Extend(name, ..) => Some(&name.path),
+            Action::Renew | Action::Close => None,
+        }
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         codec::tagged(DELEGATION, self, &[])
     }

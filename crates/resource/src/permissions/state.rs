@@ -10,6 +10,7 @@ use super::op::{
     Add, AddToken, Clear, List, Listing, PermissionOperations, PermissionRefusal, Remove, RemoveToken, Rule,
     TokenInfo, hash,
 };
+use crate::audit_log::{DONE, UNCHANGED, record};
 use crate::path::{is_below, is_valid_path};
 use crate::state::context::{CommandContext, Context, QueryContext};
 use crate::state::hooks::Hooks;
@@ -98,6 +99,32 @@ impl Permissions {
         covering.any(|rule| self.prefix_for(&rule.client, Right::Write, path).is_none())
     }
 
+    fn add(&mut self, index: Index, mut rules: Vec<Rule>) -> Result<bool, PermissionRefusal> {
+        for Rule { client, prefix, .. } in &rules {
+            check_name(client)?;
+            if prefix.contains('*') || !(prefix == "/" || is_valid_path(prefix)) {
+                return Err(PermissionRefusal::BadPrefix);
+            }
+        }
+        rules.extend_from_slice(&self.rules);
+        rules.sort();
+        rules.dedup();
+        self.replace(index, rules)
+    }
+
+    fn add_token(&mut self, index: Index, client: &str, hash: [u8; 32]) -> Result<u64, PermissionRefusal> {
+        check_name(client)?;
+        let belongs_to_another = self.tokens.get(&hash).is_some_and(|known| known.client != client);
+        if client == ANONYMOUS || belongs_to_another {
+            return Err(PermissionRefusal::BadToken);
+        }
+        if self.tokens.len() >= MOST && !self.tokens.contains_key(&hash) {
+            return Err(PermissionRefusal::TooMany);
+        }
+        self.changed = index;
+        Ok(self.tokens.entry(hash).or_insert(TokenInfo { id: index.0, client: client.into() }).id)
+    }
+
     /// Replaces the rules by a sorted list. Returns whether that has changed them.
     fn replace(&mut self, index: Index, rules: Vec<Rule>) -> Result<bool, PermissionRefusal> {
         if rules == self.rules {
@@ -122,22 +149,31 @@ fn check_name(name: &str) -> Result<(), PermissionRefusal> {
     if is_valid { Ok(()) } else { Err(PermissionRefusal::BadName) }
 }
 
+/// Reports a command for the audit log. `outcome` is whether it has changed something.
+fn audit(
+    cx: &mut CommandContext<'_>,
+    act: &'static str,
+    object: String,
+    outcome: Result<bool, PermissionRefusal>,
+) {
+    let result = match outcome {
+        Ok(has_changed) => if has_changed { DONE } else { UNCHANGED }.into(),
+        Err(refusal) => format!("refused: {refusal}"),
+    };
+    cx.context.entry.intervene(record(cx.caller.session, act, object, result));
+}
+
+fn in_words(rules: &[Rule]) -> String {
+    let rules = rules.iter().map(|Rule { client, prefix, right }| format!("{client} {right} {prefix}"));
+    Vec::from_iter(rules).join(", ")
+}
+
 impl Apply<Add> for Permissions {
-    fn apply(
-        &mut self,
-        cx: &mut CommandContext<'_>,
-        Add { mut rules }: Add,
-    ) -> Result<bool, PermissionRefusal> {
-        for Rule { client, prefix, .. } in &rules {
-            check_name(client)?;
-            if prefix.contains('*') || !(prefix == "/" || is_valid_path(prefix)) {
-                return Err(PermissionRefusal::BadPrefix);
-            }
-        }
-        rules.extend_from_slice(&self.rules);
-        rules.sort();
-        rules.dedup();
-        self.replace(cx.index(), rules)
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Add { rules }: Add) -> Result<bool, PermissionRefusal> {
+        let object = in_words(&rules);
+        let outcome = self.add(cx.index(), rules);
+        audit(cx, "permit-add", object, outcome);
+        outcome
     }
 }
 
@@ -149,12 +185,15 @@ impl Apply<Remove> for Permissions {
     ) -> Result<bool, PermissionRefusal> {
         rules.sort();
         let kept = self.rules.iter().filter(|rule| rules.binary_search(rule).is_err()).cloned().collect();
-        self.replace(cx.index(), kept)
+        let outcome = self.replace(cx.index(), kept);
+        audit(cx, "permit-remove", in_words(&rules), outcome);
+        outcome
     }
 }
 
 impl Apply<Clear> for Permissions {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
+        audit(cx, "permit-clear", in_words(&self.rules), Ok(self.has_rules()));
         self.rules = Vec::new();
         self.changed = cx.index();
     }
@@ -166,25 +205,21 @@ impl Apply<AddToken> for Permissions {
         cx: &mut CommandContext<'_>,
         AddToken { client, hash }: AddToken,
     ) -> Result<u64, PermissionRefusal> {
-        check_name(&client)?;
-        let belongs_to_another = self.tokens.get(&hash).is_some_and(|known| known.client != client);
-        if client == ANONYMOUS || belongs_to_another {
-            return Err(PermissionRefusal::BadToken);
-        }
-        if self.tokens.len() >= MOST && !self.tokens.contains_key(&hash) {
-            return Err(PermissionRefusal::TooMany);
-        }
-        self.changed = cx.index();
-        Ok(self.tokens.entry(hash).or_insert(TokenInfo { id: cx.index().0, client }).id)
+        let outcome = self.add_token(cx.index(), &client, hash);
+        let id = outcome.map(|id| format!(" {id}")).unwrap_or_default();
+        let is_new = outcome.map(|id| id == cx.index().0);
+        audit(cx, "permit-token-add", format!("token{id} of {client}"), is_new);
+        outcome
     }
 }
 
 impl Apply<RemoveToken> for Permissions {
     fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveToken { id }: RemoveToken) -> bool {
-        let before = self.tokens.len();
-        self.tokens.retain(|_, token| token.id != id);
+        let removed = self.tokens.extract_if(.., |_, token| token.id == id).last();
         self.changed = cx.index();
-        self.tokens.len() < before
+        let owner = removed.as_ref().map(|(_, token)| format!(" of {}", token.client)).unwrap_or_default();
+        audit(cx, "permit-token-remove", format!("token {id}{owner}"), Ok(removed.is_some()));
+        removed.is_some()
     }
 }
 

@@ -121,16 +121,30 @@ impl State {
                 size = measure(&*slot.machine, SMALL);
                 measured_bytes += size.bytes;
             }
-            let mut listed = ResourceSize::default();
-            listed.path = slot.path.to_string();
-            listed.kind = kind_name(slot.kind).into();
-            listed.entries = size.entries;
-            listed.bytes = slot.header_bytes() + size.bytes;
-            listed.is_stopped = self.stopped.contains_key(&resource);
-            page.resources.push(listed);
+            page.resources.push(self.listed(resource, slot, size));
             page_bytes += slot.header_bytes();
         }
         page
+    }
+
+    fn listed(&self, resource: ResourceId, slot: &Slot, size: StateSize) -> ResourceSize {
+        let mut listed = ResourceSize::default();
+        listed.path = slot.path.to_string();
+        listed.kind = kind_name(slot.kind).into();
+        listed.entries = size.entries;
+        listed.bytes = slot.header_bytes() + size.bytes;
+        listed.is_stopped = self.stopped.contains_key(&resource);
+        listed
+    }
+}
+
+impl Registry {
+    /// Returns all resources with their sizes, in the order of their paths.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all_sizes(&self) -> Vec<ResourceSize> {
+        let size_of = |(resource, slot)| self.state.listed(resource, slot, measure(&*slot.machine, u64::MAX));
+        self.state.resources_under("/", "").map(size_of).collect()
     }
 }
 

@@ -21,6 +21,7 @@ use super::Registry;
 use super::stand_in::RegistryStandIn;
 use super::state::State;
 use super::stopped::{Notification, is_guarded};
+use crate::audit_log;
 use crate::fencing::wire;
 use crate::path::is_valid_path;
 use crate::request::{Query, Request};
@@ -80,9 +81,15 @@ impl StateMachine for Registry {
                 self.apply_operation(cx, session, operation, &body, is_marked)
             }
             Request::Open { open, is_marked } => self.apply_open(cx, session, open, is_marked),
-            Request::Delete(delete) => codec::to_bytes(&self.delete(cx, &delete)),
+            Request::Delete(delete) => {
+                let reply = self.delete(cx, &delete);
+                cx.intervene(audit_log::deletion(session, delete, reply));
+                codec::to_bytes(&reply)
+            }
             Request::Resume(resume) => {
-                self.resume(cx, &resume).map_or_else(malformed, |reply| codec::to_bytes(&reply))
+                let reply = self.resume(cx, &resume);
+                cx.intervene(audit_log::resumption(session, resume.path, reply));
+                reply.map_or_else(malformed, |reply| codec::to_bytes(&reply))
             }
             Request::AnnounceFencing(_) if self.is_on(cx, Feature::Fencing) => self.state.announce_fencing(),
             Request::AnnounceRemovals(_) if self.is_on(cx, Feature::Unwritten) => self.announce_removals(),
@@ -215,6 +222,23 @@ impl StateMachine for Registry {
 
     fn last_delegated_request(&self, session: SessionId) -> Option<ClusterTime> {
         self.state.delegations.last_request(session)
+    }
+
+    fn path_of(&self, session: SessionId, request: &Bytes) -> Option<String> {
+        let path_at = |operation: envelope::Operation| {
+            let resource = self.state.instance_of(session, operation.instance)?;
+            Some(self.state.resources.get(&resource)?.path.to_string())
+        };
+        match Request::decode(request) {
+            Request::Operation { operation, .. } => path_at(operation),
+            Request::Open { open, .. } | Request::Keyed(open) => Some(open.path),
+            Request::Commit(open) => {
+                path_at(Commit::decode(&open.configuration)?.commands().next()?.operation)
+            }
+            Request::Query(Query::Reading(reading)) => path_at(reading.queries().next()?.operation),
+            Request::Delegation(command) => command.path().map(Into::into),
+            _ => None,
+        }
     }
 
     fn take_ended_session(&mut self) -> Option<(SessionId, EndReason)> {

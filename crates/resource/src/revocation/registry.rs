@@ -12,11 +12,11 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::wire::{Holding, Order, OrderReply, Progress, Selection, notice_address};
-use crate::permissions;
 use crate::registry::state::State;
 use crate::registry::stopped::{CallOutcome, guarded};
 use crate::state::context::Caller;
 use crate::state::resource::kind_name;
+use crate::{audit_log, permissions};
 
 /// Most ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
 const REMEMBERED: usize = 1_024;
@@ -93,12 +93,17 @@ impl State {
         operator: SessionId,
         open: &OpenResource,
     ) -> Bytes {
-        let reply = match codec::from_bytes(&open.configuration) {
-            Ok(Order::Revoke(selection)) => self.revoke(cx, operator, &open.path, selection),
+        let (act, object, reply) = match codec::from_bytes(&open.configuration) {
+            Ok(Order::Revoke(selection)) => {
+                ("revoke", open.path.clone(), self.revoke(cx, operator, &open.path, selection))
+            }
             // The leader has checked the operator's right at the path.
-            Ok(Order::End(session)) if open.path == permissions::PATH => self.end(cx, operator, session),
-            Ok(Order::End(_)) | Err(_) => OrderReply::Malformed,
+            Ok(Order::End(session)) if open.path == permissions::PATH => {
+                ("session-end", format!("session {session}"), self.end(cx, operator, session))
+            }
+            Ok(Order::End(_)) | Err(_) => return OrderReply::Malformed.encode(),
         };
+        cx.intervene(audit_log::record(operator, act, object, reply.in_words()));
         reply.encode()
     }
 

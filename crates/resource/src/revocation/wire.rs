@@ -90,6 +90,20 @@ impl Order {
 }
 
 impl OrderReply {
+    /// Returns the result for the audit log.
+    pub(super) fn in_words(&self) -> &'static str {
+        match self {
+            OrderReply::Revoked { .. } | OrderReply::Ending { .. } => crate::audit_log::DONE,
+            OrderReply::NotHeld | OrderReply::NotOpen => crate::audit_log::UNCHANGED,
+            OrderReply::OtherHolder => "refused: the resource has another holder",
+            OrderReply::SeveralHolders => "refused: the resource has several holders",
+            OrderReply::NotRevocable(_) => "refused: this kind has no grants to revoke",
+            OrderReply::Stopped(_) => "refused: the resource has stopped",
+            OrderReply::OwnSession => "refused: it is the operator's own session",
+            OrderReply::Malformed => "refused: the request is malformed",
+        }
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         codec::tagged(ORDER_REPLY, self, &[])
     }

@@ -39,11 +39,16 @@ pub(crate) trait AnyEntryContext: fmt::Debug {
     /// Returns the bytes of all events of the entry. Zero before the level [`EVENT_ROOM`].
     fn entry_event_bytes(&mut self) -> u64;
     fn hold_reply(&mut self);
+    fn intervene(&mut self, intervention: atomix_session::Intervention);
     fn confirm_delivery(&mut self);
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
 }
 
 impl AnyEntryContext for atomix_session::Context<'_> {
+    fn intervene(&mut self, intervention: atomix_session::Intervention) {
+        atomix_session::Context::intervene(self, intervention);
+    }
+
     fn index(&self) -> Index {
         atomix_session::Context::index(self)
     }

@@ -98,10 +98,11 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
         manual.lines().filter(|line| line.starts_with("| `atomix_") && !line.starts_with("| `atomix_http_"));
     let listed: BTreeSet<_> = rows.filter_map(|row| metrics_in(row).next()).collect();
     let differing: Vec<_> = listed.symmetric_difference(&registered).copied().collect();
-    // This server has no TLS, no other member, no data directory, and a state machine without sizes.
+    // This server has no TLS, no backup, no other member, no data directory, and a state machine without sizes.
     assert_eq!(
         differing,
         [
+            "atomix_backup_age_seconds",
             "atomix_certificate_expiry_seconds",
             "atomix_copy_differences_total",
             "atomix_data_directory_bytes",

@@ -127,6 +127,9 @@ pub struct Flags {
     /// [default: info]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
+    /// Form of the log: text, or json for one object in each line [default: text]
+    #[arg(value_name = "FORMAT", value_parser = super::values::is_json, id = "log_format", long = "log-format")]
+    pub logs_json: Option<bool>,
     /// Address for etcd's clients, in a build with the feature etcd. With TLS, they need a certificate or a
     /// login
     #[arg(long, value_name = "HOST:PORT", value_parser = etcd_address, help_heading = "etcd's API")]

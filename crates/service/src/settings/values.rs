@@ -114,6 +114,15 @@ pub fn hold(text: &str) -> Result<Hold, String> {
     duration(text).map(Hold::For).map_err(|problem| format!("{problem}; or write `manual`"))
 }
 
+/// Parses the form of the log, and returns whether it is JSON.
+pub fn is_json(text: &str) -> Result<bool, String> {
+    match &*text.trim().to_ascii_lowercase() {
+        "json" => Ok(true),
+        "text" => Ok(false),
+        _ => Err("write `text` or `json`".into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

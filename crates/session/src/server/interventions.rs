@@ -47,6 +47,18 @@ pub enum Intervention {
         /// Greatest token of the revoked grants.
         token: Index,
     },
+    /// A command that belongs in the audit log, whatever its result is.
+    #[doc(hidden)]
+    Audited {
+        /// The session of the command.
+        operator: SessionId,
+        /// What the command does, such as `delete`.
+        act: &'static str,
+        /// What it concerns. It has no secrets and no values.
+        object: String,
+        /// Its result.
+        result: String,
+    },
 }
 
 impl Intervention {
@@ -56,7 +68,8 @@ impl Intervention {
         let (Intervention::Revoked { session, .. }
         | Intervention::Ignored { session, .. }
         | Intervention::Overdue { session, .. }
-        | Intervention::Ended { session, .. }) = self;
+        | Intervention::Ended { session, .. }
+        | Intervention::Audited { operator: session, .. }) = self;
         *session
     }
 
@@ -64,7 +77,9 @@ impl Intervention {
     #[must_use]
     pub fn expelled(&self) -> Option<SessionId> {
         match self {
-            Intervention::Revoked { .. } | Intervention::Overdue { .. } => None,
+            Intervention::Revoked { .. } | Intervention::Overdue { .. } | Intervention::Audited { .. } => {
+                None
+            }
             Intervention::Ignored { session, .. } | Intervention::Ended { session, .. } => Some(*session),
         }
     }
@@ -73,7 +88,9 @@ impl Intervention {
     #[must_use]
     pub fn operator(&self) -> Option<SessionId> {
         match self {
-            Intervention::Revoked { operator, .. } | Intervention::Ended { operator, .. } => Some(*operator),
+            Intervention::Revoked { operator, .. }
+            | Intervention::Ended { operator, .. }
+            | Intervention::Audited { operator, .. } => Some(*operator),
             Intervention::Ignored { .. } | Intervention::Overdue { .. } => None,
         }
     }

@@ -161,6 +161,12 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// Returns the resource that a command or a query concerns, so that operators can find the busiest ones.
+    #[doc(hidden)]
+    fn path_of(&self, _session: SessionId, _request: &Bytes) -> Option<String> {
+        None
+    }
+
     /// Returns the time of the last request in a *delegated* session. Such a session has no client, and never
     /// expires by itself: see [`StateMachine::take_ended_session`].
     #[doc(hidden)]

@@ -177,12 +177,12 @@ fn is_temporary(name: &str) -> bool {
 
 /// Returns the description of the backup at a path. `None` if there is no backup, or this user can't read it.
 fn description(path: &Path) -> Option<SnapshotMeta> {
-    format::read_header(&mut File::open(path).ok()?).ok()
+    Some(format::Header::read(File::open(path).ok()?).ok()?.meta)
 }
 
 fn verify(mut file: &File) -> Result<SnapshotMeta, BackupError> {
     file.rewind()?;
-    format::read(&mut BufReader::with_capacity(1 << 20, file), &mut io::sink())
+    Ok(format::read(&mut BufReader::with_capacity(1 << 20, file), &mut io::sink())?.meta)
 }
 
 #[cfg(test)]

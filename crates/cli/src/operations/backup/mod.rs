@@ -1,20 +1,22 @@
 //! `atomix backup` and `atomix restore`.
 
+mod inspection;
+mod rotation;
 mod stream;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use atomix::backup::{BackupError, Checked, Summary, restore_between, restore_from, restore_into};
+use atomix::backup::{BackupError, Checked, restore_between, restore_from, restore_into};
 use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
 
 use self::stream::Stream;
-use crate::args::Cluster;
+use crate::args::{Backup, Cluster};
 use crate::client::session;
-use crate::exit::{Failure, Result, bail, denial, failure, note, say};
+use crate::exit::{Failure, Result, bail, denial, failure, note, print_report, say};
 use crate::output::text::message;
 use crate::process::signals;
 use crate::server::storages::Storages;
@@ -23,23 +25,32 @@ use crate::server::storages::Storages;
 const STANDARD: &str = "-";
 /// The word before a backup to check. Without such a backup, it is the name of the file to write.
 const VERIFY: &str = "verify";
+/// The same for a backup to describe.
+const INSPECT: &str = "inspect";
+/// The remedy for a state that this program can't read.
+const OTHER_PROGRAM: &str = "use the program that the servers ran";
 
-/// Runs `atomix backup FILE` or `atomix backup verify BACKUP`.
-pub(crate) async fn run(
-    file: &Path,
-    verified: Option<&Path>,
-    allows_unknown_kinds: bool,
-    cluster: &Cluster,
-    register: impl FnOnce(Registry) -> Registry,
-) -> Result {
-    match verified {
-        None => write(file, cluster).await,
-        Some(backup) if file.as_os_str() == VERIFY => verify(backup, allows_unknown_kinds, register),
-        Some(_) => bail!(Usage, "too many files: use `atomix backup FILE` or `atomix backup verify FILE`"),
+/// Runs `atomix backup FILE`, `atomix backup verify BACKUP` or `atomix backup inspect BACKUP`.
+pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
+    let Backup { file, keep, allow_unknown_kinds, json, cluster, .. } = args;
+    match (&args.verified, file.to_str(), keep) {
+        (None, _, None) => write(file, cluster, *json).await,
+        (None, _, Some(keep)) => {
+            let new = rotation::new_file(file)?;
+            write(&new, cluster, false).await?;
+            verify(&new, *allow_unknown_kinds, register)?;
+            rotation::remove_older(&new, *keep)
+        }
+        (Some(backup), Some(INSPECT), _) => inspection::run(backup, args, register),
+        (Some(_), Some(VERIFY), _) if *json => {
+            bail!(Usage, "for JSON, use `atomix backup inspect FILE --json`")
+        }
+        (Some(backup), Some(VERIFY), _) => verify(backup, *allow_unknown_kinds, register),
+        _ => bail!(Usage, "too many files: use `atomix backup FILE` or `atomix backup verify FILE`"),
     }
 }
 
-async fn write(file: &Path, cluster: &Cluster) -> Result {
+async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     if let Some(stream) = Stream::open(file, cluster.timeout).await? {
         return stream.write(cluster).await;
     }
@@ -60,10 +71,12 @@ async fn write(file: &Path, cluster: &Cluster) -> Result {
     if let Some(loss) = saved.lost_access() {
         note(&format!("warning: the backup is complete, but {loss}"));
     }
-    if file.as_os_str() == VERIFY {
-        note("wrote a backup named `verify`; to check a backup, use `atomix backup verify FILE`");
+    if let Some(word @ (VERIFY | INSPECT)) = file.to_str() {
+        note(&format!("wrote a backup named `{word}`; to check a backup, use `atomix backup {word} FILE`"));
     }
-    say!("{}: the state through entry {}", file.display(), saved.index());
+    let (file, index) = (file.display().to_string(), saved.index());
+    let text = format!("{file}: the state through entry {index}\n");
+    print_report(is_json, serde_json::json!({ "file": file, "index": index.0 }), text);
     Ok(())
 }
 
@@ -76,6 +89,25 @@ fn not_written(error: Error) -> Failure {
 
 fn verify(backup: &Path, allows_unknown_kinds: bool, register: impl FnOnce(Registry) -> Registry) -> Result {
     let name = name_of(backup);
+    match check(backup, allows_unknown_kinds, register)? {
+        Checked::Restorable(summary) => {
+            let (cluster, index, bytes) = (summary.cluster(), summary.index(), summary.state_bytes());
+            say!(
+                "{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes"
+            );
+            say!("{name}: Atomix {} or later can restore it", summary.version());
+        }
+        Checked::UnknownKinds(kinds) => say!("{}; to restore it, {OTHER_PROGRAM}", unknown(&name, &kinds)),
+    }
+    Ok(())
+}
+
+fn check(
+    backup: &Path,
+    allows_unknown_kinds: bool,
+    register: impl FnOnce(Registry) -> Registry,
+) -> Result<Checked> {
+    let name = name_of(backup);
     if is_directory(backup) {
         bail!(
             DataDirectory,
@@ -83,28 +115,19 @@ fn verify(backup: &Path, allows_unknown_kinds: bool, register: impl FnOnce(Regis
         );
     }
     match atomix::backup::check(open(backup)?, register).map_err(|error| refused(backup, error))? {
-        Checked::Restorable(summary) => print_summary(&name, &summary),
-        Checked::UnknownKinds(kinds) => {
-            let finding = format!(
-                "{name}: the checksums are right, but this program does not know these kinds of resources: {}",
-                message(kinds.join(", "))
-            );
-            let remedy = "use the program that the servers ran";
-            if !allows_unknown_kinds {
-                bail!(DataDirectory, "{finding}; {remedy}, or accept that with --allow-unknown-kinds");
-            }
-            say!("{finding}; to restore it, {remedy}");
+        Checked::UnknownKinds(kinds) if !allows_unknown_kinds => {
+            let finding = unknown(&name, &kinds);
+            bail!(DataDirectory, "{finding}; {OTHER_PROGRAM}, or accept that with --allow-unknown-kinds")
         }
+        checked => Ok(checked),
     }
-    Ok(())
 }
 
-fn print_summary(name: &str, summary: &Summary) {
-    let cluster = summary.cluster();
-    let index = summary.index();
-    let bytes = summary.state_bytes();
-    say!("{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes");
-    say!("{name}: Atomix {} or later can restore it", summary.version());
+fn unknown(name: &str, kinds: &[String]) -> String {
+    let kinds = message(kinds.join(", "));
+    format!(
+        "{name}: the checksums are right, but this program does not know these kinds of resources: {kinds}"
+    )
 }
 
 /// Runs `atomix restore`.
@@ -167,7 +190,7 @@ fn refused(backup: &Path, error: BackupError) -> Failure {
         BackupError::Io(_) => "check the path and its permissions",
         BackupError::Foreign(_) => "give the bytes that `atomix backup` wrote, in a file or through `-`",
         BackupError::OtherVersion => "use the version of atomix that wrote it",
-        BackupError::Unreadable(_) => "use the program that the servers ran",
+        BackupError::Unreadable(_) => OTHER_PROGRAM,
         _ => "copy it again, or use another backup; `atomix backup verify FILE` checks one",
     };
     failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
@@ -188,9 +211,7 @@ fn not_restored(error: Error, source: &Path) -> Failure {
             path.display()
         ),
         DirectoryProblem::Failing => "check its disk, and the rights to its files",
-        DirectoryProblem::OtherVersion | DirectoryProblem::Unreadable => {
-            "use the program that the servers ran"
-        }
+        DirectoryProblem::OtherVersion | DirectoryProblem::Unreadable => OTHER_PROGRAM,
         _ => "name a backup, or the readable data directory of a stopped server",
     };
     failure!(DataDirectory, "{error}; {advice}")

@@ -2,6 +2,7 @@
 
 mod restoring;
 mod support;
+mod watching;
 mod writing;
 
 use std::os::unix::fs::{MetadataExt, symlink};

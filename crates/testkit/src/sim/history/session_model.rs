@@ -226,6 +226,7 @@ impl Model {
             self.situations.push(match intervention {
                 Intervention::Revoked { .. } => Situation::GrantRevoked,
                 Intervention::Ignored { .. } => Situation::RevocationIgnored,
+                Intervention::Audited { .. } => continue,
                 _ => Situation::SessionEndedByOperator,
             });
             if let Some(record) = intervention.expelled().and_then(|session| self.sessions.get_mut(&session))

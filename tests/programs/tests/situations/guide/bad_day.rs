@@ -270,7 +270,7 @@ fn the_programs_of_the_guide_finish_their_work_on_a_bad_day() {
             let atomix = process.client().wait_for_recovery().connect(process.servers()).await?;
             assert_eq!(
                 atomix.long("/total").await?.get().await?,
-                (1..=AMOUNTS).sum(),
+                (1..=AMOUNTS).sum::<i64>(),
                 "an amount is lost or doubled"
             );
             assert!(audit(&atomix.map("/bank").await?, None).await);

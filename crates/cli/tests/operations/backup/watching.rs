@@ -1,0 +1,89 @@
+//! What a backup contains, how many stay, and how an operator learns that backups have stopped.
+
+use std::fs;
+
+use atomix_cli::cluster::until;
+use serde_json::Value;
+
+use crate::support::run::WAIT;
+use crate::support::servers::{cluster, served};
+use crate::support::shell::Shell;
+
+#[tokio::test]
+async fn an_inspection_shows_time_version_and_resources() {
+    let (_cluster, shell) = served().await;
+    shell.out("map put /users ada 1").await;
+    let before = jiff::Timestamp::now().as_second();
+    shell.out("backup nightly").await;
+    let found = shell.json("backup inspect nightly --json").await;
+    let time: jiff::Timestamp = found["time"].as_str().expect("a time").parse().expect("RFC 3339");
+    assert!((before..=jiff::Timestamp::now().as_second()).contains(&time.as_second()));
+    assert_eq!(found["version"], env!("CARGO_PKG_VERSION"));
+    assert!(found["resources"][0]["path"] == "/users" && found["resources"][0]["entries"] == 1, "{found}");
+
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/3bd96e7/atomix.backup");
+    fs::copy(released, shell.path("old")).expect("a copy");
+    let text = shell.out("backup inspect old").await;
+    assert!(text.contains("not recorded; the file was last modified at") && text.contains("0.1.2"), "{text}");
+}
+
+#[tokio::test]
+async fn a_directory_keeps_the_latest_backups_and_those_of_other_clusters() {
+    let (_cluster, shell) = served().await;
+    let (_other, other) = cluster(1).await;
+    shell.run("backup nights --keep 2").await.check(2, &["is no directory"]);
+    shell.write("nights/atomix-2020-01-01T00-00-00Z.backup", "damaged");
+    shell.out(&format!("backup nights/atomix-2020-01-02T00-00-00Z.backup --cluster {other}")).await;
+    // The oldest state has the name of a clock that was ahead.
+    for name in
+        ["mine", "atomix-2999-01-01T00-00-00Z", "atomix-2020-01-03T00-00-00Z", "atomix-2020-01-04T00-00-00Z"]
+    {
+        shell.out(&format!("backup nights/{name}.backup")).await;
+    }
+    shell.run("backup nights --keep 2").await.check(0, &["of another cluster", "can't be read"]);
+    let files = fs::read_dir(shell.path("nights"))
+        .expect("a directory")
+        .map(|file| file.expect("a file").file_name());
+    let mut files = Vec::from_iter(files.map(|name| name.into_string().expect("UTF-8")));
+    files.sort();
+    shell.out(&format!("backup verify nights/{}", files.remove(3))).await;
+    let old = [1, 2, 4].map(|day| format!("atomix-2020-01-0{day}T00-00-00Z.backup"));
+    assert_eq!(files, [&old[..], &["mine.backup".into()]].concat());
+}
+
+async fn report(shell: &Shell) -> Value {
+    serde_json::from_str(&shell.run("doctor --json --old-backup 0s").await.out).unwrap_or_default()
+}
+
+fn has_finding(report: &Value) -> bool {
+    report["findings"].as_array().into_iter().flatten().any(|finding| finding["subject"] == "old-backup")
+}
+
+#[tokio::test]
+async fn all_servers_know_the_age_of_a_complete_backup_also_after_a_restart() {
+    let (mut cluster, all) = cluster(3).await;
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", &all);
+    // The server sends its whole state, and the client's disk refuses it.
+    let mut full = crate::support::run::command(&["backup", "-", "--cluster", &all]);
+    full.stdout(fs::File::create("/dev/full").expect("a device"));
+    crate::support::run::ended(full.spawn().expect("it starts")).await.check(1, &["no backup"]);
+    assert!(!has_finding(&report(&shell).await));
+    shell.out("backup nightly").await;
+    for is_restarted in [false, true] {
+        for server in (0..3).filter(|_| is_restarted) {
+            cluster.kill(server).await.expect("killed");
+        }
+        for server in (0..3).filter(|_| is_restarted) {
+            cluster.start_server(server).expect("started");
+        }
+        let known = async || {
+            let report = report(&shell).await;
+            let has_age =
+                |server: usize| report["servers"][server]["named_counters"]["backup_age_seconds"].is_u64();
+            ((0..3).all(has_age) && has_finding(&report)).then_some(())
+        };
+        until("the age", WAIT, known).await.expect("all servers know it");
+    }
+    assert!(!has_finding(&serde_json::from_str(&shell.run("doctor --json").await.out).expect("JSON")));
+}

@@ -1,0 +1,76 @@
+//! Which clients and resources cause a server's requests.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::overview::ClientInfo;
+
+/// A client with the requests of all its sessions, also of those that have ended. Processes with the same name,
+/// address, program, reported host and label count as one client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BusyClient {
+    /// The client of one of these sessions.
+    pub client: ClientInfo,
+    /// Commands and queries, estimated from a sample of the last five to ten seconds.
+    pub requests_per_second: u64,
+}
+
+/// A resource with the requests of all clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BusyResource {
+    /// Path of the resource.
+    pub path: String,
+    /// Commands and queries, estimated as for a [`BusyClient`].
+    pub requests_per_second: u64,
+}
+
+/// The busiest clients and resources, the busiest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Load {
+    /// The clients.
+    pub clients: Vec<BusyClient>,
+    /// The resources.
+    pub resources: Vec<BusyResource>,
+}
+
+/// What the sessions of one client have in common: name, address, program, reported host and label.
+pub type ClientKey = [String; 5];
+
+/// Returns the key under which the requests of a client add up.
+#[must_use]
+pub fn key_of(client: &ClientInfo) -> ClientKey {
+    let reported = client.reported.as_ref();
+    [
+        client.name.as_ref(),
+        client.address.as_ref(),
+        reported.map(|it| &it.program),
+        reported.map(|it| &it.host),
+        reported.map(|it| &it.label),
+    ]
+    .map(|text| text.cloned().unwrap_or_default())
+}
+
+impl Load {
+    /// Adds requests of a client.
+    pub fn add_client(&mut self, client: &ClientInfo, requests_per_second: u64) {
+        let key = key_of(client);
+        match self.clients.iter_mut().find(|busy| key_of(&busy.client) == key) {
+            Some(busy) => busy.requests_per_second += requests_per_second,
+            None => self.clients.push(BusyClient { client: client.clone(), requests_per_second }),
+        }
+        self.clients.sort_by_key(|busy| core::cmp::Reverse(busy.requests_per_second));
+    }
+
+    /// Adds requests at a resource.
+    pub fn add_resource(&mut self, path: &str, requests_per_second: u64) {
+        match self.resources.iter_mut().find(|busy| busy.path == path) {
+            Some(busy) => busy.requests_per_second += requests_per_second,
+            None => self.resources.push(BusyResource { path: path.into(), requests_per_second }),
+        }
+        self.resources.sort_by_key(|busy| core::cmp::Reverse(busy.requests_per_second));
+    }
+}

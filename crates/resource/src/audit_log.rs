@@ -1,0 +1,40 @@
+//! Runs on servers: what commands report for the audit log. The state keeps none of it.
+
+use atomix_protocol::SessionId;
+use atomix_protocol::envelope::{DeleteReply, DeleteResource};
+use atomix_protocol::stop::ResumeReply;
+use atomix_session::Intervention;
+
+/// The result of an act that has changed something.
+pub(crate) const DONE: &str = "done";
+/// The result of an act that has found nothing to change.
+pub(crate) const UNCHANGED: &str = "unchanged";
+
+pub(crate) fn record(
+    operator: SessionId,
+    act: &'static str,
+    object: impl Into<String>,
+    result: impl Into<String>,
+) -> Intervention {
+    Intervention::Audited { operator, act, object: object.into(), result: result.into() }
+}
+
+pub(crate) fn deletion(operator: SessionId, delete: DeleteResource, reply: DeleteReply) -> Intervention {
+    let result = match reply {
+        DeleteReply::Deleted => DONE,
+        DeleteReply::Revoking => "begun: the holders must release their grants first",
+        DeleteReply::NotThere => UNCHANGED,
+        DeleteReply::InUse => "refused: the resource is in use",
+    };
+    record(operator, if delete.force { "delete-forced" } else { "delete" }, delete.path, result)
+}
+
+pub(crate) fn resumption(operator: SessionId, path: String, reply: Option<ResumeReply>) -> Intervention {
+    let result = match reply {
+        Some(ResumeReply::Resumed) => DONE,
+        Some(ResumeReply::SameCode) => "refused: not all servers have later code",
+        Some(ResumeReply::StoppedAgain) => "failed: the resource has stopped again",
+        None => UNCHANGED,
+    };
+    record(operator, "resume", path, result)
+}
