@@ -62,6 +62,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} will soon refuse writes. Delete data (`atomix list --long --sort bytes`), or enlarge the volume."
+      - alert: AtomixBackupsStopped
+        expr: min by (job) (atomix_backup_age_seconds) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has had no backup for {{ $value | humanizeDuration }}. Read the log of the job that makes them."
       - alert: AtomixQuotaNear
         expr: atomix_state_bytes / (atomix_state_quota_bytes > 0) >= 0.8 and atomix_is_leader == 1
         for: 5m

@@ -1,0 +1,61 @@
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: atomix-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: { storage: 20Gi }
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: atomix-backup
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 4
+      activeDeadlineSeconds: 3600
+      template:
+        metadata:
+          # With the servers' label, the pod would be part of their service.
+          labels: { app.kubernetes.io/name: atomix-backup }
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: { type: RuntimeDefault }
+          containers:
+            - name: backup
+              image: atomix:0.1.3
+              # Writes a new file, verifies it, and only then removes the oldest.
+              args: [backup, /backups, --keep, "14", --timeout, 5m]
+              env:
+                - { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+                - { name: ATOMIX_CLUSTER, value: "atomix.$(NS).svc:8701" }
+                - { name: ATOMIX_TLS_CA, value: "/etc/atomix/backup/ca.pem" }
+                - { name: ATOMIX_TLS_CERT, value: "/etc/atomix/backup/backup.pem" }
+                - { name: ATOMIX_TLS_KEY, value: "/etc/atomix/backup/backup.key" }
+              # The verification loads the state, so it needs about as much memory as a server.
+              resources:
+                requests: { cpu: 100m, memory: 512Mi }
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
+              volumeMounts:
+                - { name: backups, mountPath: /backups }
+                - { name: tls, mountPath: /etc/atomix/backup, readOnly: true }
+          volumes:
+            - name: backups
+              persistentVolumeClaim: { claimName: atomix-backups }
+            - name: tls
+              secret: { secretName: atomix-backup, defaultMode: 0440 }
