@@ -106,14 +106,14 @@ impl<'a> Reloader<'a> {
             changed.remove("token-file");
             reloaded.push("the token");
         }
-        service.replica().replace_limits(flags.limits)?;
-        changed.retain(|name| !Limit::ALL.iter().any(|limit| limit.name() == *name));
-        reloaded.push("the limits");
         if let Some(filter) = filter {
             self.log.set(filter);
             changed.remove("log");
             reloaded.push("the log filter");
         }
+        service.replica().replace_limits(flags.limits)?;
+        changed.retain(|name| !Limit::ALL.iter().any(|limit| limit.name() == *name));
+        reloaded.push("the limits");
         info!(target: LOG_TARGET, "SIGHUP: reloaded {}", reloaded.join(", "));
         if !changed.is_empty() {
             warn!(target: LOG_TARGET, "SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));

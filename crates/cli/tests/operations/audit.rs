@@ -148,7 +148,7 @@ async fn a_record_has_the_address_of_an_http_caller() {
     );
     for (act, request) in [
         ("delete", "DELETE /resource/users"),
-        ("revoke", "POST /revoke/lock"),
+        ("revoke", "POST /revoke/lock?token=1"),
         ("session-end", "DELETE /session?id=999999"),
     ] {
         let request = request.replace(' ', &format!(" http://{http}/v1/cluster"));

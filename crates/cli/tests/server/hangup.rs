@@ -51,7 +51,7 @@ async fn a_reload_raises_lowers_and_removes_the_quota() {
     {
         shell.write("a.toml", file);
         server.signal(Signal::HUP);
-        server.says("reloaded the limits").await;
+        server.says("reloaded the log filter, the limits").await;
         shell.run(&format!("map put /large new{key} v")).await.check(code, &[]);
     }
 }
