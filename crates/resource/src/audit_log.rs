@@ -10,13 +10,20 @@ pub(crate) const DONE: &str = "done";
 /// The result of an act that has found nothing to change.
 pub(crate) const UNCHANGED: &str = "unchanged";
 
+/// Maximum length of an object. A few longer lines would fill the log's queue, and displace other lines.
+const OBJECT_BYTES: usize = 8 << 10;
+
 pub(crate) fn record(
     operator: SessionId,
     act: &'static str,
     object: impl Into<String>,
     result: impl Into<String>,
 ) -> Intervention {
-    Intervention::Audited { operator, act, object: object.into(), result: result.into() }
+    let mut object = object.into();
+    if object.len() > OBJECT_BYTES {
+        object = format!("{}… ({} bytes)", &object[..object.floor_char_boundary(OBJECT_BYTES)], object.len());
+    }
+    Intervention::Audited { operator, act, object, result: result.into() }
 }
 
 pub(crate) fn deletion(operator: SessionId, delete: DeleteResource, reply: DeleteReply) -> Intervention {

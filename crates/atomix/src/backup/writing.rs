@@ -87,7 +87,14 @@ impl Atomix {
     /// # Errors
     /// Those of [`Atomix::back_up`].
     pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
-        let file = file.as_ref();
+        let (saved, cluster) = self.save_unreported(file.as_ref()).await?;
+        self.report_backup(cluster).await;
+        Ok(saved)
+    }
+
+    /// Saves a backup that the caller checks further, before it calls [`Atomix::report_backup`].
+    #[doc(hidden)]
+    pub async fn save_unreported(&self, file: &Path) -> Result<(Saved, ClusterId), Error> {
         let explained = |fault| match fault {
             Fault::Output(error) => io::Error::other(files::explained(&error, file, Need::Replace)).into(),
             fault => fault,
@@ -113,7 +120,7 @@ impl Atomix {
         written.await.map_err(|fault| fault.into_error("the backup"))
     }
 
-    async fn save(&self, file: &Path) -> Result<Saved, Fault> {
+    async fn save(&self, file: &Path) -> Result<(Saved, ClusterId), Fault> {
         let (options, transport) = self.reach();
         let path = file.to_owned();
         let limit = options.connect_timeout;
@@ -140,11 +147,7 @@ impl Atomix {
             let _discard = Discard(draft.clone());
             let cluster = backup.meta.configuration.cluster;
             match copy(backup, server, draft.file.try_clone()?).await {
-                Ok(_) => {
-                    let saved = blocking(move || target.publish(&draft)).await?;
-                    self.report_backup(cluster).await;
-                    return Ok(saved);
-                }
+                Ok(_) => return Ok((blocking(move || target.publish(&draft)).await?, cluster)),
                 Err(Fault::Server(_)) if servers.len() > 0 => {}
                 // The last server gets a second attempt. If its snapshot was damaged, it now takes another.
                 Err(fault @ Fault::Server(_)) if first_fault.is_none() => {
@@ -157,7 +160,8 @@ impl Atomix {
     }
 
     /// Resets the age of the last backup. The backup is good even if that fails.
-    async fn report_backup(&self, cluster: ClusterId) {
+    #[doc(hidden)]
+    pub async fn report_backup(&self, cluster: ClusterId) {
         let (options, transport) = self.reach();
         let time_limit = options.connect_timeout.min(REPORT_TIMEOUT);
         if let Err(error) =

@@ -17,7 +17,7 @@ use axum::http::request::Parts;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::client::{Client, Plain};
 pub(crate) use self::sources::Source;
@@ -31,6 +31,8 @@ use crate::problem::{Code, Problem, Result};
 const ADMISSION: Duration = Duration::from_secs(2);
 /// Longest wait for a server to admit a caller.
 const ADMISSION_WAIT: Duration = Duration::from_secs(2);
+/// Longest wait of an audited act for a client that reports its address.
+const OWN_CLIENT_WAIT: Duration = Duration::from_secs(2);
 /// Time between two searches for idle callers and handles.
 const SWEEP: Duration = Duration::from_secs(1);
 
@@ -137,10 +139,10 @@ impl Caller {
     pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
         let Some(source) = self.source else { return self.client().await };
         let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
-        match self.connected(&place, Some(source)).await {
-            // An operator must be able to act at the limit of sessions or connections.
-            Err(problem) if problem.code == Code::Limit => self.client().await,
-            own => own,
+        match timeout(OWN_CLIENT_WAIT, self.connected(&place, Some(source))).await {
+            Ok(Ok(own)) => Ok(own),
+            // An operator must be able to act while the cluster takes no further connection or session.
+            _ => self.client().await,
         }
     }
 

@@ -83,7 +83,12 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     let mut peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
     peer.address = peer.address.or_else(|| Some(request.extensions().get::<ConnectInfo<SocketAddr>>()?.0));
     let guest = guest(&request, &peer)?;
-    let source = peer.address.map(|address| crate::callers::Source::of(address, request.headers()));
+    // A stream resumes without a gap only through the client that has served it, so it stays with the shared one.
+    let is_stream = request.uri().path().split('/').nth(3) == Some("events");
+    let source = peer
+        .address
+        .filter(|_| !is_stream)
+        .map(|address| crate::callers::Source::of(address, request.headers()));
     let caller = Caller::admit(shared, guest, peer.address, source).await?;
     request.extensions_mut().insert(caller);
     Ok(request)

@@ -143,8 +143,11 @@ impl Registry {
     #[doc(hidden)]
     #[must_use]
     pub fn all_sizes(&self) -> Vec<ResourceSize> {
-        let size_of = |(resource, slot)| self.state.listed(resource, slot, measure(&*slot.machine, u64::MAX));
-        self.state.resources_under("/", "").map(size_of).collect()
+        let all = self.state.resources_under("/", "").map(|(resource, slot)| {
+            let size = slot.machine.counted_size().unwrap_or_else(|| measure(&*slot.machine, u64::MAX));
+            self.state.listed(resource, slot, size)
+        });
+        all.collect()
     }
 }
 

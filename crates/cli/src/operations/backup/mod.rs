@@ -35,12 +35,7 @@ pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Regist
     let Backup { file, keep, allow_unknown_kinds, json, cluster, .. } = args;
     match (&args.verified, file.to_str(), keep) {
         (None, _, None) => write(file, cluster, *json).await,
-        (None, _, Some(keep)) => {
-            let new = rotation::new_file(file)?;
-            write(&new, cluster, false).await?;
-            verify(&new, *allow_unknown_kinds, register)?;
-            rotation::remove_older(&new, *keep)
-        }
+        (None, _, Some(keep)) => rotation::run(args, *keep, register).await,
         (Some(backup), Some(INSPECT), _) => inspection::run(backup, args, register),
         (Some(_), Some(VERIFY), _) if *json => {
             bail!(Usage, "for JSON, use `atomix backup inspect FILE --json`")

@@ -4,29 +4,59 @@ use std::cmp::Reverse;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use atomix::backup::Header;
+use atomix::resource::Registry;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
-use super::refused;
+use super::{check, not_written, refused};
+use crate::args::Backup;
+use crate::client::session;
 use crate::exit::{Result, bail, failure, note, say};
+use crate::process::signals;
 
 /// The names of the files, with the time in UTC. Files with other names are never removed.
 const NAME: &str = "atomix-%Y-%m-%dT%H-%M-%SZ.backup";
+/// The name of a backup until it is verified. So runs whose verification keeps failing don't fill the disk.
+const UNVERIFIED: &str = "atomix-unverified.backup";
 
-pub(super) fn new_file(directory: &Path) -> Result<PathBuf> {
+pub(super) async fn run(
+    args: &Backup,
+    keep: NonZeroUsize,
+    register: impl FnOnce(Registry) -> Registry,
+) -> Result {
+    let directory = &args.file;
     // A missing directory may be a volume that is not mounted.
     if !directory.is_dir() {
         bail!(Usage, "{} is no directory: create it, or name a file without --keep", directory.display());
     }
-    Ok(directory.join(Timestamp::now().strftime(NAME).to_string()))
+    let unverified = directory.join(UNVERIFIED);
+    let new = directory.join(Timestamp::now().strftime(NAME).to_string());
+    let saved = session::with(&args.cluster, async |atomix| {
+        signals::unless_interrupted(async { atomix.save_unreported(&unverified).await.map_err(not_written) })
+            .await
+    });
+    let (saved, cluster) = saved.await?;
+    check(&unverified, args.allow_unknown_kinds, register)?;
+    fs::rename(&unverified, &new)?;
+    File::open(directory)?.sync_all()?;
+    say!("{}: the state through entry {}, verified", new.display(), saved.index());
+    remove_older(&new, keep)?;
+    let reported = session::with(&args.cluster, async |atomix| {
+        atomix.report_backup(cluster).await;
+        Ok(())
+    });
+    if let Err(failure) = reported.await {
+        note(&format!("the backup is complete, but the cluster has not recorded its time: {failure}"));
+    }
+    Ok(())
 }
 
 /// Removes the backups beside a new one, but for the latest ones. Those of other clusters stay: if the cluster has lost
 /// its state, they are the only copies.
-pub(super) fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
+fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
     let ours = Header::read(File::open(new)?).map_err(|error| refused(new, error))?;
     let mut older = Vec::new();
     for entry in fs::read_dir(new.parent().unwrap_or(new))? {

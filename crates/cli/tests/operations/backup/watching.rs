@@ -13,6 +13,7 @@ use crate::support::shell::Shell;
 async fn an_inspection_shows_time_version_and_resources() {
     let (_cluster, shell) = served().await;
     shell.out("map put /users ada 1").await;
+    shell.out("tasks submit /work ada").await;
     let before = jiff::Timestamp::now().as_second();
     shell.out("backup nightly").await;
     let found = shell.json("backup inspect nightly --json").await;
@@ -20,6 +21,7 @@ async fn an_inspection_shows_time_version_and_resources() {
     assert!((before..=jiff::Timestamp::now().as_second()).contains(&time.as_second()));
     assert_eq!(found["version"], env!("CARGO_PKG_VERSION"));
     assert!(found["resources"][0]["path"] == "/users" && found["resources"][0]["entries"] == 1, "{found}");
+    assert_eq!(found["resources"], shell.json("list --long --json").await);
 
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/3bd96e7/atomix.backup");
     fs::copy(released, shell.path("old")).expect("a copy");
