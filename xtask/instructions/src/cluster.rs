@@ -21,8 +21,13 @@ const MEMBERS: usize = 3;
 const HEARTBEAT: Duration = Duration::from_millis(500);
 const ELECTION_TIMEOUT: [Duration; 2] = [Duration::from_secs(4), Duration::from_secs(8)];
 /// Work that time triggers, and that would count for more on a busy machine: publishing the status, and verifying
-/// the stored data. Comparisons of the copies are switched off.
-const NOT_COUNTED: &[&str] = &["atomix_server::driver::Driver::publish", "*StorageReader>::scrub"];
+/// the stored data. Comparisons of the copies are switched off. Snapshots don't count either: servers take them
+/// early if their volume is nearly full, and one costs as much as 1,500 writes.
+const NOT_COUNTED: &[&str] = &[
+    "atomix_server::driver::Driver::publish",
+    "*StorageReader>::scrub",
+    "<atomix_session::server::table::snapshot::Source as *>::write_to",
+];
 const POLL: Duration = Duration::from_millis(100);
 const MOST_POLLS: usize = 1_200;
 

@@ -31,7 +31,7 @@ struct Arguments {
     /// Rounds, all on the same members. At most 5, so that none includes a snapshot
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     rounds: u32,
-    /// Fail if a count is more than 10 % above the recorded one
+    /// Fail if the lowest count of the rounds is more than 10 % above the recorded one
     #[arg(long, conflicts_with_all = ["record", "atomix"])]
     check: bool,
     /// Replace the recorded counts
@@ -90,11 +90,12 @@ fn run(arguments: &Arguments) -> Result<()> {
         println!("| `{load}` | {} |", cells.join(" | "));
     }
     println!("\nMedian (minimum–maximum) of {} rounds of {OPERATIONS} operations", arguments.rounds);
-    let medians = counts.iter().map(|(name, rounds)| (name.clone(), median(rounds))).collect();
+    // A busy machine or a full disk only adds instructions, and a slower path adds them to each round.
+    let minimums = counts.iter().map(|(name, rounds)| (name.clone(), rounds[0])).collect();
     if arguments.record {
-        recorded::replace(&medians)?;
+        recorded::replace(&minimums)?;
     } else if arguments.check {
-        recorded::check(&medians)?;
+        recorded::check(&minimums)?;
     }
     Ok(())
 }

@@ -14,19 +14,19 @@ const TOLERANCE: u64 = 10;
 /// A follower has almost no work for a read, so heartbeats decide its count.
 const NOT_RECORDED: &str = "get follower";
 
-type Medians = BTreeMap<String, u64>;
+type Minimums = BTreeMap<String, u64>;
 
-pub(crate) fn replace(medians: &Medians) -> Result<()> {
+pub(crate) fn replace(minimums: &Minimums) -> Result<()> {
     let rustc = output(Command::new("rustc").arg("--version"))?;
     let mut text = format!("{} on {}\n", rustc.trim(), std::env::consts::ARCH);
-    for (name, count) in medians.iter().filter(|(name, _)| *name != NOT_RECORDED) {
+    for (name, count) in minimums.iter().filter(|(name, _)| *name != NOT_RECORDED) {
         text += &format!("{name} {count}\n");
     }
     fs::write(FILE, text).context(FILE)
 }
 
-pub(crate) fn check(medians: &Medians) -> Result<()> {
-    let excesses = excesses(&fs::read_to_string(FILE).context(FILE)?, medians)?;
+pub(crate) fn check(minimums: &Minimums) -> Result<()> {
+    let excesses = excesses(&fs::read_to_string(FILE).context(FILE)?, minimums)?;
     ensure!(
         excesses.is_empty(),
         "{}; compare the profiles (--profiles), or record the new counts (--record) and give the reason",
@@ -35,9 +35,9 @@ pub(crate) fn check(medians: &Medians) -> Result<()> {
     Ok(())
 }
 
-fn excesses(recorded: &str, medians: &Medians) -> Result<Vec<String>> {
+fn excesses(recorded: &str, minimums: &Minimums) -> Result<Vec<String>> {
     let mut excesses = Vec::new();
-    for (name, count) in medians.iter().filter(|(name, _)| *name != NOT_RECORDED) {
+    for (name, count) in minimums.iter().filter(|(name, _)| *name != NOT_RECORDED) {
         let line = recorded.lines().find_map(|line| line.strip_prefix(name.as_str()));
         let before: u64 = line.ok_or(format!("`{name}` has no recorded count"))?.trim().parse()?;
         if count * 100 > before * (100 + TOLERANCE) {
