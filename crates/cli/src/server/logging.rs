@@ -7,6 +7,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
+use super::repetitions::Repetitions;
 use crate::output::stderr;
 use crate::output::text::excerpt;
 
@@ -46,7 +47,8 @@ impl Log {
             lines.with_ansi(io::stderr().is_terminal()).boxed()
         };
         // A program that embeds the command line may have its own log.
-        let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
+        let _ =
+            tracing_subscriber::registry().with(filter).with(Repetitions::default()).with(lines).try_init();
         stderr::guard_panics();
         let log = Log { filter: handle, default };
         match log.parse(wanted) {

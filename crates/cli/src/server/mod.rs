@@ -4,5 +4,6 @@ pub(crate) mod config;
 pub(crate) mod dev;
 pub(crate) mod logging;
 pub(crate) mod reload;
+mod repetitions;
 pub(crate) mod serve;
 pub(crate) mod storages;

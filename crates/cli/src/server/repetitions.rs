@@ -1,0 +1,91 @@
+//! Keeps any one warning or error from flooding the log of a server.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use tracing::callsite::Identifier;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::Layer;
+use tracing_subscriber::layer::Context;
+
+use crate::output::stderr;
+
+/// Maximum lines of one statement in a period.
+const LINES: u64 = 20;
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// The period of each statement that has warned: its start, and its lines.
+#[derive(Default)]
+pub(super) struct Repetitions(Mutex<HashMap<Identifier, (Instant, u64)>>);
+
+impl Repetitions {
+    /// Counts a line, and returns its number within the period of its statement.
+    fn count(&self, statement: Identifier, now: Instant) -> u64 {
+        let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let period = periods.entry(statement).or_insert((now, 0));
+        if now.duration_since(period.0) >= PERIOD {
+            *period = (now, 0);
+        }
+        period.1 += 1;
+        period.1
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Repetitions {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let statement = event.metadata();
+        // The audit log has the level `info`, and must stay complete.
+        if *statement.level() > Level::WARN {
+            return true;
+        }
+        let number = self.count(statement.callsite(), Instant::now());
+        if number == LINES + 1 {
+            let target = statement.target();
+            stderr::tell(format_args!(
+                "a warning of {target} keeps repeating, and is left out for up to a minute"
+            ));
+        }
+        number <= LINES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    struct Counter(Arc<AtomicU64>);
+
+    impl<S: Subscriber> Layer<S> for Counter {
+        fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn each_warning_has_its_own_limit_and_other_lines_have_none() {
+        let lines = Arc::new(AtomicU64::new(0));
+        let log = tracing_subscriber::registry().with(Repetitions::default()).with(Counter(lines.clone()));
+        tracing::subscriber::with_default(log, || {
+            for _ in 0..100 {
+                tracing::warn!("one");
+                tracing::error!("other");
+                tracing::info!("audit");
+            }
+        });
+        assert_eq!(lines.load(Ordering::Relaxed), 2 * LINES + 100);
+    }
+
+    #[test]
+    fn a_warning_returns_in_the_next_period() {
+        let statement = tracing::callsite!(name: "", kind: tracing::metadata::Kind::EVENT, fields:);
+        let (repetitions, start) = (Repetitions::default(), Instant::now());
+        let count = |after| repetitions.count(Identifier(statement), start + after);
+        assert_eq!([Duration::ZERO, PERIOD / 2, PERIOD].map(count), [1, 2, 1]);
+    }
+}
