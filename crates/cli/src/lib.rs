@@ -25,6 +25,7 @@ mod process;
 mod resources;
 mod run;
 mod server;
+mod transfer;
 
 pub use crate::operations::status;
 pub use crate::output::table;

@@ -19,7 +19,7 @@ use crate::resources::{
 };
 use crate::server::storages::Storages;
 use crate::server::{config, dev, serve};
-use crate::{demo, etcd};
+use crate::{demo, etcd, transfer};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
 /// of `atomix`.
@@ -163,7 +163,10 @@ async fn execute(
         Command::Barrier(args) => coordination::run_barrier(args).await?,
         Command::Latch(args) => coordination::run_latch(args).await?,
         Command::Topic(args) => topic::run(args).await?,
-        Command::Delete { at, force } => management::delete(&at, force).await?,
+        Command::Delete { at, force, recursive: false } => management::delete(&at, force).await?,
+        Command::Delete { at, force, recursive: true } => management::delete_folder(&at, force).await?,
+        Command::Export(args) => transfer::export::run(&args).await?,
+        Command::Import(args) => transfer::import::run(&args).await?,
         Command::Revoke(args) => crate::resources::revocation::revoke(&args).await?,
         Command::Resume(at) => management::resume(&at).await?,
         Command::Exists(at) => management::exists(&at).await?,

@@ -8,4 +8,5 @@ mod operations;
 mod resources;
 mod server;
 mod support;
+mod transfer;
 mod usage;

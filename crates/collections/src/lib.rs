@@ -42,6 +42,12 @@ pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken
 pub use crate::register::register;
 pub use crate::set::{DistributedSet, SetChange, SetStream};
 
+/// What `atomix export` and `atomix import` need of maps, sets and multimaps.
+#[doc(hidden)]
+pub mod tables {
+    pub use crate::map::table::{Maps, MultiMaps, Sets, Table, TableKind, op, stored_entries};
+}
+
 #[doc(hidden)]
 #[deprecated(
     note = "use `DistributedMap`, `DistributedSet` or `DistributedMultiMap`; the limit is `map::KEY_BYTES`"

@@ -172,13 +172,15 @@ pub use crate::legacy::{Following, News, Renewed, Replaced};
 pub use crate::opaque::Opaque;
 #[doc(hidden)]
 pub use crate::own_writes::footprint;
-#[doc(hidden)]
-pub use crate::path::full_path;
 pub use crate::path::is_valid_path;
+#[doc(hidden)]
+pub use crate::path::{full_path, is_below};
 pub use crate::registry::Registry;
 pub use crate::registry::local::SharedState;
 #[doc(hidden)]
 pub use crate::registry::releases::RELEASES;
+#[doc(hidden)]
+pub use crate::registry::snapshot::{StoredResource, stored_resources};
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 #[doc(hidden)]
 pub use crate::state::hooks::Hooks;
@@ -186,6 +188,8 @@ pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 #[doc(hidden)]
 pub use crate::state::size::{SizeChange, StateSize, decode_as};
+#[doc(hidden)]
+pub use crate::state::stored::{Stored, StoredList};
 pub use crate::state::{operation, ordered, parts};
 pub use crate::transaction::{Transaction, TransactionError};
 pub use crate::ttl::{Lifetime, Ttl};

@@ -29,7 +29,8 @@ pub fn is_valid_path(path: &str) -> bool {
 }
 
 /// Returns whether a path is the prefix itself or lies below it.
-pub(crate) fn is_below(path: &str, prefix: &str) -> bool {
+#[must_use]
+pub fn is_below(path: &str, prefix: &str) -> bool {
     prefix == "/" || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 

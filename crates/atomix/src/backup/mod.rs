@@ -23,6 +23,7 @@
 //! [`Atomix::save_backup`]: crate::Atomix::save_backup
 //! [`Atomix::back_up_to`]: crate::Atomix::back_up_to
 
+mod contents;
 mod destination;
 mod error;
 mod format;
@@ -31,6 +32,8 @@ mod own_storage;
 mod restoring;
 mod writing;
 
+#[doc(hidden)]
+pub use self::contents::Contents;
 pub use self::destination::Saved;
 pub use self::error::BackupError;
 pub use self::format::Header;

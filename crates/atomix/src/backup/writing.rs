@@ -109,13 +109,22 @@ impl Atomix {
     /// If no server sends its whole state. [`Error::Settings`] if the stream can't be written. What the
     /// stream has received is then no backup, and [`verify`](super::verify) refuses it.
     pub async fn back_up_to(&self, stream: impl Write + Send + 'static) -> Result<Index, Error> {
+        let (index, cluster) = self.stream_unreported(stream).await?;
+        self.report_backup(cluster).await;
+        Ok(index)
+    }
+
+    /// As [`Atomix::back_up_to`], but the servers do not count it as their last backup.
+    #[doc(hidden)]
+    pub async fn stream_unreported(
+        &self,
+        stream: impl Write + Send + 'static,
+    ) -> Result<(Index, ClusterId), Error> {
         let written = async {
             let through = self.acknowledged().await.map_err(Fault::Cluster)?;
             let (server, backup) = self.begin(&mut self.reach().0.servers.iter(), through).await?;
             let cluster = backup.meta.configuration.cluster;
-            let index = copy(backup, server, stream).await?;
-            self.report_backup(cluster).await;
-            Ok::<_, Fault>(index)
+            Ok::<_, Fault>((copy(backup, server, stream).await?, cluster))
         };
         written.await.map_err(|fault| fault.into_error("the backup"))
     }

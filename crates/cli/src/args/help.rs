@@ -8,7 +8,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Data", &["map", "set", "multimap", "value", "long", "ids", "txn"]),
     ("Coordination", &["lock", "election", "shards", "group", "semaphore", "barrier", "latch", "revoke"]),
     ("Tasks and messages", &["tasks", "queue", "topic"]),
-    ("Resources of any kind", &["list", "holders", "exists", "delete", "resume"]),
+    ("Resources of any kind", &["list", "holders", "exists", "delete", "export", "import", "resume"]),
     ("Running a server", &["serve", "config"]),
     (
         "Operating a cluster",

@@ -15,6 +15,7 @@ mod serve;
 mod session;
 mod shards;
 mod tasks;
+mod transfer;
 mod txn;
 mod upgrade;
 pub(crate) mod values;
@@ -28,7 +29,7 @@ pub(crate) use self::backup::Backup;
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,
-    serve::*, session::*, shards::*, tasks::*, txn::*, upgrade::*,
+    serve::*, session::*, shards::*, tasks::*, transfer::*, txn::*, upgrade::*,
 };
 
 const EXAMPLES: &str = "\
@@ -135,6 +136,7 @@ Exits with 0 only if every check held.")]
 Examples:
   atomix delete /users --cluster 127.0.0.1:8701
   atomix delete /jobs/nightly --force --cluster 127.0.0.1:8701
+  atomix delete /team --recursive --cluster 127.0.0.1:8701
 
 Exits with 1 if there is no resource, or if a client holds something of it, such as a lock. With --force, the holder loses it first. The
 command then waits until the holder has released it, or the holder's session has ended. If that takes longer than --timeout, it exits with 4,
@@ -146,7 +148,14 @@ instead. That command also ends the session of a holder that does not let go.")]
         /// Revoke what clients hold of it
         #[arg(long)]
         force: bool,
+        /// Also delete all resources below the path
+        #[arg(long, short)]
+        recursive: bool,
     },
+    /// Prints a resource or a folder as JSON Lines, from a cluster or from a backup
+    Export(Export),
+    /// Adds the content of an export to a cluster
+    Import(Import),
     /// Takes a lock, permits or a leadership away from the holder; the next in line goes on
     Revoke(Revoke),
     /// Resumes a resource that has stopped

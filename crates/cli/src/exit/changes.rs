@@ -51,6 +51,7 @@ fn changes(command: &Command) -> bool {
         Command::Permit(permit) => !matches!(permit, Permit::List(_)),
         Command::Session(session) => !matches!(session, Session::List { .. } | Session::Show { .. }),
         Command::Barrier(barrier) => !matches!(barrier, Barrier::Status(_)),
+        Command::Import(import) => !import.dry_run,
         Command::Ids(_)
         | Command::Txn(_)
         | Command::Etcd(_)
@@ -65,6 +66,7 @@ fn changes(command: &Command) -> bool {
         | Command::List { .. }
         | Command::Holders(_)
         | Command::Backup(_)
+        | Command::Export(_)
         | Command::Status(_)
         | Command::Doctor(_)
         | Command::Log(_)

@@ -1,39 +1,83 @@
 //! Commands for resources of any kind.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use atomix::{Deleted, Resumed};
+use atomix::{Atomix, Deleted, Resumed};
+use futures_util::{StreamExt, stream};
 
-use crate::args::At;
+use crate::args::{At, folder};
 use crate::client::session;
-use crate::exit::{Result, bail, ensure, failure, print};
+use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print};
 use crate::output::text::name;
 use crate::process::cluster::POLL;
 use crate::resources::holders::Awaited;
 
+/// Resources of a folder that are deleted at once.
+const DELETIONS_AT_ONCE: usize = 32;
+
 /// Runs `atomix delete`.
 pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
     session::with(cluster, async |atomix| {
-        if !force {
-            return ensure(atomix.delete(path).await?, nothing_at(path));
+        if delete_one(atomix, path, force, cluster.timeout).await? {
+            return Ok(());
         }
-        let deleted = atomix.delete_forced(path).await?;
-        ensure(deleted != Deleted::NotThere, nothing_at(path))?;
-        let begin = Instant::now();
-        let release = async {
-            while deleted != Deleted::Gone && atomix.exists(path).await?.is_some() {
-                if begin.elapsed() > cluster.timeout {
-                    let end =
-                        "it goes at the end of the holder's session, which `atomix revoke` brings about";
-                    bail!(OutcomeUnknown, "{path} is revoked, but its holder has not released it: {end}");
-                }
-                tokio::time::sleep(POLL).await;
-            }
-            Ok(())
-        };
-        Awaited::Release.announced(atomix, path, release).await
+        let is_folder = atomix.keys(path).await.is_ok_and(|below| !below.is_empty());
+        ensure(!is_folder, format!("{path} is a folder: to delete all resources in it, add --recursive"))?;
+        ensure(false, nothing_at(path))
     })
     .await
+}
+
+/// Runs `atomix delete --recursive`. A resource that can't be deleted does not keep the others from it.
+pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Result {
+    let folder = folder(path).map_err(|fault| failure!(Usage, "can't delete `{path}`: {fault}"))?;
+    if folder == "/" {
+        bail!(
+            Usage,
+            "/ would be all resources, which an empty variable in a script also gives: name a folder"
+        );
+    }
+    session::with(cluster, async |atomix| {
+        let all = atomix.keys(&folder).await?;
+        ensure(!all.is_empty(), nothing_at(path))?;
+        let deletions =
+            stream::iter(&all).map(|listed| delete_one(atomix, &listed.path, force, cluster.timeout));
+        let failures = deletions.buffered(DELETIONS_AT_ONCE).filter_map(async |deleted| deleted.err());
+        let failures: Vec<Failure> = failures.collect().await;
+        let Some(first) = failures.first() else { return Ok(()) };
+        let is_unchanged =
+            failures.len() == all.len() && failures.iter().all(|other| other.exit == first.exit);
+        let exit = if is_unchanged { first.exit } else { Exit::OutcomeUnknown };
+        let deleted = all.len() - failures.len();
+        Err(Failure::new(
+            exit,
+            format!("{deleted} of {} resources are deleted: {}", all.len(), first.message),
+        ))
+    })
+    .await
+}
+
+/// Returns whether there was a resource.
+async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration) -> Result<bool> {
+    if !force {
+        return Ok(atomix.delete(path).await?);
+    }
+    let deleted = atomix.delete_forced(path).await?;
+    if deleted != Deleted::Revoking {
+        return Ok(deleted == Deleted::Gone);
+    }
+    let begin = Instant::now();
+    let release = async {
+        while atomix.exists(path).await?.is_some() {
+            if begin.elapsed() > timeout {
+                let end = "it goes at the end of the holder's session, which `atomix revoke` brings about";
+                bail!(OutcomeUnknown, "{path} is revoked, but its holder has not released it: {end}");
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    };
+    Awaited::Release.announced(atomix, path, release).await.map(|()| true)
 }
 
 /// Runs `atomix resume`.

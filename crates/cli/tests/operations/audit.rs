@@ -13,7 +13,7 @@ use crate::support::shell::Shell;
 /// The commands that need no right `manage`, or that only read with it. A group stands for all its commands.
 const UNAUDITED: &str = "demo, dev, map, set, multimap, value, long, ids, txn, lock, election, shards, group, \
     semaphore, barrier, latch, tasks, queue, topic, list, holders, exists, serve, config, doctor, status, restore, \
-    log, etcd, cert, session list, session show, member list, member plan, upgrade status, permit list";
+    log, etcd, cert, import, session list, session show, member list, member plan, upgrade status, permit list";
 
 /// Each other command, its arguments, and the act, the object and the result of its first line. `OTHER` is the address
 /// of a second server.
@@ -37,6 +37,7 @@ const AUDITED: &[[&str; 5]] = &[
     ["upgrade hold", "", "upgrade-hold", "until an operator", "begun"],
     ["upgrade finish", "", "upgrade-finish", "", "begun"],
     ["backup", "nightly", "backup", "/", "begun"],
+    ["export", "/kept --allow-incomplete", "backup", "/", "begun"],
     ["permit clear", "", "permit-clear", "alice manage /", "done"],
     ["member add", "OTHER", "member-change", "add 127.", "begun"],
     ["member demote", "2", "member-change", "make server 2 a learner", "begun"],

@@ -13,6 +13,8 @@ use crate::support::run::{Output, WAIT, run};
 use crate::support::servers::served;
 use crate::support::shell::Shell;
 
+const EXPORT: &str = r#"{"type":"long","path":"/import","value":1}"#;
+
 /// A command without subcommands.
 struct Command {
     /// Such as `map put`.
@@ -71,6 +73,7 @@ fn arguments(name: &str, usage: &str) -> String {
         "PATH" | "PREFIX" => format!("/{}", name.split(' ').next().unwrap_or_default()),
         "COMMAND" => "true".into(),
         "RIGHTS" => "read".into(),
+        "FILE" if name == "import" => "export.jsonl".into(),
         "FILE" => "file".into(),
         "HOST:PORT" | "SOURCE" => "127.0.0.1:1".into(),
         "SESSION" | "ID|HOST:PORT" => "9999".into(),
@@ -106,6 +109,7 @@ fn arguments(name: &str, usage: &str) -> String {
 async fn each_command_reports_an_unreachable_cluster_and_unreadable_credentials() {
     let address = free_addresses(1).expect("a port").remove(0);
     let shell = Shell::new();
+    shell.write("export.jsonl", EXPORT);
     for command in commands_with("--cluster").await {
         let with = async |options: &str| {
             let line = command.line(&format!("--cluster {address} --timeout 20ms {options}"));
@@ -144,6 +148,7 @@ async fn run_briefly(shell: &Shell, command: &Command, options: &str) -> Output 
 #[tokio::test]
 async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
     let (cluster, shell) = served().await;
+    shell.write("export.jsonl", EXPORT);
     shell.write("token", shell.out("permit token add operator").await);
     shell.out("permit add operator manage / --token-file token").await;
     let refusal = shell.run("list").await;

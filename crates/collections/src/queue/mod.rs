@@ -86,3 +86,5 @@ pub use self::handle::worker::{Attempt, Failure, TakenTask, Worker};
 pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;
+#[doc(hidden)]
+pub use self::state::export::{StoredQueue, stored_queue};

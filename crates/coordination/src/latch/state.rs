@@ -50,6 +50,13 @@ impl Resource for Latch {
 
 /// The hooks.
 impl Latch {
+    /// Returns the count and what is left of it, for an export.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exported(&self) -> (u64, u64) {
+        (self.count, self.waiting.capacity().0)
+    }
+
     fn state_size(&self) -> StateSize {
         self.waiting.size()
     }

@@ -49,7 +49,9 @@ impl Layout {
         if let Layout::Count(count) = self { Some(*count) } else { None }
     }
 
-    pub(super) fn check(&self) -> Result<(), ShardsRefusal> {
+    /// Checks the limits of a layout.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), ShardsRefusal> {
         match self {
             Layout::Count(1..=MOST_SHARDS) => Ok(()),
             Layout::Count(_) => Err(ShardsRefusal::BadCount),

@@ -17,7 +17,7 @@ mod parts;
 mod reconfiguration;
 pub(crate) mod releases;
 mod sizes;
-mod snapshot;
+pub(crate) mod snapshot;
 mod stand_in;
 pub(crate) mod state;
 mod state_machine;

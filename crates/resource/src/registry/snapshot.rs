@@ -18,11 +18,12 @@ use super::releases::Origins;
 use super::state::{Instance, Slot, State};
 use super::stopped::{guarded, is_guarded};
 use crate::fencing::Tokens;
-use crate::path::is_valid_path;
+use crate::path::{is_below, is_valid_path};
 use crate::revocation::Revocations;
 use crate::state::ordered::Ordered;
 use crate::state::size::StateSize;
 use crate::state::snapshot::{read_exact, write_part, write_value};
+use crate::state::stored::Stored;
 use crate::unwritten::Unwritten;
 
 // Names of the parts of a snapshot, in this order. `resources` has the number of resources, and one part
@@ -271,6 +272,40 @@ impl Registry {
         }
         unknown
     }
+}
+
+/// A resource in a stored snapshot.
+#[derive(Debug)]
+pub struct StoredResource {
+    /// Its path.
+    pub path: String,
+    /// Its kind.
+    pub kind: String,
+    /// Version of its state.
+    pub version: u16,
+    /// Its state.
+    pub state: Stored,
+}
+
+/// Returns the resources of a registry's snapshot at a path and below it, in the order of their paths.
+///
+/// # Errors
+/// If the bytes are no snapshot, or can't be read.
+pub fn stored_resources(mut snapshot: Stored, under: &str) -> Result<Vec<StoredResource>, RestoreError> {
+    let mut resources = Vec::new();
+    while !snapshot.is_empty() {
+        let length = u64::from_le_bytes(snapshot.read()?);
+        let mut part = snapshot.split_off_front(length)?;
+        let (name, version): (String, u16) = part.read()?;
+        if name == RESOURCE {
+            let ResourceHeader { path, kind, .. } = part.read()?;
+            if is_below(&path, under) {
+                resources.push(StoredResource { path, kind, version, state: part.at(part.range()) });
+            }
+        }
+    }
+    resources.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+    Ok(resources)
 }
 
 fn read_one<T: Serialize + DeserializeOwned>(name: &str, parts: &mut Parts<'_>) -> Result<T, RestoreError> {

@@ -15,4 +15,5 @@ pub(crate) mod required;
 pub(crate) mod resource;
 pub(crate) mod size;
 pub(crate) mod snapshot;
+pub(crate) mod stored;
 pub(crate) mod tape;

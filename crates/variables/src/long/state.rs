@@ -80,6 +80,13 @@ impl Long {
 }
 
 impl Long {
+    /// Returns the number, for an export.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exported(&self) -> i64 {
+        self.value
+    }
+
     fn replace(&mut self, cx: &mut Context<'_>, value: i64) -> i64 {
         let before = std::mem::replace(&mut self.value, value);
         if before != value {

@@ -77,6 +77,15 @@ impl Resource for Value {
     }
 }
 
+impl Value {
+    /// Returns the value with the time that it has left, for an export.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exported(self, now: atomix_resource::ClusterTime) -> Option<(Bytes, Option<Duration>)> {
+        Some((self.held?.value, self.expiry.remaining(&(), now)))
+    }
+}
+
 /// The hooks.
 impl Value {
     fn state_size(&self) -> StateSize {

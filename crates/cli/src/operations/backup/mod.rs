@@ -164,7 +164,7 @@ fn name_of(backup: &Path) -> String {
     if backup.as_os_str() == STANDARD { "standard input".into() } else { backup.display().to_string() }
 }
 
-fn open(backup: &Path) -> Result<Box<dyn Read>> {
+pub(crate) fn open(backup: &Path) -> Result<Box<dyn Read>> {
     if backup.as_os_str() != STANDARD {
         return Ok(Box::new(File::open(backup).map_err(|error| refused(backup, error.into()))?));
     }
@@ -178,7 +178,7 @@ fn open(backup: &Path) -> Result<Box<dyn Read>> {
 }
 
 /// Adds the remedy for a backup that can't be verified or restored.
-fn refused(backup: &Path, error: BackupError) -> Failure {
+pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
     let advice = match error {
         BackupError::Directory(error) => return not_restored(error, backup),
         BackupError::Io(_) if let Some(cause) = files::explain(&error, backup, Need::Read) => &cause.clone(),

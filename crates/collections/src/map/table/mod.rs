@@ -14,5 +14,6 @@ mod tests;
 
 pub use self::op::{KEY_BYTES, TableOperations, When, Written};
 pub use self::span::Span;
+pub use self::state::export::stored_entries;
 pub(crate) use self::state::page::page;
 pub use self::state::{Maps, MultiMaps, Sets, Table, TableKind};

@@ -2,6 +2,7 @@
 //! the next number.
 
 mod extras;
+mod import;
 mod tasks;
 
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
@@ -11,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use self::extras::*;
+#[doc(hidden)]
+pub use self::import::*;
 pub use self::tasks::*;
 use super::settings::QueueSettings;
 pub use super::settings::{AllSettings, RatedSettings};
@@ -84,6 +87,9 @@ operations! {
         /// Reports that the caller's process has outlived the loss of these attempts, each with the id of its
         /// task. So those tasks have not ended it.
         39: Acquit(attempts: Vec<(Index, u32)>) -> () [frees],
+        /// Adds the records of an import from position `first` on, except those that the queue got before. It adds
+        /// nothing after a gap, and ignores the capacity. Replies how many records the queue has got in total.
+        43: Import(import: ImportId, first: u64, records: Vec<QueueRecord>) -> Result<u64, Rejected>,
     }
     queries {
         /// Returns the first item.
@@ -111,6 +117,8 @@ operations! {
         41: ListExtras(state: TaskState, after: Index) -> Vec<(Summary, Extras)>,
         /// As [`Find`], with extras.
         42: FindExtras(task: Selector) -> Option<(Summary, Extras)>,
+        /// Returns how many records of an import the queue has got.
+        44: Imported(import: ImportId) -> u64,
     }
     close { 17 }
 }

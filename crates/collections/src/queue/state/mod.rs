@@ -6,9 +6,11 @@
 
 mod calendar;
 mod dead;
+pub(super) mod export;
 mod grants;
 mod groups;
 mod hooks;
+mod import;
 mod items;
 mod keys;
 mod pacing;
@@ -39,8 +41,8 @@ use self::task::Task;
 use self::task_map::TaskMap;
 use self::waiting::WaitingTasks;
 use super::op::{
-    BATCH_TASKS, Claim, Done, Extend, Fail, Given, Leave, Outcome, QueueEvent, QueueOperations, Reader,
-    Returned, ScheduleRecord, Span, Take,
+    BATCH_TASKS, Claim, Done, Extend, Fail, Given, ImportId, Leave, Outcome, QueueEvent, QueueOperations,
+    Reader, Returned, ScheduleRecord, Span, Take,
 };
 use super::settings::QueueSettings;
 
@@ -70,6 +72,8 @@ pub struct Queue {
     pacing: Pacing,
     /// The local times that each schedule has covered.
     local_ticks: OrdMap<String, Vec<Span>>,
+    /// The last imports, newest first, each with the number of records that it has added.
+    imports: Vec<(ImportId, u64)>,
     /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is
     /// set.
     takers: WaitQueue<()>,
@@ -204,7 +208,8 @@ impl Resource for Queue {
     fn is_idle(&self) -> bool {
         let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
         let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
-        self.len() == 0 && self.takers.is_empty() && !keeps_settings && self.extension.schedules.is_empty()
+        let keeps_records = !self.extension.schedules.is_empty() || !self.imports.is_empty();
+        self.len() == 0 && self.takers.is_empty() && !keeps_settings && !keeps_records
     }
 
     fn participants(&self, list: &mut Participants) {

@@ -15,7 +15,7 @@ use super::keys::TaskKeys;
 use super::pacing::Pacing;
 use super::task::{Additions, Details, Task};
 use super::{Extension, Queue};
-use crate::queue::op::{Item, Span};
+use crate::queue::op::{ImportId, Item, Span};
 use crate::queue::settings::{Limits, QueueSettings, Rate, Timing};
 
 /// The form of a queue. For writing, `M` and `D` borrow the tasks, so that a large queue is not copied.
@@ -59,6 +59,8 @@ struct AdditionsForm<'a> {
     local_ticks: OrdMap<String, Vec<Span>>,
     /// The additions of the tasks that wait, are in hand, and are dead, each in the order of their ids.
     tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    imports: Option<Vec<(ImportId, u64)>>,
 }
 
 fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)> {
@@ -106,6 +108,7 @@ impl Serialize for Queue {
                 pacing: self.pacing.clone(),
                 local_ticks: self.local_ticks.clone(),
                 tasks: [self.waiting.tasks(), &self.in_hand, &self.dead].map(additions_of),
+                imports: (!self.imports.is_empty()).then(|| self.imports.clone()),
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -142,7 +145,7 @@ impl<'de> Deserialize<'de> for Queue {
             details: Default::default(),
             additions: None,
         });
-        let AdditionsForm { rate, pacing, local_ticks, tasks: [to_waiting, to_in_hand, to_dead] } =
+        let AdditionsForm { rate, pacing, local_ticks, tasks: [to_waiting, to_in_hand, to_dead], imports } =
             additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
@@ -157,6 +160,7 @@ impl<'de> Deserialize<'de> for Queue {
             extension,
             pacing,
             local_ticks,
+            imports: imports.unwrap_or_default(),
             ..Queue::default()
         };
         for (id, task) in tasks(written.ready.0, of_waiting, to_waiting) {

@@ -6,7 +6,9 @@ use atomix_resource::{ClusterTime, Index};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::queue::op::{AttemptEnd, ERROR_BYTES, Extras, Item, KEPT_ERRORS, NewTask, Reader, Returned};
+use crate::queue::op::{
+    AttemptEnd, ERROR_BYTES, Extras, Item, KEPT_ERRORS, NewTask, Reader, Returned, TaskRecord,
+};
 
 /// About the bytes of a task in a snapshot, beside its value and its texts.
 pub(super) const TASK_BYTES: usize = 24;
@@ -101,6 +103,40 @@ impl Task {
             task.additions_mut().extras = Extras { is_rerun: false, ..extras };
         }
         task
+    }
+
+    /// Creates a task from its record. It lines up behind the tasks that are due.
+    pub(super) fn imported(record: TaskRecord, now: ClusterTime) -> Self {
+        let before = |age_ms| ClusterTime(now.0.saturating_sub(age_ms));
+        let mut task = Task::new(record.task, record.extras, record.tick, now);
+        task.details.added = Some(before(record.age_ms));
+        for (age_ms, AttemptEnd { attempt, reason, text }) in record.errors {
+            task.item.attempts = attempt;
+            task.record(before(age_ms), reason, text);
+        }
+        task.item.attempts = record.attempts;
+        task.item.returned = record.returned;
+        task
+    }
+
+    pub(super) fn exported(self, is_dead: bool, now: ClusterTime) -> TaskRecord {
+        let age_ms = |time: ClusterTime| now.0.saturating_sub(time.0);
+        let is_rerun = self.predecessor().is_some();
+        TaskRecord {
+            extras: Extras { is_rerun, ..self.extras().cloned().unwrap_or_default() },
+            is_dead,
+            attempts: self.item.attempts,
+            returned: self.item.returned,
+            age_ms: self.details.added.map_or(0, age_ms),
+            tick: self.tick(),
+            errors: self.errors().iter().map(|(time, error)| (age_ms(*time), error.clone())).collect(),
+            task: NewTask {
+                delay_ms: self.details.due.0.saturating_sub(now.0),
+                priority: self.details.priority,
+                key: self.key().map(str::to_owned),
+                value: self.item.value,
+            },
+        }
     }
 
     pub(super) fn additions(&self) -> Option<&Additions> {

@@ -2,6 +2,7 @@
 
 mod expelled;
 mod extras;
+mod import;
 mod pacing;
 mod released;
 mod task_model;

@@ -51,6 +51,13 @@ impl Resource for Semaphore {
 
 /// The hooks.
 impl Semaphore {
+    /// Returns the number of permits, for an export. `None` unless it was set, and so outlasts the holders.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exported(&self) -> Option<u32> {
+        self.0.capacity().is_set().then(|| self.0.capacity().total())
+    }
+
     fn standing(&self, request: Caller) -> Standing {
         self.0.standing(request, |_| false)
     }

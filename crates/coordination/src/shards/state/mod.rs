@@ -166,6 +166,14 @@ impl Shards {
         self.supervision.terms.get(&process).map(|(terms, _)| terms)
     }
 
+    /// Returns the layout, and whether a command has set it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exported(&self) -> (Layout, bool) {
+        let names = || Layout::names(self.slots.keys().filter_map(ShardId::name));
+        (self.count.map_or_else(names, Layout::Count), self.is_layout_set)
+    }
+
     fn is_resizing(&self) -> bool {
         self.count != self.granted_count
     }

@@ -141,8 +141,7 @@ impl Answer<Suspensions> for Shards {
 
 impl Answer<GetLayout> for Shards {
     fn answer(&self, _: &QueryContext, _: GetLayout) -> (Layout, bool) {
-        let names = || Layout::names(self.slots.keys().filter_map(ShardId::name));
-        (self.count.map_or_else(names, Layout::Count), self.is_layout_set)
+        self.exported()
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::server::state_machine::RestoreError;
 
-const TRAILER_BYTES: u64 = 8;
+pub(super) const TRAILER_BYTES: u64 = 8;
 
 pub(super) fn begin_part(out: &mut dyn Write, (name, version): (&str, u16), length: u64) -> io::Result<()> {
     out.write_all(&[u8::try_from(name.len()).expect("names of parts are short")])?;

@@ -28,7 +28,9 @@ use serde::{Deserialize, Serialize};
 
 use super::leaderships::Leaderships;
 use super::outbox::Outbox;
-use super::parts::{LastPart, Parts, begin_part, check_trailer, truncated, write_optional_part};
+use super::parts::{
+    LastPart, Parts, TRAILER_BYTES, begin_part, check_trailer, truncated, write_optional_part,
+};
 use super::record::{KeptReply, Record};
 use super::stored_event::{Content, Draft, StoredEvent, largest_size};
 use super::{State, Table};
@@ -132,6 +134,17 @@ impl Restored {
         let (of_machine, trailer) = rest.split_last_chunk().ok_or_else(truncated)?;
         check_trailer(*trailer, of_machine.len() as u64)?;
         Ok((restored, snapshot.slice_ref(of_machine)))
+    }
+
+    /// Reads a snapshot of `size` bytes up to the state machine's part, and returns the offsets of that part.
+    ///
+    /// # Errors
+    /// If the bytes are not a valid snapshot.
+    #[doc(hidden)]
+    pub fn find_machine(snapshot: &mut dyn Read, size: u64) -> Result<std::ops::Range<u64>, RestoreError> {
+        let mut input = snapshot.take(size);
+        Self::read_sessions(&mut input)?;
+        Ok(size - input.limit()..size.checked_sub(TRAILER_BYTES).ok_or_else(truncated)?)
     }
 
     /// Reads up to the bytes of the state machine.

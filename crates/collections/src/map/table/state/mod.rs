@@ -2,6 +2,7 @@
 //! entry removes them.
 
 mod entries;
+pub(super) mod export;
 pub(super) mod page;
 mod publishing;
 mod tree;

@@ -7,13 +7,14 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Acquit, Declare, Extras, Find, List, LocalTick, NewTask, Selector, Span, Survey, Tick,
+    Acquit, Declare, Extras, Find, Import, ImportId, Imported, List, LocalTick, NewTask, QueueRecord,
+    Selector, Span, Survey, TaskRecord, Tick,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
 use atomix_resource::encoding::encode_value;
 use atomix_resource::fencing::Fencing;
-use atomix_resource::{Consistency, Handle, Index, Sharing};
+use atomix_resource::{Consistency, Handle, Index, Sharing, management};
 
 use super::queue::{ATTEMPTS, CAPACITY, ROUNDS};
 use super::{Pass, QUEUE, Stop, User, before};
@@ -26,6 +27,20 @@ const TICKS: &str = "the schedule of the task queue";
 const TICK_COUNT: u64 = 24;
 
 type Tasks = DistributedTaskQueue<u64>;
+
+/// Returns a task of an import. The second one is dead.
+fn imported_task(place: u8) -> QueueRecord {
+    QueueRecord::Task(TaskRecord {
+        task: NewTask { value: vec![place].into(), delay_ms: 0, priority: 0, key: None },
+        extras: Extras::default(),
+        is_dead: place == 1,
+        attempts: place.into(),
+        returned: None,
+        age_ms: 1,
+        tick: None,
+        errors: Vec::new(),
+    })
+}
 
 impl User {
     /// Runs some rounds. After an error it goes on with the next one.
@@ -47,6 +62,9 @@ impl User {
     async fn round(&mut self, tasks: &Tasks, restores: u64) -> Pass {
         if self.random.chance(0.1) {
             return self.work_briefly(tasks).await;
+        }
+        if self.random.chance(0.1) {
+            return self.import().await;
         }
         match self.random.below(8) {
             0 | 1 => self.submit_batch(tasks).await?,
@@ -109,6 +127,29 @@ impl User {
         self.check_once(QUEUE, task, restores)?;
         let found = tasks.get(both[0].id).await?;
         Ok(check!(Invariant::ResourceGuarantees, found.is_none(), "{found:?} was removed")?)
+    }
+
+    /// Imports three tasks into a queue of its own, in batches that overlap, as after an interruption. Each must
+    /// arrive once.
+    async fn import(&mut self) -> Pass {
+        let number = self.random.next();
+        let path = format!("{QUEUE}-{number}");
+        let queue = Handle::<Queue>::open(&self.session, &path, &None, Sharing::Shared).await?;
+        let import = ImportId(u128::from(number).to_le_bytes());
+        let mut totals = Vec::new();
+        for (first, end) in [(0, 2), (0, 1), (1, 3)] {
+            let records = (first..end).map(|place| imported_task(place as u8)).collect();
+            totals.push(queue.command(&Import { import, first, records }).await?.1?);
+        }
+        totals.push(queue.query(&Imported { import }, Consistency::Linearizable).await?.1);
+        let tasks = queue.query(&Survey {}, Consistency::Linearizable).await?.1.tasks;
+        management::delete(&self.session, &path, false).await?;
+        let is_right = totals == [2, 2, 3, 3] && tasks == [2, 0, 1];
+        Ok(check!(
+            Invariant::ResourceGuarantees,
+            is_right,
+            "an import has counted {totals:?}, and left {tasks:?}"
+        )?)
     }
 
     async fn survey(&mut self, tasks: &Tasks) -> Pass {

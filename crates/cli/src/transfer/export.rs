@@ -1,0 +1,221 @@
+//! `atomix export`.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+
+use atomix::backup::{BackupError, Contents};
+use atomix::collections::tables::op::Entry;
+use atomix::collections::tables::stored_entries;
+use atomix::coordination::latch::Latch;
+use atomix::coordination::semaphore::Semaphore;
+use atomix::queue::stored_queue;
+use atomix::resource::{Bytes, ClusterTime, RestoreError, Stored, StoredResource};
+use atomix::shards::Shards;
+use atomix::variables::long::Long;
+use atomix::variables::value::Value;
+use atomix::{Error, QueueSettings};
+use indicatif::ProgressDrawTarget;
+
+use super::line::{FORMAT, Header, Line};
+use super::record::{Kind, QueueSetup, Record, milliseconds, short_name};
+use super::{progress, temporary_file, temporary_file_failed};
+use crate::args::{Cluster, Export};
+use crate::client::session;
+use crate::exit::{Result, bail, denial, failure, note, write};
+use crate::operations::backup;
+
+/// The kinds whose state belongs to sessions. Programs create it again when they connect.
+const OF_SESSIONS: [&str; 8] =
+    ["lock", "std/lock", "std/election", "std/barrier", "std/group", "std/topic", "std/bus", "std/ids"];
+/// Version of the states that this program reads.
+const STATE_VERSION: u16 = 1;
+/// Most resources that one message names.
+const NAMED: usize = 5;
+const OUTPUT_BYTES: usize = 64 << 10;
+
+type Records = Box<dyn Iterator<Item = Result<Record, RestoreError>>>;
+
+pub(crate) async fn run(args: &Export) -> Result {
+    let (file, source) = match &args.from {
+        Some(backup) => (seekable(backup)?, backup.as_path()),
+        None => (download(&args.cluster).await?, Path::new("the state of the cluster")),
+    };
+    let Contents { header, now, resources } =
+        Contents::read(file, &args.path).map_err(|error| backup::refused(source, error))?;
+    if resources.is_empty() {
+        let place = if args.from.is_some() {
+            "in the backup; `atomix backup inspect` lists"
+        } else {
+            "now; `atomix list` prints"
+        };
+        bail!("there is nothing at {} {place} the resources", args.path);
+    }
+    name_skipped(&resources, args.allow_incomplete)?;
+
+    let mut output = Output::default();
+    output.line(&Line::Export(Header {
+        format: FORMAT,
+        path: args.path.clone(),
+        cluster: header.cluster().to_string(),
+        index: header.index().0,
+        time: header
+            .time()
+            .and_then(|time| jiff::Timestamp::try_from(time).ok())
+            .map(|time| time.to_string()),
+    }));
+    write_resources(resources, now, &mut output)?;
+    output.line(&Line::End {});
+    write(&output.0);
+    Ok(())
+}
+
+/// Lines on their way to standard output.
+#[derive(Default)]
+struct Output(Vec<u8>);
+
+impl Output {
+    fn line(&mut self, line: &Line) {
+        serde_json::to_writer(&mut self.0, line).expect("a line has only types of JSON");
+        self.0.push(b'\n');
+        if self.0.len() >= OUTPUT_BYTES {
+            write(&self.0);
+            self.0.clear();
+        }
+    }
+}
+
+fn write_resources(resources: Vec<StoredResource>, now: ClusterTime, output: &mut Output) -> Result {
+    let length = |resource: &StoredResource| resource.state.range().end - resource.state.range().start;
+    let bar = progress::step("exporting", Some(resources.iter().map(length).sum()));
+    if io::stdout().is_terminal() {
+        bar.set_draw_target(ProgressDrawTarget::hidden());
+    }
+    for resource in resources {
+        let end = bar.position() + length(&resource);
+        let Some(kind) = exportable(&resource) else {
+            output.line(&Line::Skipped { path: resource.path, kind: resource.kind });
+            bar.set_position(end);
+            continue;
+        };
+        let StoredResource { path, state, .. } = resource;
+        let unreadable = |RestoreError(reason)| {
+            failure!(
+                DataDirectory,
+                "can't read {path}: {reason}; use the version of atomix that the servers run"
+            )
+        };
+        for record in records(kind, state, now).map_err(unreadable)? {
+            let record = record.map_err(unreadable)?;
+            // A record has about as many bytes in the snapshot.
+            let bytes = postcard::experimental::serialized_size(&record).unwrap_or_default();
+            bar.set_position(end.min(bar.position() + bytes as u64));
+            output.line(&record.into_line(kind, path.clone()));
+        }
+        bar.set_position(end);
+    }
+    Ok(())
+}
+
+fn exportable(resource: &StoredResource) -> Option<Kind> {
+    Kind::named(&resource.kind).filter(|_| resource.version == STATE_VERSION)
+}
+
+fn records(kind: Kind, mut state: Stored, now: ClusterTime) -> Result<Records, RestoreError> {
+    let single = match kind {
+        Kind::Map | Kind::Set | Kind::MultiMap => {
+            let record = move |(key, value, deadline): (_, _, Option<ClusterTime>)| Record::Entry {
+                key,
+                value,
+                ttl_ms: deadline.map(|deadline| deadline.0.saturating_sub(now.0)),
+            };
+            return Ok(Box::new(stored_entries(state)?.map(move |entry| entry.map(record))));
+        }
+        Kind::LegacyMap => {
+            // The entries are the first field of this released state.
+            let record = |(key, Entry { value, .. })| Record::Entry { key, value, ttl_ms: None };
+            return Ok(Box::new(state.list::<(Bytes, Entry)>()?.map(move |entry| entry.map(record))));
+        }
+        Kind::Queue => {
+            let queue = stored_queue(state, now)?;
+            let (is_configured, is_paused) = (queue.is_configured, queue.is_paused);
+            let has_setup = is_configured || is_paused || queue.settings != QueueSettings::default();
+            let setup = QueueSetup { settings: queue.settings.into(), is_configured, is_paused };
+            let first = has_setup.then_some(Ok(Record::Settings(setup))).into_iter();
+            return Ok(Box::new(first.chain(queue.records.map(|record| record.map(Record::Queued)))));
+        }
+        Kind::Value => {
+            let held = state.whole::<Value>()?.exported(now);
+            held.map(|(value, ttl)| Record::Value { value, ttl_ms: ttl.map(milliseconds) })
+        }
+        Kind::Long => Some(Record::Long(state.whole::<Long>()?.exported())),
+        Kind::Semaphore => state.whole::<Semaphore>()?.exported().map(Record::Permits),
+        Kind::Latch => {
+            let (count, left) = state.whole::<Latch>()?.exported();
+            Some(Record::Latch { count, left })
+        }
+        Kind::Shards => {
+            let (layout, is_set) = state.whole::<Shards>()?.exported();
+            Some(Record::Layout { layout, is_set })
+        }
+    };
+    Ok(Box::new(single.into_iter().map(Ok)))
+}
+
+/// Tells what the export will lack. It fails for lasting data, because a deletion may follow the export.
+fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result {
+    let skipped = resources.iter().filter(|resource| exportable(resource).is_none());
+    let (of_sessions, lasting): (Vec<_>, Vec<_>) =
+        skipped.partition(|resource| OF_SESSIONS.contains(&resource.kind.as_str()));
+    let names = |all: &[&StoredResource]| {
+        let names = Vec::from_iter(
+            all.iter().take(NAMED).map(|it| format!("{} ({})", it.path, short_name(&it.kind))),
+        );
+        match all.len() - names.len() {
+            0 => names.join(", "),
+            more => format!("{} and {more} more", names.join(", ")),
+        }
+    };
+    if !lasting.is_empty() {
+        let finding = format!("only a backup can hold {}", names(&lasting));
+        if !allows_incomplete {
+            bail!("nothing was exported, because {finding}; to export the rest, add --allow-incomplete");
+        }
+        note(&format!("the export is incomplete: {finding}"));
+    }
+    if !of_sessions.is_empty() {
+        note(&format!("not exported, because their state belongs to sessions: {}", names(&of_sessions)));
+    }
+    Ok(())
+}
+
+/// Opens a backup. One from a pipe is copied first, because an export reads several places side by side.
+fn seekable(source: &Path) -> Result<File> {
+    let unreadable = |error: io::Error| backup::refused(source, BackupError::from(error));
+    if source.is_dir() {
+        bail!(Usage, "{} is a directory: name a file that `atomix backup` has written", source.display());
+    }
+    if source.is_file() && source.as_os_str() != "-" {
+        return File::open(source).map_err(unreadable);
+    }
+    let mut input = progress::step("reading", None).wrap_read(backup::open(source)?);
+    let mut copy = temporary_file()?;
+    let mut piece = vec![0; OUTPUT_BYTES];
+    loop {
+        match input.read(&mut piece).map_err(unreadable)? {
+            0 => return Ok(copy),
+            read => io::Write::write_all(&mut copy, &piece[..read]).map_err(temporary_file_failed)?,
+        }
+    }
+}
+
+async fn download(cluster: &Cluster) -> Result<File> {
+    let file = temporary_file()?;
+    let stream = progress::step("receiving the state", None).wrap_write(file.try_clone()?);
+    session::with(cluster, async |atomix| match atomix.stream_unreported(stream).await {
+        Err(Error::Settings(reason)) => Err(temporary_file_failed(reason)),
+        received => received.map_err(denial::of_manager),
+    })
+    .await?;
+    Ok(file)
+}

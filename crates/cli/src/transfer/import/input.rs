@@ -1,0 +1,280 @@
+//! Reads and checks the whole input of an import. Its records go to a temporary file, so that later passes see what
+//! was checked, also if the input is a pipe or changes.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+use atomix::json;
+use atomix::resource::encoding::Any;
+use atomix::resource::{Stored, full_path, is_below, is_valid_path};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use sha2::{Digest, Sha256};
+
+use crate::exit::{Result, bail, failure};
+use crate::output::text::{JSON_BYTES, excerpt};
+use crate::transfer::line::{FORMAT, Header, Line};
+use crate::transfer::record::{Kind, Record};
+use crate::transfer::{temporary_file, temporary_file_failed};
+
+/// The kinds that hand out fencing tokens or ids as their main work.
+const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/shards", "std/ids"];
+
+/// An input without a fault.
+pub(super) struct Input {
+    pub(super) resources: BTreeMap<String, Resource>,
+    pub(super) facts: Facts,
+    records: Stored,
+}
+
+/// What the input tells beside its records.
+#[derive(Default)]
+pub(super) struct Facts {
+    /// Highest log index of the exported clusters.
+    pub(super) index: u64,
+    /// A resource that has handed out fencing tokens or ids.
+    pub(super) numbering: Option<String>,
+    /// Length and line of the longest record.
+    pub(super) longest: (usize, u64),
+}
+
+pub(super) struct Resource {
+    pub(super) kind: Kind,
+    pub(super) records: u64,
+    /// A hash of the export and of the path in it. Two exports of a queue can have equal items.
+    pub(super) origin: [u8; 16],
+    /// The places of its records in the temporary file.
+    places: Vec<Range<u64>>,
+    /// Whether two of its records may have the same identity.
+    may_repeat: bool,
+}
+
+impl Input {
+    /// Reads an input. `to` replaces the path that was exported.
+    pub(super) fn read(input: impl Read, name: &str, to: Option<&str>) -> Result<Input> {
+        let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+        let mut text = BufReader::new(text);
+        let mut reading = Reading::new(to)?;
+        let mut line = Vec::new();
+        loop {
+            line.clear();
+            let read = text.by_ref().take(JSON_BYTES as u64 + 1).read_until(b'\n', &mut line);
+            if read.map_err(|error| failure!(Usage, "can't read {name}: {error}; nothing was imported"))? == 0
+            {
+                break;
+            }
+            reading.number += 1;
+            let number = reading.number;
+            let record = parse(&line).and_then(|line| line.map_or(Ok(None), |line| reading.understand(line)));
+            let wrong = |fault| failure!(Usage, "{name}, line {number}: {fault}; nothing was imported");
+            if let Some((path, record)) = record.map_err(wrong)? {
+                reading.keep(&path, &record)?;
+            }
+        }
+        let input = reading.finish(name)?;
+        for (path, resource) in input.resources.iter().filter(|(_, resource)| resource.may_repeat) {
+            if let Some([first, second]) = input.repetition(resource)? {
+                bail!(
+                    Usage,
+                    "{name}, line {second}: line {first} has set the same part of {path}; remove one of them; nothing was imported"
+                );
+            }
+        }
+        Ok(input)
+    }
+
+    /// Returns the records of a resource, each with the number of its line.
+    pub(super) fn records<'a>(
+        &'a self,
+        of: &'a Resource,
+    ) -> impl Iterator<Item = Result<(u64, Record)>> + 'a {
+        of.places.iter().flat_map(|place| {
+            let mut rest = self.records.at(place.clone());
+            std::iter::from_fn(move || (!rest.is_empty()).then(|| rest.read().map_err(temporary_file_failed)))
+        })
+    }
+
+    /// Returns two lines with the same identity. This takes 16 bytes of memory for each record.
+    fn repetition(&self, resource: &Resource) -> Result<Option<[u32; 2]>> {
+        let mut hashes = Vec::with_capacity(resource.records as usize);
+        for record in self.records(resource) {
+            let (line, record) = record?;
+            if let Some((class, identity)) = record.identity() {
+                let hash = Sha256::new().chain_update([class]).chain_update(identity).finalize();
+                let hash: [u8; 11] = std::array::from_fn(|place| hash[place]);
+                hashes.push((hash, u32::try_from(line).unwrap_or(u32::MAX), record.is_rerun()));
+            }
+        }
+        hashes.sort_unstable();
+        let repeated = hashes.array_windows().find(|[(hash, _, is_rerun), (next, _, is_next_rerun)]| {
+            hash == next && (*is_rerun || !is_next_rerun)
+        });
+        Ok(repeated.map(|[first, second]| [first.1, second.1]))
+    }
+}
+
+struct Reading<'a> {
+    to: Option<&'a str>,
+    /// Number of the present line.
+    number: u64,
+    /// The export that has begun and not ended.
+    open: Option<Header>,
+    has_export: bool,
+    resources: BTreeMap<String, Resource>,
+    facts: Facts,
+    file: BufWriter<File>,
+    length: u64,
+    /// Identity of the last record that had one. An export ascends, and so needs no search for repetitions.
+    last: (u8, Vec<u8>),
+}
+
+impl<'a> Reading<'a> {
+    fn new(to: Option<&'a str>) -> Result<Self> {
+        Ok(Reading {
+            to,
+            number: 0,
+            open: None,
+            has_export: false,
+            resources: BTreeMap::new(),
+            facts: Facts::default(),
+            file: BufWriter::new(temporary_file()?),
+            length: 0,
+            last: Default::default(),
+        })
+    }
+
+    fn understand(&mut self, line: Line) -> Result<Option<(String, Record)>, String> {
+        match &line {
+            Line::Export(header) if header.format != FORMAT => {
+                return Err(format!("the export has format {}, which needs a later atomix", header.format));
+            }
+            Line::Export(_) if self.open.is_some() => {
+                return Err("the export before this one is cut off".into());
+            }
+            Line::Export(header) => {
+                self.facts.index = self.facts.index.max(header.index);
+                self.open = Some(header.clone());
+                self.has_export = true;
+            }
+            Line::End {} => self.open = None,
+            Line::Skipped { path, kind } if NUMBERING_KINDS.contains(&kind.as_str()) => {
+                self.facts.numbering = Some(path.clone());
+            }
+            Line::Shards { path, .. } => self.facts.numbering = Some(path.clone()),
+            _ => {}
+        }
+        let Some((path, kind, record)) = Record::of(line)? else { return Ok(None) };
+        let target = self.target_of(&full_path(&path))?;
+        match self.resources.get(&target) {
+            Some(other) if other.kind != kind => {
+                return Err(format!("an earlier line has made {target} a {}", other.kind.name()));
+            }
+            Some(_) => {}
+            None => {
+                let export = self.open.as_ref().map(|export| format!("{} {}", export.cluster, export.index));
+                let hash = Sha256::digest(export.unwrap_or_default() + &path);
+                let origin = std::array::from_fn(|place| hash[place]);
+                let resource = Resource { kind, records: 0, origin, places: Vec::new(), may_repeat: false };
+                self.resources.insert(target.clone(), resource);
+            }
+        }
+        Ok(Some((target, record)))
+    }
+
+    fn target_of(&self, path: &str) -> Result<String, String> {
+        let target = match (self.to, &self.open) {
+            (None, _) => path.to_owned(),
+            (Some(to), Some(export)) if is_below(path, &export.path) => {
+                let rest = &path[export.path.trim_end_matches('/').len()..];
+                format!("{}{rest}", to.trim_end_matches('/'))
+            }
+            (Some(_), Some(export)) => {
+                return Err(format!("--to moves {}, and {path} is outside", export.path));
+            }
+            (Some(_), None) => return Err("--to needs the export's first line, which names its path".into()),
+        };
+        if is_valid_path(&target) {
+            Ok(target)
+        } else {
+            Err(format!("`{}` is no valid path", excerpt(&target)))
+        }
+    }
+
+    fn keep(&mut self, path: &str, record: &Record) -> Result {
+        let bytes = postcard::to_allocvec(&(self.number, record)).map_err(temporary_file_failed)?;
+        self.file.write_all(&bytes).map_err(temporary_file_failed)?;
+        self.facts.longest = self.facts.longest.max((bytes.len(), self.number));
+        let place = self.length..self.length + bytes.len() as u64;
+        self.length = place.end;
+
+        let resource = self.resources.get_mut(path).expect("its first line has added the resource");
+        match resource.places.last_mut().filter(|last| last.end == place.start) {
+            Some(last) => last.end = place.end,
+            None => resource.places.push(place),
+        }
+        if let Some((class, identity)) = record.identity() {
+            let ascends = resource.places.len() == 1 && (class, identity) > (self.last.0, &self.last.1);
+            resource.may_repeat |= resource.records > 0 && !ascends;
+            self.last = (class, identity.to_vec());
+        }
+        resource.records += 1;
+        Ok(())
+    }
+
+    fn finish(self, name: &str) -> Result<Input> {
+        if self.open.is_some() {
+            bail!(
+                Usage,
+                "{name} is cut off: it lacks the last line of an export, {{\"type\":\"end\"}}; export it again; nothing was imported"
+            );
+        }
+        if self.resources.is_empty() && !self.has_export {
+            bail!(Usage, "{name} is empty: has the export failed? Nothing was imported");
+        }
+        let file = self.file.into_inner().map_err(temporary_file_failed)?;
+        let records = Stored::new(move |offset, buffer| file.read_exact_at(buffer, offset), 0..self.length);
+        Ok(Input { resources: self.resources, facts: self.facts, records })
+    }
+}
+
+/// Returns `None` for an empty line.
+fn parse(line: &[u8]) -> Result<Option<Line>, String> {
+    if line.starts_with(b"atomix backup ") {
+        return Err("this is a backup; use `atomix export PATH --from BACKUP | atomix import -`".into());
+    }
+    if line.len() > JSON_BYTES {
+        return Err(format!("the line has more than {JSON_BYTES} bytes; put each object on its own line"));
+    }
+    let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or("this is not UTF-8; unpack the file, or save it as UTF-8")?;
+    // Files that were joined have a byte order mark in the middle.
+    let text = text.trim_start_matches('\u{feff}').trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let line = serde_json::from_str(text).map_err(|error| {
+        let words = error.to_string();
+        let words = words.rsplit_once(" at line ").map_or(&*words, |(words, _)| words);
+        if error.is_eof() || text.starts_with('[') {
+            "this is no whole JSON object; if the file is not cut off, put each object on one line with `jq -c`".into()
+        } else if error.is_syntax() {
+            format!("{words} in column {}", error.column())
+        } else {
+            words.to_owned()
+        }
+    })?;
+    if json::has_long_number(text) && is_rounded(text) {
+        return Err("an integer has more than 64 bits; write it as {\"$int\":\"…\"}".into());
+    }
+    Ok(Some(line))
+}
+
+/// Returns whether the parser has made a float of an integer.
+fn is_rounded(text: &str) -> bool {
+    let Ok(parsed) = serde_json::from_str::<Any>(text) else { return false };
+    let mut exact = parsed.clone();
+    json::restore_integers(&mut exact, text);
+    exact != parsed || json::too_long_integer(text).is_some()
+}

@@ -1,0 +1,121 @@
+//! `atomix import`: checks the input, compares it with the cluster, and only then writes.
+
+mod input;
+mod pass;
+mod queues;
+mod singles;
+mod tables;
+
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+
+use atomix::Atomix;
+use atomix::host::files::{self, Need};
+use serde_json::json;
+
+use self::input::Input;
+use self::pass::{Pass, Tally};
+use super::progress;
+use crate::args::Import;
+use crate::client::session;
+use crate::exit::{Exit, Failure, Result, bail, failure, note, print_report};
+use crate::output::table::Table;
+
+/// Bytes that a command has beside its record.
+const ENVELOPE_BYTES: usize = 16;
+
+pub(crate) async fn run(args: &Import) -> Result {
+    let input = read(&args.file, args.to.as_deref())?;
+    session::with(&args.cluster, async |atomix| {
+        check_cluster(atomix, &input, args).await?;
+        let compared = Pass::run(atomix, &input, args, false).await;
+        let compared =
+            compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
+        let conflicts: u64 = compared.iter().map(|tally| tally.conflicts).sum();
+        if args.dry_run || conflicts > 0 {
+            report(&input, &compared, args.json);
+        }
+        if conflicts > 0 {
+            let examples = compared.iter().filter_map(|tally| tally.first_conflict.as_ref());
+            examples.take(10).for_each(|conflict| note(conflict));
+            bail!("nothing was imported, because the cluster has other content for {conflicts} of the lines");
+        }
+        if !args.dry_run {
+            let effect = "a part may be imported: run the same command again to import the rest";
+            let written = Pass::run(atomix, &input, args, true).await;
+            let written = written.map_err(|failure| with_effect(&failure, Exit::OutcomeUnknown, effect))?;
+            report(&input, &written, args.json);
+            if let Some(conflict) = written.iter().find_map(|tally| tally.first_conflict.as_ref()) {
+                bail!(
+                    OutcomeUnknown,
+                    "a client has written during the import, and its data stays: {conflict}"
+                );
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {
+    Failure::new(exit, format!("{}; {effect}", failure.message))
+}
+
+fn read(file: &Path, to: Option<&str>) -> Result<Input> {
+    if file.as_os_str() == "-" {
+        if io::stdin().is_terminal() {
+            bail!(Usage, "standard input is a terminal: pipe an export into the command, or name a file");
+        }
+        return Input::read(progress::step("checking", None).wrap_read(io::stdin()), "standard input", to);
+    }
+    let name = file.display().to_string();
+    let unreadable =
+        |error| failure!(Usage, "can't read {name}: {}", files::explained(&error, file, Need::Read));
+    let opened = File::open(file).map_err(unreadable)?;
+    let length = opened.metadata().ok().filter(std::fs::Metadata::is_file).map(|found| found.len());
+    Input::read(progress::step("checking", length).wrap_read(opened), &name, to)
+}
+
+/// Refuses an input that is valid, but does not suit this cluster.
+async fn check_cluster(atomix: &Atomix, input: &Input, args: &Import) -> Result {
+    let session = atomix.session().await?;
+    let (bytes, line) = input.facts.longest;
+    let limit = session.command_bytes();
+    if bytes + ENVELOPE_BYTES > limit {
+        bail!(
+            "line {line} needs {} bytes, and this cluster's max-command-bytes is {limit}; raise it, or remove the line; nothing was imported",
+            bytes + ENVELOPE_BYTES
+        );
+    }
+    // Fencing tokens and ids come from the log's index, and a session's id is the index of its first entry.
+    if input.facts.index <= session.id().0 || args.allow_lower_tokens {
+        return Ok(());
+    }
+    let danger = "the exported cluster has a longer log, so this one may repeat its ids and hand out lower fencing tokens";
+    match &input.facts.numbering {
+        Some(path) => bail!(
+            "{danger}, and {path} uses them; move with `atomix restore`, which keeps both growing, or accept that with --allow-lower-tokens; nothing was imported"
+        ),
+        None => note(&format!("warning: {danger}; that matters if you keep such numbers anywhere")),
+    }
+    Ok(())
+}
+
+fn report(input: &Input, tallies: &[Tally], is_json: bool) {
+    let mut table = Table::new(["path", "kind", "new", "same", "overwritten", "skipped", "conflicts"]);
+    let mut rows = Vec::new();
+    for ((path, resource), tally) in input.resources.iter().zip(tallies) {
+        let Tally { new, same, overwritten, skipped, conflicts, .. } = tally;
+        let kind = resource.kind.name();
+        if is_json {
+            rows.push(json!({
+                "path": path, "kind": kind, "new": new, "same": same, "overwritten": overwritten,
+                "skipped": skipped, "conflicts": conflicts,
+            }));
+        } else {
+            table.mixed_row(&[path, &kind, new, same, overwritten, skipped, conflicts]);
+        }
+    }
+    print_report(is_json, rows.into(), table.to_string());
+}

@@ -1,0 +1,89 @@
+//! Imports the entries of maps, sets and multimaps.
+//!
+//! Each entry is first written on the condition that its key is absent. So an entry that is there already keeps its
+//! version and its deadline, and a repeated import causes no events.
+
+use atomix::Consistency;
+use atomix::collections::legacy::map::{MapState, op as legacy};
+use atomix::collections::tables::op::{Entry, Get, MapRefusal, When, Write};
+use atomix::collections::tables::{Table, TableKind};
+use atomix::resource::Bytes;
+use futures_util::future::{FutureExt, LocalBoxFuture};
+
+use super::pass::{Found, Pass};
+use crate::exit::{Failure, Result, failure};
+use crate::transfer::record::Record;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Read,
+    WriteIfAbsent,
+    Overwrite,
+}
+
+/// The reply to a request that is under way: the entry that the key had.
+type Reply = LocalBoxFuture<'static, Result<Option<Entry>>>;
+
+pub(super) async fn import<K: TableKind>(pass: &mut Pass<'_>) -> Result {
+    let table = pass.open::<Table<K>>(&()).await?;
+    let send = |request, key, value, keep_ms| {
+        let when = match request {
+            Request::Read => {
+                return table
+                    .query(&Get { key }, Consistency::Linearizable)
+                    .map(|get| Ok(get?.1))
+                    .boxed_local();
+            }
+            Request::WriteIfAbsent => When::Absent,
+            Request::Overwrite => When::Always,
+        };
+        let write = table.command(&Write { key, value: Some(value), when, keep_ms });
+        write.map(|write| Ok(write?.1.map_err(refused)?.before)).boxed_local()
+    };
+    import_entries(pass, &send).await
+}
+
+pub(super) async fn import_legacy(pass: &mut Pass<'_>) -> Result {
+    let map = pass.open::<MapState>(&()).await?;
+    let send = |request, key, value, _| match request {
+        Request::Read => {
+            map.query(&legacy::Get { key }, Consistency::Linearizable).map(|get| Ok(get?.1)).boxed_local()
+        }
+        Request::WriteIfAbsent => {
+            map.command(&legacy::PutIfAbsent { key, value }).map(|put| put?.1.map_err(refused)).boxed_local()
+        }
+        Request::Overwrite => {
+            map.command(&legacy::Put { key, value }).map(|put| put?.1.map_err(refused)).boxed_local()
+        }
+    };
+    import_entries(pass, &send).await
+}
+
+async fn import_entries(
+    pass: &mut Pass<'_>,
+    send: &dyn Fn(Request, Bytes, Bytes, Option<u64>) -> Reply,
+) -> Result {
+    let first = if pass.is_writing { Request::WriteIfAbsent } else { Request::Read };
+    for batch in pass.batches() {
+        let mut sent = Vec::new();
+        for (line, record) in batch? {
+            let Record::Entry { key, value, ttl_ms } = record else { continue };
+            sent.push((send(first, key.clone(), value.clone(), ttl_ms), line, key, value, ttl_ms));
+        }
+        let mut overwrites = Vec::new();
+        for (reply, line, key, value, ttl_ms) in sent {
+            let found = Found::of(reply.await?.map(|held| held.value), &value);
+            if pass.decide(line, found) && found == Found::Other {
+                overwrites.push(send(Request::Overwrite, key, value, ttl_ms));
+            }
+        }
+        for overwrite in overwrites {
+            overwrite.await?;
+        }
+    }
+    Ok(())
+}
+
+fn refused(refusal: MapRefusal) -> Failure {
+    failure!("{refusal}")
+}

@@ -1,0 +1,169 @@
+//! The lines of an export. `docs/reference/export-format.md` describes them for users.
+
+use atomix::queue::Returned;
+use atomix::resource::encoding::Any;
+use serde::{Deserialize, Serialize};
+
+/// Version of the format.
+pub(super) const FORMAT: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) enum Line {
+    Export(Header),
+    Skipped {
+        path: String,
+        kind: String,
+    },
+    End {},
+    Map(Entry),
+    LegacyMap(Entry),
+    Multimap(Entry),
+    Set(Element),
+    Value(Element),
+    Long {
+        path: String,
+        value: Any,
+    },
+    Queue(Settings),
+    Task(Task),
+    Schedule(Schedule),
+    Semaphore {
+        path: String,
+        permits: u32,
+    },
+    Latch {
+        path: String,
+        count: u64,
+        left: u64,
+    },
+    Shards {
+        path: String,
+        layout: Layout,
+        #[serde(default, skip_serializing_if = "is_default")]
+        configured: bool,
+    },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) format: u32,
+    pub(super) path: String,
+    pub(super) cluster: String,
+    pub(super) index: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) time: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Entry {
+    pub(super) path: String,
+    pub(super) key: Any,
+    pub(super) value: Any,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) ttl_ms: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Element {
+    pub(super) path: String,
+    pub(super) value: Any,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) ttl_ms: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Settings {
+    pub(super) path: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) attempts: Option<u32>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) patience_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) capacity: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) backoff_ms: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) time_limit_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) rate_limit: Option<RateLimit>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) configured: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) paused: bool,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RateLimit {
+    pub(super) tasks: u32,
+    pub(super) period_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Task {
+    pub(super) path: String,
+    pub(super) value: Any,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) key: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) rerun: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) group: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) headers: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) priority: i8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) delay_ms: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) age_ms: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) tick: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) dead: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) attempts: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) returned: Option<Returned>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) errors: Vec<TaskError>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TaskError {
+    pub(super) attempt: u32,
+    pub(super) reason: Returned,
+    pub(super) text: String,
+    #[serde(default)]
+    pub(super) age_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Schedule {
+    pub(super) path: String,
+    pub(super) name: String,
+    pub(super) text: String,
+    pub(super) covered: Vec<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) covered_local: Vec<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) last_tick: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, expecting = "a layout is a number of shards, or a list of their names")]
+pub(super) enum Layout {
+    Count(u32),
+    Names(Vec<String>),
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -1,0 +1,296 @@
+//! What one line says about a resource, in the bytes that a cluster stores.
+
+use std::time::Duration;
+
+use atomix::QueueSettings;
+use atomix::collections::legacy::map::MapState;
+use atomix::collections::tables::op::KEY_BYTES;
+use atomix::collections::tables::{MultiMaps, Sets, Table};
+use atomix::coordination::latch::Latch;
+use atomix::coordination::semaphore::Semaphore;
+use atomix::queue::Queue;
+use atomix::queue::op::{
+    AttemptEnd, Extras, NewTask, QueueRecord, RatedSettings, ScheduleRecord, Span, TaskRecord,
+};
+use atomix::resource::encoding::{Any, decode_value, encode_value};
+use atomix::resource::{Bytes, Resource, limits};
+use atomix::shards::{Layout, Shards};
+use atomix::variables::long::Long;
+use atomix::variables::value::Value;
+use serde::{Deserialize, Serialize};
+
+use super::data::{self, Form};
+use super::line::{self, Element, Entry, Line, RateLimit};
+
+/// The kinds that an export can hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Map,
+    LegacyMap,
+    Set,
+    MultiMap,
+    Value,
+    Long,
+    Queue,
+    Semaphore,
+    Latch,
+    Shards,
+}
+
+const KINDS: [(Kind, &str); 10] = [
+    (Kind::Map, <Table>::KIND),
+    (Kind::LegacyMap, MapState::KIND),
+    (Kind::Set, Table::<Sets>::KIND),
+    (Kind::MultiMap, Table::<MultiMaps>::KIND),
+    (Kind::Value, Value::KIND),
+    (Kind::Long, Long::KIND),
+    (Kind::Queue, Queue::KIND),
+    (Kind::Semaphore, Semaphore::KIND),
+    (Kind::Latch, Latch::KIND),
+    (Kind::Shards, Shards::KIND),
+];
+
+impl Kind {
+    pub(super) fn named(name: &str) -> Option<Kind> {
+        KINDS.iter().find(|(_, own)| *own == name).map(|(kind, _)| *kind)
+    }
+
+    /// Returns the name that users see. Both kinds of map have the same.
+    pub(super) fn name(self) -> &'static str {
+        KINDS.iter().find(|(kind, _)| *kind == self).map_or("", |(_, name)| short_name(name))
+    }
+}
+
+pub(super) fn short_name(kind: &str) -> &str {
+    kind.strip_prefix("std/").unwrap_or(kind)
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Record {
+    Entry { key: Bytes, value: Bytes, ttl_ms: Option<u64> },
+    Value { value: Bytes, ttl_ms: Option<u64> },
+    Long(i64),
+    Settings(QueueSetup),
+    Queued(QueueRecord),
+    Permits(u32),
+    Latch { count: u64, left: u64 },
+    Layout { layout: Layout, is_set: bool },
+}
+
+/// All that a queue has beside its tasks and schedules.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct QueueSetup {
+    pub(super) settings: RatedSettings,
+    pub(super) is_configured: bool,
+    pub(super) is_paused: bool,
+}
+
+impl Record {
+    /// Returns what no second record of the resource may have, unless that is a rerun.
+    pub(super) fn identity(&self) -> Option<(u8, &[u8])> {
+        match self {
+            Record::Entry { key, .. } => Some((0, key)),
+            Record::Queued(QueueRecord::Task(record)) => {
+                let key = record.task.key.as_ref().filter(|_| !record.is_dead)?;
+                Some((1, key.as_bytes()))
+            }
+            Record::Queued(QueueRecord::Schedule(name, ..)) => Some((2, name.as_bytes())),
+            _ => Some((0, &[])),
+        }
+    }
+
+    pub(super) fn is_rerun(&self) -> bool {
+        matches!(self, Record::Queued(QueueRecord::Task(record)) if record.extras.is_rerun)
+    }
+
+    pub(super) fn into_line(self, kind: Kind, path: String) -> Line {
+        match self {
+            Record::Entry { key, value, ttl_ms } => entry_line(kind, path, &key, &value, ttl_ms),
+            Record::Value { value, ttl_ms } => {
+                Line::Value(Element { path, value: Form::Value.written(&value), ttl_ms })
+            }
+            Record::Long(number) => {
+                let bytes = encode_value(&number).expect("a number can be encoded");
+                Line::Long { path, value: Form::Value.written(&bytes) }
+            }
+            Record::Settings(setup) => Line::Queue(settings_line(path, setup)),
+            Record::Queued(QueueRecord::Task(record)) => Line::Task(task_line(path, record)),
+            Record::Queued(QueueRecord::Schedule(
+                name,
+                ScheduleRecord { text, covered, last_tick },
+                local,
+            )) => {
+                let pairs = |spans: Vec<Span>| spans.iter().map(|span| (span.from, span.to)).collect();
+                let (covered, covered_local) = (pairs(covered), pairs(local));
+                Line::Schedule(line::Schedule { path, name, text, covered, covered_local, last_tick })
+            }
+            Record::Permits(permits) => Line::Semaphore { path, permits },
+            Record::Latch { count, left } => Line::Latch { path, count, left },
+            Record::Layout { layout, is_set } => {
+                let layout = match layout {
+                    Layout::Count(count) => line::Layout::Count(count),
+                    Layout::Names(names) => line::Layout::Names(names.into_iter().collect()),
+                    _ => unreachable!("this version has no other layouts"),
+                };
+                Line::Shards { path, layout, configured: is_set }
+            }
+        }
+    }
+
+    /// Returns the path, the kind and the record of a line. `None` if the line is about the export itself.
+    pub(super) fn of(line: Line) -> Result<Option<(String, Kind, Record)>, String> {
+        let nothing = || encode_value(&()).map_err(|error| error.to_string());
+        let entry = |key, value, ttl_ms| Record::Entry { key, value, ttl_ms };
+        let (path, kind, record) = match line {
+            Line::Export(_) | Line::Skipped { .. } | Line::End {} => return Ok(None),
+            Line::Map(Entry { path, key, value, ttl_ms }) => {
+                (path, Kind::Map, entry(Form::Key.read(key)?, Form::Value.read(value)?, ttl_ms))
+            }
+            Line::LegacyMap(Entry { path, key, value, ttl_ms }) => {
+                match (data::read_encoded(&key), data::read_encoded(&value), ttl_ms) {
+                    (Some(key), Some(value), None) => (path, Kind::LegacyMap, entry(key?, value?, None)),
+                    _ => return Err("a `legacy-map` has only `$encoded` data, and no `ttl_ms`".into()),
+                }
+            }
+            Line::Multimap(Entry { path, key, value, ttl_ms }) => {
+                let is_whole = data::read_encoded(&key).is_some() && value == Any::Null;
+                let pair = if is_whole { key } else { Any::List(vec![key, value]) };
+                (path, Kind::MultiMap, entry(Form::Key.read(pair)?, nothing()?, ttl_ms))
+            }
+            Line::Set(Element { path, value, ttl_ms }) => {
+                (path, Kind::Set, entry(Form::Key.read(value)?, nothing()?, ttl_ms))
+            }
+            Line::Value(Element { path, value, ttl_ms }) => {
+                (path, Kind::Value, Record::Value { value: Form::Value.read(value)?, ttl_ms })
+            }
+            Line::Long { path, value } => {
+                let number = decode_value(&Form::Value.read(value)?);
+                (path, Kind::Long, Record::Long(number.map_err(|_| "a `long` is an integer of 64 bits")?))
+            }
+            Line::Queue(line) => (line.path.clone(), Kind::Queue, Record::Settings(setup_of(&line))),
+            Line::Task(line) => (line.path.clone(), Kind::Queue, Record::Queued(task_of(line)?)),
+            Line::Schedule(line::Schedule { path, name, text, covered, covered_local, last_tick }) => {
+                let spans =
+                    |pairs: Vec<(u64, u64)>| pairs.into_iter().map(|(from, to)| Span { from, to }).collect();
+                let record = ScheduleRecord { text, covered: spans(covered), last_tick };
+                (path, Kind::Queue, Record::Queued(QueueRecord::Schedule(name, record, spans(covered_local))))
+            }
+            Line::Semaphore { path, permits } => (path, Kind::Semaphore, Record::Permits(permits)),
+            Line::Latch { path, count, left } => (path, Kind::Latch, Record::Latch { count, left }),
+            Line::Shards { path, layout, configured } => {
+                let layout = match layout {
+                    line::Layout::Count(count) => Layout::Count(count),
+                    line::Layout::Names(names) => Layout::names(names),
+                };
+                (path, Kind::Shards, Record::Layout { layout, is_set: configured })
+            }
+        };
+        record.check(kind)?;
+        Ok(Some((path, kind, record)))
+    }
+
+    /// Refuses what a resource would refuse later, when other lines are written already.
+    fn check(&self, kind: Kind) -> Result<(), String> {
+        let key_bytes = if kind == Kind::LegacyMap { limits::KEY_BYTES } else { KEY_BYTES };
+        match self {
+            Record::Entry { key, .. } if key.len() > key_bytes => {
+                Err(format!("the key has {} bytes, and the maximum is {key_bytes}", key.len()))
+            }
+            Record::Queued(record) => record.check().map_err(|refusal| refusal.to_string()),
+            Record::Latch { count, left } if left > count => Err("`left` is greater than `count`".into()),
+            Record::Layout { layout, .. } => layout.check().map_err(|refusal| refusal.to_string()),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn entry_line(kind: Kind, path: String, key: &[u8], value: &[u8], ttl_ms: Option<u64>) -> Line {
+    match kind {
+        Kind::LegacyMap => {
+            Line::LegacyMap(Entry { path, key: data::encoded(key), value: data::encoded(value), ttl_ms })
+        }
+        Kind::Set => Line::Set(Element { path, value: Form::Key.written(key), ttl_ms }),
+        Kind::MultiMap => Line::Multimap(match &Form::Key.written(key) {
+            Any::List(pair) if let [key, value] = &pair[..] => {
+                Entry { path, key: key.clone(), value: value.clone(), ttl_ms }
+            }
+            _ => Entry { path, key: data::encoded(key), value: Any::Null, ttl_ms },
+        }),
+        _ => {
+            Line::Map(Entry { path, key: Form::Key.written(key), value: Form::Value.written(value), ttl_ms })
+        }
+    }
+}
+
+pub(super) fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn settings_line(path: String, setup: QueueSetup) -> line::Settings {
+    let settings = QueueSettings::from(setup.settings);
+    let backoff =
+        Some(settings.get_backoff()).filter(|backoff| *backoff != QueueSettings::default().get_backoff());
+    let rate = settings.get_rate_limit();
+    line::Settings {
+        path,
+        attempts: settings.get_attempts(),
+        patience_ms: settings.get_patience().map(milliseconds),
+        capacity: settings.get_capacity(),
+        backoff_ms: backoff.map(|(first, longest)| (milliseconds(first), milliseconds(longest))),
+        time_limit_ms: settings.get_time_limit().map(milliseconds),
+        rate_limit: rate.map(|(tasks, period)| RateLimit { tasks, period_ms: milliseconds(period) }),
+        configured: setup.is_configured,
+        paused: setup.is_paused,
+    }
+}
+
+fn setup_of(line: &line::Settings) -> QueueSetup {
+    let ms = Duration::from_millis;
+    let mut settings = QueueSettings::default();
+    settings = line.attempts.map_or(settings, |attempts| settings.attempts(attempts));
+    settings = line.patience_ms.map_or(settings, |patience| settings.patience(ms(patience)));
+    settings = line.capacity.map_or(settings, |capacity| settings.capacity(capacity));
+    settings = line.backoff_ms.map_or(settings, |(first, longest)| settings.backoff(ms(first), ms(longest)));
+    settings = line.time_limit_ms.map_or(settings, |limit| settings.time_limit(ms(limit)));
+    settings =
+        line.rate_limit.as_ref().map_or(settings, |rate| settings.rate_limit(rate.tasks, ms(rate.period_ms)));
+    QueueSetup { settings: settings.into(), is_configured: line.configured, is_paused: line.paused }
+}
+
+fn task_line(path: String, record: TaskRecord) -> line::Task {
+    let TaskRecord { task, extras, is_dead, attempts, returned, age_ms, tick, errors } = record;
+    let error =
+        |(age_ms, AttemptEnd { attempt, reason, text })| line::TaskError { attempt, reason, text, age_ms };
+    line::Task {
+        path,
+        value: Form::Value.written(&task.value),
+        key: task.key,
+        rerun: extras.is_rerun,
+        group: extras.group,
+        headers: extras.headers,
+        priority: task.priority,
+        delay_ms: task.delay_ms,
+        age_ms,
+        tick,
+        dead: is_dead,
+        attempts,
+        returned,
+        errors: errors.into_iter().map(error).collect(),
+    }
+}
+
+fn task_of(line: line::Task) -> Result<QueueRecord, String> {
+    let error =
+        |line::TaskError { attempt, reason, text, age_ms }| (age_ms, AttemptEnd { attempt, reason, text });
+    let value = Form::Value.read(line.value)?;
+    Ok(QueueRecord::Task(TaskRecord {
+        task: NewTask { value, delay_ms: line.delay_ms, priority: line.priority, key: line.key },
+        extras: Extras { group: line.group, headers: line.headers, is_rerun: line.rerun },
+        is_dead: line.dead,
+        attempts: line.attempts,
+        returned: line.returned,
+        age_ms: line.age_ms,
+        tick: line.tick,
+        errors: line.errors.into_iter().map(error).collect(),
+    }))
+}

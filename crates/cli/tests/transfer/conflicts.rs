@@ -1,0 +1,119 @@
+//! What an import does with content that is there already, and what an export leaves out.
+
+use super::{client, import};
+use crate::support::servers::served;
+
+const PRICES: &str = r#"{"type":"map","path":"/prices","key":"tea","value":"3"}
+{"type":"map","path":"/prices","key":"milk","value":"1"}
+{"type":"long","path":"/count","value":7}"#;
+const ITEMS: &str = r#"{"type":"task","path":"/inbox","value":"first"}
+{"type":"task","path":"/inbox","value":"second"}"#;
+
+#[tokio::test]
+async fn an_import_overwrites_only_when_asked() {
+    let (_cluster, shell) = served().await;
+    assert_eq!(import(&shell, PRICES, "--dry-run", 0).await, [3, 0, 0, 0, 0]);
+    assert_eq!(shell.out("list").await, "");
+    shell.out("map put /prices tea 4").await;
+    shell.out("map put /prices rice 9").await;
+    assert_eq!(import(&shell, PRICES, "", 1).await, [2, 0, 0, 0, 1]);
+    shell.run("import input").await.check(1, &["line 1: /prices", "--overwrite", "nothing was imported"]);
+    assert_eq!(import(&shell, PRICES, "--overwrite --dry-run", 0).await, [2, 0, 1, 0, 0]);
+    assert_eq!(shell.out("map list /prices").await, "rice\t9\ntea\t4\n");
+    assert_eq!(import(&shell, PRICES, "--skip-existing", 0).await, [2, 0, 0, 1, 0]);
+    assert_eq!(shell.out("map list /prices").await, "milk\t1\nrice\t9\ntea\t4\n");
+    shell.out("long add /count 1").await;
+    assert_eq!(import(&shell, PRICES, "--overwrite", 0).await, [0, 1, 2, 0, 0]);
+    assert_eq!(shell.out("map list /prices").await, "milk\t1\nrice\t9\ntea\t3\n");
+    assert_eq!(shell.out("long get /count").await, "7\n");
+
+    shell.write("input", format!("{ITEMS}\n{}", r#"{"type":"set","path":"/prices","value":1}"#));
+    shell.run("import input --overwrite").await.check(1, &["/prices", "map", "nothing was imported"]);
+    shell.run("exists /inbox").await.check(1, &[]);
+}
+
+#[tokio::test]
+async fn a_repeated_import_adds_no_task_again_that_is_done() {
+    let (_cluster, shell) = served().await;
+    shell.out("queue push /inbox newer").await;
+    assert_eq!(import(&shell, ITEMS, "--overwrite", 1).await, [0, 0, 0, 0, 2]);
+    assert_eq!(import(&shell, ITEMS, "--skip-existing", 0).await, [0, 0, 0, 2, 0]);
+    assert_eq!(import(&shell, ITEMS, "--append", 0).await, [2, 0, 0, 0, 0]);
+    for item in ["newer\n", "first\n", "second\n"] {
+        assert_eq!(shell.out("queue pop /inbox").await, item);
+        assert_eq!(import(&shell, ITEMS, "", 0).await, [0, 2, 0, 0, 0]);
+    }
+    shell.run("queue peek /inbox").await.check(1, &[]);
+    shell.out("delete /inbox").await;
+    assert_eq!(import(&shell, ITEMS, "", 0).await, [2, 0, 0, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_queue_in_use_keeps_its_settings_and_its_keys() {
+    let (_cluster, shell) = served().await;
+    shell.out("tasks submit /mails ada --key welcome").await;
+    let lines = r#"{"type":"queue","path":"/mails","attempts":1,"paused":true}
+        {"type":"task","path":"/mails","value":"bob","key":"welcome"}
+        {"type":"task","path":"/mails","value":"eve","key":"goodbye"}"#;
+    assert_eq!(import(&shell, lines, "--append", 1).await, [1, 0, 0, 1, 1]);
+    assert_eq!(import(&shell, lines, "--append --skip-existing", 0).await, [1, 0, 0, 2, 0]);
+    let export = shell.out("export /mails").await;
+    assert!(export.contains("ada") && export.contains("eve"), "{export}");
+    assert!(!export.contains("bob") && !export.contains("paused"), "{export}");
+}
+
+#[tokio::test]
+async fn a_later_export_with_equal_items_is_another_import() {
+    let (_cluster, shell) = served().await;
+    for _ in 0..2 {
+        shell.out("queue push /in job").await;
+        assert_eq!(import(&shell, &shell.out("export /in").await, "--to /out", 0).await, [1, 0, 0, 0, 0]);
+        shell.out("delete /in").await;
+        assert_eq!(shell.out("queue pop /out").await, "job\n");
+    }
+}
+
+#[tokio::test]
+async fn an_export_names_what_it_leaves_out_and_an_import_guards_the_tokens() {
+    let ((source, first), (_target, second)) = tokio::join!(served(), served());
+    let atomix = client(&source).await;
+    let number = atomix.long("/team/count").await.expect("a number");
+    for _ in 0..100 {
+        number.add_and_get(1).await.expect("a sum");
+    }
+    second.write("plain", first.out("export /team").await);
+    let _guard = atomix.lock("/team/lock").await.expect("a lock").lock().await.expect("a grant");
+    let export = first.run("export team/").await;
+    export.check(0, &["/team/lock (lock)"]);
+    second.write("locked", export.out);
+    second.run("import locked").await.check(1, &["/team/lock", "fencing tokens", "--allow-lower-tokens"]);
+    second.run("import plain --to /other").await.check(0, &["warning", "fencing tokens"]);
+    assert_eq!(second.out("list").await, "/other/count\tlong\n");
+
+    first.run("export /tea").await.check(1, &["nothing at /tea"]);
+    first.out("permit token add alice").await;
+    let refused = first.run("export /").await;
+    refused.check(1, &["permissions", "--allow-incomplete"]);
+    assert_eq!(refused.out, "");
+    first.run("export / --allow-incomplete").await.check(0, &["incomplete"]);
+    // An export is no backup.
+    assert!(!first.run("doctor --json").await.out.contains(r#""backup_age_seconds": 0"#));
+}
+
+#[tokio::test]
+async fn a_folder_is_deleted_only_when_asked() {
+    let (cluster, shell) = served().await;
+    for path in ["/team/a", "/team/b/c", "/teams"] {
+        shell.out(&format!("long set {path} 1")).await;
+    }
+    shell.run("delete /team").await.check(1, &["folder", "--recursive"]);
+    shell.run("delete / --recursive").await.check(2, &["all resources"]);
+    let atomix = client(&cluster).await;
+    let guard = atomix.lock("/team/aa").await.expect("a lock").lock().await.expect("a grant");
+    shell.run("delete /team/ --recursive").await.check(4, &["2 of 3", "/team/aa"]);
+    shell.run("delete /team -r").await.check(1, &["0 of 1", "/team/aa"]);
+    let (deleted, ()) =
+        tokio::join!(shell.run("delete /team -r --force"), async move { _ = guard.lost().await });
+    deleted.check(0, &[]);
+    assert_eq!(shell.out("list").await, "/teams\tlong\n");
+}

@@ -1,0 +1,57 @@
+//! Files as editors save them, and files with faults.
+
+use crate::support::servers::served;
+
+const HEADER: &str = r#"{"type":"export","format":1,"path":"/","cluster":"c","index":1}"#;
+const TASK: &str = r#"{"type":"task","path":"/t","value":1,"key":"k"}"#;
+const GOOD: &str = r#"{"type":"map","path":"/m","key":"b","value":"zoë"}"#;
+
+#[tokio::test]
+async fn line_ends_and_encodings_do_not_matter() {
+    let (_cluster, shell) = served().await;
+    let text = format!("\u{feff}{HEADER}\r\n\r\n  {GOOD} \r\n{{\"type\":\"end\"}}");
+    let utf16 = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+    let files = [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
+    for (number, file) in files.iter().enumerate() {
+        shell.write("input", file);
+        shell.out(&format!("import input --to /{number}")).await;
+        assert_eq!(shell.out(&format!("map get /{number}/m b")).await, "zoë\n");
+    }
+}
+
+#[tokio::test]
+async fn a_fault_in_the_last_line_imports_nothing() {
+    let (_cluster, shell) = served().await;
+    let entry = |rest: &str| format!(r#"{{"type":"map","path":"/m",{rest}}}"#);
+    let long = "x".repeat(2 << 20);
+    for (last, code, words) in [
+        (HEADER.into(), 2, "cut off"),
+        (HEADER.replace(":1,", ":2,"), 2, "later atomix"),
+        (GOOD[..30].into(), 2, "line 3: this is no whole JSON object"),
+        (GOOD.into(), 2, "line 3: line 1 has set the same part of /m"),
+        (GOOD.replace("map", "set").replace(r#""key":"b","#, ""), 2, "made /m a map"),
+        (GOOD.replace("/m", "/m//n"), 2, "no valid path"),
+        (entry(r#""key":1,"value":1,"ttl":5"#), 2, "unknown field `ttl`"),
+        (entry(r#""key":1"#), 2, "missing field `value`"),
+        (entry(r#""key":1,"value":{"a":1,"a":2}"#), 2, "key twice"),
+        (entry(r#""key":1,"value":{"$bytes":"%"}"#), 2, "Base64"),
+        (entry(r#""key":1,"value":{"$ref":1}"#), 2, "`$ref` is no tag"),
+        (entry(r#""key":1,"value":18446744073709551616"#), 2, "$int"),
+        (entry(&format!(r#""key":"{long}","value":1"#)), 2, "the maximum is"),
+        (entry(&format!(r#""key":1,"value":"{long}""#)), 1, "max-command-bytes"),
+        (format!("{}\n{TASK}", TASK.replace('}', r#","rerun":true}"#)), 2, "line 4: line 3"),
+        (r#"{"type":"multimap","path":"/n","key":{"$encoded":""},"value":1}"#.into(), 2, "is no tag here"),
+        (r#"{"type":"shards","path":"/s","layout":0}"#.into(), 2, "line 3"),
+    ] {
+        shell.write("input", format!("{GOOD}\n{}\n{last}\n", entry(r#""key":"c","value":1"#)));
+        shell.run("import input").await.check(code, &[words, "nothing was imported"]);
+    }
+    shell.out("backup backup").await;
+    shell.run("import backup").await.check(2, &["--from"]);
+    shell.write("input", b"\x1f\x8b\x08\x00");
+    shell.run("import input").await.check(2, &["UTF-8"]);
+    shell.run("export / --from input").await.check(6, &["gzip -dc"]);
+    shell.write("input", "\n");
+    shell.run("import input").await.check(2, &["empty"]);
+    assert_eq!(shell.out("list").await, "");
+}

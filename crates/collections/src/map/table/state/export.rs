@@ -1,0 +1,28 @@
+//! Reads the entries of a stored table, for an export. This follows the order of [`Table`](super::Table)'s fields.
+
+use std::iter;
+
+use atomix_resource::fencing::Fences;
+use atomix_resource::{ClusterTime, RestoreError, Stored};
+use bytes::Bytes;
+
+use super::publishing::Watches;
+use crate::map::table::op::Entry;
+
+/// Returns each key with its value and its deadline, in the order of the keys.
+///
+/// # Errors
+/// If the bytes hold no table.
+pub fn stored_entries(
+    mut table: Stored,
+) -> Result<impl Iterator<Item = Result<(Bytes, Bytes, Option<ClusterTime>), RestoreError>>, RestoreError> {
+    let mut entries = table.list::<(Bytes, Entry)>()?;
+    table.read::<(Watches, Fences)>()?;
+    let mut deadlines = table.list::<(Bytes, ClusterTime)>()?.peekable();
+    let mut next = move || {
+        let Some((key, entry)) = entries.next().transpose()? else { return Ok(None) };
+        let deadline = deadlines.next_if(|next| !next.as_ref().is_ok_and(|(later, _)| *later > key));
+        Ok(Some((key, entry.value, deadline.transpose()?.map(|(_, deadline)| deadline))))
+    };
+    Ok(iter::from_fn(move || next().transpose()))
+}

@@ -1,0 +1,124 @@
+//! Reads a stored queue, for an export. This follows the order of the fields in [`snapshot`](super::snapshot).
+
+use std::collections::BTreeMap;
+use std::iter::{self, Peekable};
+
+use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
+use atomix_resource::{Caller, ClusterTime, Index, RestoreError, Stored, StoredList, TimerId};
+
+use super::Extension;
+use super::grants::Grant;
+use super::pacing::Pacing;
+use super::task::{Additions, Details, Task};
+use crate::queue::QueueSettings;
+use crate::queue::op::{Item, QueueRecord, Span};
+use crate::queue::settings::Timing;
+
+type Read<T> = Result<T, RestoreError>;
+
+/// A queue in a snapshot.
+#[derive(Debug)]
+pub struct StoredQueue<I> {
+    /// Its settings.
+    pub settings: QueueSettings,
+    /// Whether a call has set them, so that the openings of clients do not replace them.
+    pub is_configured: bool,
+    /// Whether it is paused.
+    pub is_paused: bool,
+    /// Its tasks in the order of their ids, and then its schedules. Tasks in hand count as waiting.
+    pub records: I,
+}
+
+/// The tasks of one state. A snapshot has their parts in three lists.
+struct Tasks {
+    items: Peekable<Box<dyn Iterator<Item = Read<(Index, Item)>>>>,
+    details: StoredList<Details>,
+    additions: Peekable<StoredList<(Index, Additions)>>,
+    is_dead: bool,
+}
+
+impl Tasks {
+    fn new(
+        items: impl Iterator<Item = Read<(Index, Item)>> + 'static,
+        queue: &Stored,
+        is_dead: bool,
+    ) -> Self {
+        let items: Box<dyn Iterator<Item = _>> = Box::new(items);
+        Tasks {
+            items: items.peekable(),
+            details: queue.no_list(),
+            additions: queue.no_list().peekable(),
+            is_dead,
+        }
+    }
+
+    /// An error has the lowest id, so that it is reported next.
+    fn next_id(&mut self) -> Option<Index> {
+        Some(self.items.peek()?.as_ref().map_or(Index::ZERO, |(id, _)| *id))
+    }
+
+    fn next(&mut self, now: ClusterTime) -> Read<Option<QueueRecord>> {
+        let Some((id, item)) = self.items.next().transpose()? else { return Ok(None) };
+        let mut task = Task { item, details: self.details.next().transpose()?.unwrap_or_default() };
+        let additions = self.additions.next_if(|next| !next.as_ref().is_ok_and(|(later, _)| *later > id));
+        if let Some((_, additions)) = additions.transpose()? {
+            *task.additions_mut() = additions;
+        }
+        Ok(Some(QueueRecord::Task(task.exported(self.is_dead, now))))
+    }
+}
+
+/// Reads a queue whose snapshot has the time `now`.
+///
+/// # Errors
+/// If the bytes hold no queue.
+pub fn stored_queue(
+    mut queue: Stored,
+    now: ClusterTime,
+) -> Read<StoredQueue<impl Iterator<Item = Read<QueueRecord>>>> {
+    let mut settings = QueueSettings { limits: queue.read()?, timing: Timing::default(), rate: None };
+    let waiting = queue.list()?;
+    let in_hand: Vec<(Caller, (Index, Item))> = queue.read()?;
+    let in_hand = BTreeMap::from_iter(in_hand.into_iter().map(|(_, task)| task));
+    let dead = queue.list()?;
+    let mut states = [
+        Tasks::new(waiting, &queue, false),
+        Tasks::new(in_hand.into_iter().map(Ok), &queue, false),
+        Tasks::new(dead, &queue, true),
+    ];
+    queue.read::<(WaitQueue<()>, Option<TimerId>, Deadlines<Caller>)>()?;
+    queue.read::<(Vec<(Index, Caller)>, Vec<(Caller, Index)>, Watchers<()>)>()?;
+
+    let mut extension = Extension::default();
+    if has_more(&mut queue)? {
+        (settings.timing, extension) = queue.read()?;
+        queue.read::<Vec<(Caller, Grant)>>()?;
+        for tasks in &mut states {
+            tasks.details = queue.list()?;
+        }
+    }
+    let mut pacing = Pacing::default();
+    let mut local_ticks = BTreeMap::<String, Vec<Span>>::new();
+    if has_more(&mut queue)? {
+        (settings.rate, pacing, local_ticks) = queue.read()?;
+        for tasks in &mut states {
+            tasks.additions = queue.list()?.peekable();
+        }
+    }
+
+    let tasks = iter::from_fn(move || {
+        let candidates = states.iter_mut().filter_map(|tasks| Some((tasks.next_id()?, tasks)));
+        candidates.min_by_key(|(id, _)| *id)?.1.next(now).transpose()
+    });
+    let schedules = extension.schedules.into_iter().map(move |(name, record)| {
+        let local = local_ticks.remove(&name).unwrap_or_default();
+        Ok(QueueRecord::Schedule(name, record, local))
+    });
+    let is_configured = extension.is_configured;
+    Ok(StoredQueue { settings, is_configured, is_paused: pacing.is_paused, records: tasks.chain(schedules) })
+}
+
+/// Reads the beginning of a last field, which is an `Option` that the snapshot leaves out if it is `None`.
+fn has_more(queue: &mut Stored) -> Read<bool> {
+    Ok(!queue.is_empty() && queue.read()?)
+}

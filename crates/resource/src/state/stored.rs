@@ -1,0 +1,168 @@
+//! Reads a stored state without restoring it. An export needs only a window of memory for a state of any size.
+
+use std::io;
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::sync::Arc;
+
+use atomix_session::RestoreError;
+use serde::de::DeserializeOwned;
+
+/// Minimum bytes of one read.
+const WINDOW_BYTES: usize = 32 << 10;
+
+/// Fills a buffer with the bytes at an offset.
+type ReadAt = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync;
+
+/// A range of stored values in postcard, which are read from the front.
+#[derive(Clone)]
+pub struct Stored {
+    read_at: Arc<ReadAt>,
+    /// The bytes before `unread`, of which `used` are decoded.
+    window: Vec<u8>,
+    used: usize,
+    unread: Range<u64>,
+}
+
+impl std::fmt::Debug for Stored {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Stored").field(&self.range()).finish()
+    }
+}
+
+impl Stored {
+    /// `read_at` fills a buffer with the bytes at an offset.
+    pub fn new(
+        read_at: impl Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync + 'static,
+        range: Range<u64>,
+    ) -> Self {
+        Stored { read_at: Arc::new(read_at), window: Vec::new(), used: 0, unread: range }
+    }
+
+    /// Returns another range of the same source.
+    #[must_use]
+    pub fn at(&self, range: Range<u64>) -> Self {
+        Stored { read_at: self.read_at.clone(), window: Vec::new(), used: 0, unread: range }
+    }
+
+    /// Returns the offsets of the bytes that are not decoded yet.
+    #[must_use]
+    pub fn range(&self) -> Range<u64> {
+        self.unread.start - (self.window.len() - self.used) as u64..self.unread.end
+    }
+
+    /// Returns whether all bytes are decoded.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.range().is_empty()
+    }
+
+    /// Reads the next value.
+    ///
+    /// # Errors
+    /// If the source fails, or has no such value.
+    pub fn read<T: DeserializeOwned>(&mut self) -> Result<T, RestoreError> {
+        loop {
+            match postcard::take_from_bytes(&self.window[self.used..]) {
+                Ok((value, rest)) => {
+                    self.used = self.window.len() - rest.len();
+                    return Ok(value);
+                }
+                Err(postcard::Error::DeserializeUnexpectedEnd) if !self.unread.is_empty() => self.widen()?,
+                Err(error) => return Err(RestoreError(error.to_string())),
+            }
+        }
+    }
+
+    /// Reads a small state. Its last fields may be optional, so it needs all its bytes at once.
+    ///
+    /// # Errors
+    /// As [`Stored::read`].
+    pub fn whole<T: DeserializeOwned>(mut self) -> Result<T, RestoreError> {
+        while !self.unread.is_empty() {
+            self.widen()?;
+        }
+        self.read()
+    }
+
+    /// Moves past a list or a map, and returns its elements for reading them later.
+    ///
+    /// # Errors
+    /// As [`Stored::read`].
+    pub fn list<T: DeserializeOwned>(&mut self) -> Result<StoredList<T>, RestoreError> {
+        let length: u64 = self.read()?;
+        let start = self.range().start;
+        for _ in 0..length {
+            self.read::<T>()?;
+        }
+        Ok(StoredList { rest: self.at(start..self.range().start), element: PhantomData })
+    }
+
+    /// Returns a list without elements, for one that the state lacks.
+    #[must_use]
+    pub fn no_list<T>(&self) -> StoredList<T> {
+        StoredList { rest: self.at(0..0), element: PhantomData }
+    }
+
+    /// Moves past this many bytes, and returns them.
+    pub(crate) fn split_off_front(&mut self, length: u64) -> Result<Self, RestoreError> {
+        let Range { start, end } = self.range();
+        let middle = start.checked_add(length).filter(|middle| *middle <= end);
+        let middle = middle.ok_or_else(|| RestoreError("a part is longer than the snapshot".into()))?;
+        *self = self.at(middle..end);
+        Ok(self.at(start..middle))
+    }
+
+    /// At least doubles the bytes that are not decoded, so a long value is decoded only a few times.
+    fn widen(&mut self) -> Result<(), RestoreError> {
+        self.window.drain(..std::mem::take(&mut self.used));
+        let kept = self.window.len();
+        let more = (kept.max(WINDOW_BYTES) as u64).min(self.unread.end - self.unread.start);
+        self.window.resize(kept + more as usize, 0);
+        let read = (self.read_at)(self.unread.start, &mut self.window[kept..]);
+        self.unread.start += more;
+        read.map_err(|error| RestoreError(error.to_string()))
+    }
+}
+
+/// The elements of a stored list or map. Each must have at least one byte.
+#[derive(Debug)]
+pub struct StoredList<T> {
+    rest: Stored,
+    element: PhantomData<T>,
+}
+
+impl<T: DeserializeOwned> Iterator for StoredList<T> {
+    type Item = Result<T, RestoreError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        (!self.rest.is_empty()).then(|| self.rest.read())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(bytes: Vec<u8>) -> Stored {
+        let length = bytes.len() as u64;
+        let read_at = move |offset: u64, buffer: &mut [u8]| {
+            buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()]);
+            Ok(())
+        };
+        Stored::new(read_at, 0..length)
+    }
+
+    #[test]
+    fn lists_are_read_side_by_side_with_values_of_any_length() {
+        let texts = [0, 1, WINDOW_BYTES - 5, 7, 5 * WINDOW_BYTES].map(|length| "x".repeat(length)).to_vec();
+        let bytes = postcard::to_allocvec(&(&texts, 7_u8, vec![300_u64, 2])).unwrap();
+        let mut state = stored(bytes.clone());
+        let first = state.list::<String>().unwrap();
+        assert_eq!(state.read(), Ok(7_u8));
+        assert_eq!(state.list().unwrap().collect::<Result<Vec<u64>, _>>(), Ok(vec![300, 2]));
+        assert_eq!(first.collect::<Result<Vec<_>, _>>(), Ok(texts));
+        assert!(state.is_empty());
+        assert!(stored(bytes[..2 * WINDOW_BYTES].to_vec()).list::<String>().is_err());
+    }
+}
