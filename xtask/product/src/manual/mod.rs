@@ -1,5 +1,5 @@
 //! `cargo xtask manual`: runs the commands in the README and the manual as they stand, and checks their
-//! links.
+//! links. It also checks that `docs/SUMMARY.md` lists every page.
 //!
 //! The `sh` blocks of a page are one script. It runs in an empty directory, with `atomix` on the `PATH`, and
 //! must end all processes that it starts. Rust blocks are doc tests: this task checks that a crate includes
@@ -21,6 +21,7 @@ mod page;
 pub(crate) mod project;
 mod script;
 mod shell;
+mod summary;
 mod syntax;
 
 use std::collections::BTreeSet;
@@ -60,10 +61,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     };
 
     let doc_tests = pages_in_doc_tests()?;
+    let contents = std::fs::read_to_string(root().join(summary::PATH)).context(summary::PATH)?;
     let mut problems = Vec::new();
     for page in &pages {
         print_skipped(page);
         problems.extend(links::check(root(), page));
+        problems.extend(summary::check(&contents, page));
         problems.extend(syntax::check(page));
         problems.extend(check_doc_test(page, &doc_tests));
     }
