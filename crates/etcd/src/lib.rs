@@ -26,7 +26,7 @@
 //! ```
 //!
 //! The key space is one resource at [`PATH`]. etcd's clients see none of Atomix's maps or locks. [`Import`]
-//! copies a running etcd into it. `docs/operations/etcd.md` lists what differs from etcd.
+//! copies a running etcd into it. `docs/reference/etcd.md` lists what differs from etcd.
 
 #![forbid(unsafe_code)]
 

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Each request gets a [`Peer`](crate::Peer) and axum's `ConnectInfo<SocketAddr>`. The server does not
-//! upgrade connections to other protocols. `docs/operations/http.md` lists its limits and refusals.
+//! upgrade connections to other protocols. `docs/reference/http.md` lists its limits and refusals.
 
 mod activity;
 mod connection;
