@@ -8,7 +8,7 @@ use atomix_protocol::ClusterTime;
 use atomix_resource::{RestoreError, Stored, StoredResource, stored_resources};
 use atomix_session::table::Restored;
 
-use super::{BackupError, Header, format};
+use super::{BackupError, Header};
 
 /// A part of a backup.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl Contents {
         let unreadable = |RestoreError(reason)| BackupError::Unreadable(reason);
         let mut input = BufReader::new(&file);
         input.rewind()?;
-        let header = format::read(&mut input, &mut io::sink())?;
+        let header = Header::read_checked(&mut input)?;
         let start = input.stream_position()? - header.meta.size;
         input.seek(io::SeekFrom::Start(start))?;
         let part = Restored::find_machine(&mut input, header.meta.size).map_err(unreadable)?;

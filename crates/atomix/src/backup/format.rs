@@ -49,6 +49,15 @@ impl Header {
         read_header(&mut backup)
     }
 
+    /// As [`Header::read`], and also compares the checksum of the state.
+    ///
+    /// # Errors
+    /// If the backup is not whole.
+    #[doc(hidden)]
+    pub fn read_checked(mut backup: impl Read) -> Result<Self, BackupError> {
+        read(&mut backup, &mut io::sink())
+    }
+
     /// Returns the cluster whose state this is.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {

@@ -43,6 +43,7 @@ async fn a_repeated_import_adds_no_task_again_that_is_done() {
         assert_eq!(shell.out("queue pop /inbox").await, item);
         assert_eq!(import(&shell, ITEMS, "", 0).await, [0, 2, 0, 0, 0]);
     }
+    shell.run("import input").await.check(0, &["delete the queue first"]);
     shell.run("queue peek /inbox").await.check(1, &[]);
     shell.out("delete /inbox").await;
     assert_eq!(import(&shell, ITEMS, "", 0).await, [2, 0, 0, 0, 0]);

@@ -55,3 +55,12 @@ async fn a_fault_in_the_last_line_imports_nothing() {
     shell.run("import input").await.check(2, &["empty"]);
     assert_eq!(shell.out("list").await, "");
 }
+
+#[tokio::test]
+async fn an_old_export_warns_of_entries_that_would_have_expired() {
+    let (_cluster, shell) = served().await;
+    let header = HEADER.replace('}', r#","time":"2020-01-01T00:00:00Z"}"#);
+    let expiring = r#"{"type":"value","path":"/v","value":1,"ttl_ms":60000}"#;
+    shell.write("input", [&header, GOOD, expiring, r#"{"type":"end"}"#].join("\n"));
+    shell.run("import input --dry-run").await.check(0, &["1 of the entries would have expired"]);
+}

@@ -1,10 +1,11 @@
 //! `atomix backup DIRECTORY --keep NUMBER`: names for new backups, and the removal of old ones.
 
 use std::cmp::Reverse;
-use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::fs::{self, File, TryLockError};
+use std::io::{BufReader, ErrorKind};
 use std::num::NonZeroUsize;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use atomix::backup::Header;
 use atomix::resource::Registry;
@@ -21,6 +22,8 @@ use crate::process::signals;
 const NAME: &str = "atomix-%Y-%m-%dT%H-%M-%SZ.backup";
 /// The name of a backup until it is verified. So runs whose verification keeps failing don't fill the disk.
 const UNVERIFIED: &str = "atomix-unverified.backup";
+/// Maximum wait for another run in the same directory.
+const MAX_WAIT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(
     args: &Backup,
@@ -32,6 +35,7 @@ pub(super) async fn run(
     if !directory.is_dir() {
         bail!(Usage, "{} is no directory: create it, or name a file without --keep", directory.display());
     }
+    let _turn = wait_for_turn(directory).await?;
     let unverified = directory.join(UNVERIFIED);
     let new = directory.join(Timestamp::now().strftime(NAME).to_string());
     let saved = session::with(&args.cluster, async |atomix| {
@@ -52,6 +56,20 @@ pub(super) async fn run(
         note(&format!("the backup is complete, but the cluster has not recorded its time: {failure}"));
     }
     Ok(())
+}
+
+/// Locks the directory until the result is dropped, because runs share the name of the unverified file.
+async fn wait_for_turn(directory: &Path) -> Result<File> {
+    let lock = File::open(directory)?;
+    let begin = Instant::now();
+    // A file system without locks gives another error, and its runs go on.
+    while let Err(TryLockError::WouldBlock) = lock.try_lock() {
+        if begin.elapsed() > MAX_WAIT {
+            bail!("another run has used {} for {MAX_WAIT:?}: end it if it hangs", directory.display());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(lock)
 }
 
 /// Removes the backups beside a new one, but for the latest ones. Those of other clusters stay: if the cluster has lost
@@ -80,7 +98,22 @@ fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
     }
     // The names would mislead after a jump of the clock.
     older.sort();
-    for (_, path) in older.iter().skip(keep.get() - 1) {
+    if older.len() < keep.get() {
+        return Ok(());
+    }
+    let mut kept = 1;
+    for (_, path) in &older {
+        // A backup that was damaged on the disk must not push a whole one out.
+        if kept < keep.get() {
+            match File::open(path)
+                .map_err(Into::into)
+                .and_then(|file| Header::read_checked(BufReader::new(file)))
+            {
+                Ok(_) => kept += 1,
+                Err(error) => note(&format!("{} stays, but does not count: {error}", path.display())),
+            }
+            continue;
+        }
         match fs::remove_file(path) {
             Ok(()) => say!("{}: removed", path.display()),
             // Another run has been faster.

@@ -11,6 +11,7 @@ use atomix::json;
 use atomix::resource::encoding::Any;
 use atomix::resource::{Stored, full_path, is_below, is_valid_path};
 use encoding_rs_io::DecodeReaderBytesBuilder;
+use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::exit::{Result, bail, failure};
@@ -36,6 +37,8 @@ pub(super) struct Facts {
     pub(super) index: u64,
     /// A resource that has handed out fencing tokens or ids.
     pub(super) numbering: Option<String>,
+    /// Number of records whose time to live is shorter than the age of their export.
+    pub(super) expired: u64,
     /// Length and line of the longest record.
     pub(super) longest: (usize, u64),
 }
@@ -121,6 +124,8 @@ struct Reading<'a> {
     number: u64,
     /// The export that has begun and not ended.
     open: Option<Header>,
+    /// Milliseconds since its snapshot, or zero if that is unknown.
+    age_ms: u64,
     has_export: bool,
     resources: BTreeMap<String, Resource>,
     facts: Facts,
@@ -136,6 +141,7 @@ impl<'a> Reading<'a> {
             to,
             number: 0,
             open: None,
+            age_ms: 0,
             has_export: false,
             resources: BTreeMap::new(),
             facts: Facts::default(),
@@ -156,6 +162,9 @@ impl<'a> Reading<'a> {
             Line::Export(header) => {
                 self.facts.index = self.facts.index.max(header.index);
                 self.open = Some(header.clone());
+                let time = header.time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
+                let age = time.map(|time| Timestamp::now().as_millisecond() - time.as_millisecond());
+                self.age_ms = age.and_then(|age| age.try_into().ok()).unwrap_or_default();
                 self.has_export = true;
             }
             Line::End {} => self.open = None,
@@ -166,6 +175,9 @@ impl<'a> Reading<'a> {
             _ => {}
         }
         let Some((path, kind, record)) = Record::of(line)? else { return Ok(None) };
+        if let Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } = record {
+            self.facts.expired += u64::from(left < self.age_ms);
+        }
         let target = self.target_of(&full_path(&path))?;
         match self.resources.get(&target) {
             Some(other) if other.kind != kind => {

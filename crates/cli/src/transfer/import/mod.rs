@@ -29,6 +29,11 @@ pub(crate) async fn run(args: &Import) -> Result {
     let input = read(&args.file, args.to.as_deref())?;
     session::with(&args.cluster, async |atomix| {
         check_cluster(atomix, &input, args).await?;
+        if let expired @ 1.. = input.facts.expired {
+            note(&format!(
+                "warning: {expired} of the entries would have expired since the export, and get the time that they had left then"
+            ));
+        }
         let compared = Pass::run(atomix, &input, args, false).await;
         let compared =
             compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
@@ -59,7 +64,8 @@ pub(crate) async fn run(args: &Import) -> Result {
 }
 
 fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {
-    Failure::new(exit, format!("{}; {effect}", failure.message))
+    // The failure speaks of one request, and the effect of the whole import.
+    Failure::new(exit, format!("{}; {effect}", failure.message.replace("; nothing was changed", "")))
 }
 
 fn read(file: &Path, to: Option<&str>) -> Result<Input> {
@@ -116,6 +122,19 @@ fn report(input: &Input, tallies: &[Tally], is_json: bool) {
         } else {
             table.mixed_row(&[path, &kind, new, same, overwritten, skipped, conflicts]);
         }
+    }
+    if tallies.len() > 1 {
+        let sum = |column: fn(&Tally) -> u64| tallies.iter().map(column).sum::<u64>();
+        let (new, same, overwritten) = (sum(|it| it.new), sum(|it| it.same), sum(|it| it.overwritten));
+        table.mixed_row(&[
+            &"total",
+            &"",
+            &new,
+            &same,
+            &overwritten,
+            &sum(|it| it.skipped),
+            &sum(|it| it.conflicts),
+        ]);
     }
     print_report(is_json, rows.into(), table.to_string());
 }

@@ -10,7 +10,7 @@ use atomix::{Consistency, QueueSettings};
 use sha2::{Digest, Sha256};
 
 use super::pass::{Found, Pass};
-use crate::exit::{Result, bail, failure};
+use crate::exit::{Result, bail, failure, note};
 use crate::transfer::record::{QueueSetup, Record};
 
 /// What the input has of a queue.
@@ -37,6 +37,14 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
         pass.keep_existing(records, line, "has tasks already; add --append or --skip-existing");
         pass.bar.inc(records);
         return Ok(());
+    }
+    if imported > 0 && !pass.is_writing {
+        let path = pass.path;
+        pass.bar.suspend(|| {
+            note(&format!(
+                "{path} got {imported} of these lines earlier; to import them again, delete the queue first"
+            ));
+        });
     }
     let taken = if has_others { taken_keys(pass, &queue).await? } else { 0 };
     pass.tally.same += imported;

@@ -53,6 +53,25 @@ async fn a_directory_keeps_the_latest_backups_and_those_of_other_clusters() {
     assert_eq!(files, [&old[..], &["mine.backup".into()]].concat());
 }
 
+#[tokio::test]
+async fn a_damaged_backup_pushes_no_whole_one_out_and_runs_may_overlap() {
+    let (_cluster, shell) = served().await;
+    fs::create_dir(shell.path("nights")).expect("a directory");
+    let [whole, damaged] = [1, 2].map(|day| format!("nights/atomix-2020-01-0{day}T00-00-00Z.backup"));
+    shell.out(&format!("backup {whole}")).await;
+    shell.out(&format!("backup {damaged}")).await;
+    let mut bytes = fs::read(shell.path(&damaged)).expect("a backup");
+    *bytes.last_mut().expect("a byte") ^= 1;
+    shell.write(&damaged, bytes);
+    shell.run("backup nights --keep 2").await.check(0, &["02T00-00-00Z.backup stays, but does not count"]);
+    assert!(shell.path(&whole).exists());
+
+    for run in Vec::from_iter((0..6).map(|_| shell.start("backup nights --keep 2"))) {
+        run.ended().await.check(0, &[]);
+    }
+    assert!(!shell.path("nights/atomix-unverified.backup").exists());
+}
+
 async fn report(shell: &Shell) -> Value {
     serde_json::from_str(&shell.run("doctor --json --old-backup 0s").await.out).unwrap_or_default()
 }
