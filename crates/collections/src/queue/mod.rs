@@ -20,7 +20,7 @@
 //! | exceeds the [time limit](QueueSettings::time_limit) | fails | waits for its backoff; the handler is cancelled |
 //! | is cancelled by a [graceful stop](Worker::run_until) | does not count | returns to its place |
 //! | is dropped with its worker, or its client closes | does not count, three times for each task | returns to its place |
-//! | returns an error for a full quota, disk or queue | does not count | runs again after a second |
+//! | returns an error for a full quota, disk or queue | does not count | runs again after 1 to 30 s |
 //! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
 //!
 //! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost,
