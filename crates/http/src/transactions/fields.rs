@@ -23,26 +23,38 @@ pub(super) fn excerpt(text: &str) -> String {
     shortened(text, SHOWN, 0)
 }
 
-/// Parses `50ms`, `5s`, `2m`, `1h` or `7d`.
+/// Parses `50ms`, `5s`, `2m`, `1h` or `7d`, or several of them with descending units, such as `1h30m`.
 ///
 /// # Errors
 /// The cause and the remedy.
 pub fn duration(text: &str) -> Result<Duration, String> {
+    const UNITS: [(&str, u64); 5] =
+        [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
     let text = text.trim();
-    let units = "ms, s, m, h or d";
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: u64 =
-        text[..digits].parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
-    let milliseconds = match text[digits..].trim() {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        "" => return Err(format!("`{text}` needs a unit: {units}")),
-        _ => return Err(format!("`{text}` is not a duration: write a whole number and one of {units}")),
-    };
-    Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
+    let names = "ms, s, m, h or d";
+    // Each search goes on behind the previous unit, so `30m1h` and `1s1s` are refused.
+    let mut units = UNITS.into_iter();
+    let mut milliseconds = 0_u64;
+    let mut rest = text;
+    loop {
+        let (number, later) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
+        let (name, later) = later.split_at(later.find(|c: char| c.is_ascii_digit()).unwrap_or(later.len()));
+        let number: u64 =
+            number.parse().map_err(|_| format!("`{text}` is not a duration such as 50ms or 5s"))?;
+        if name.is_empty() {
+            return Err(format!("`{text}` needs a unit: {names}"));
+        }
+        let (_, unit) = units.find(|(known, _)| *known == name.trim()).ok_or_else(|| {
+            format!(
+                "`{text}` is not a duration: write a whole number and one of {names}, or several as in 1h30m"
+            )
+        })?;
+        milliseconds = milliseconds.saturating_add(number.saturating_mul(unit));
+        if later.is_empty() {
+            return Ok(Duration::from_millis(milliseconds));
+        }
+        rest = later;
+    }
 }
 
 /// Returns the fields of a JSON object, in their order and with repetitions.

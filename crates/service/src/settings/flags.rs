@@ -223,7 +223,11 @@ fn limit_flag(each: &Limit) -> Arg {
     Arg::new(each.name())
         .long(each.name())
         .value_name(if is_size { "BYTES" } else { "NUMBER" })
-        .value_parser(move |text: &str| limit(text, is_size))
+        .value_parser(move |text: &str| {
+            // A later layer can lift a quota with the word that stands for its default.
+            let is_lifted = most == u64::MAX && text.trim().eq_ignore_ascii_case("none");
+            if is_lifted { Ok(u64::MAX) } else { limit(text, is_size) }
+        })
         .help(format!("{meaning} [default: {default}]"))
         .help_heading("Limits")
 }

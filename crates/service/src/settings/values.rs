@@ -59,7 +59,7 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
     if shortest < longest { Ok((shortest, longest)) } else { Err(format!("`{text}` is an empty range")) }
 }
 
-/// Parses `4096`, `16MiB` or `1 GB`.
+/// Parses `4096`, `16MiB`, `512Mi` or `1 GB`. `512M` is refused, because Kubernetes and systemd disagree on it.
 pub fn size(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let units = [
@@ -68,6 +68,9 @@ pub fn size(text: &str) -> Result<u64, String> {
         ("KiB", 1 << 10),
         ("MiB", 1 << 20),
         ("GiB", 1 << 30),
+        ("Ki", 1 << 10),
+        ("Mi", 1 << 20),
+        ("Gi", 1 << 30),
         ("kB", 1_000),
         ("MB", 1_000_000),
         ("GB", 1_000_000_000),
@@ -134,7 +137,10 @@ mod tests {
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!([duration("24h"), duration("1d")], [duration("1440m"), duration("86400s")]);
         assert_eq!(range("300 ms .. 1s"), Ok((Duration::from_millis(300), Duration::from_secs(1))));
-        for wrong in ["", "5", "ms", "-5s", "0.1s", "1h30m", "5y", "99999999999999999999s"] {
+        assert_eq!(["1h30m", "1h 30m", "0d1h29m59s1000ms"].map(duration), ["90m"; 3].map(duration));
+        for wrong in
+            ["", "5", "ms", "-5s", "0.1s", "1h30", "30m1h", "1s1s", "1 2s", "5y", "99999999999999999999s"]
+        {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
     }
@@ -145,6 +151,7 @@ mod tests {
             ["4096", "16MiB", "2 kib", "1GB"].map(size),
             [4096, 16 << 20, 2048, 1_000_000_000].map(Ok)
         );
+        assert_eq!(["1Ki", "512Mi", "2Gi"].map(size), [1 << 10, 512 << 20, 2 << 30].map(Ok));
         for wrong in ["", "MiB", "16M", "1.5GiB", "-1", "99999999999GiB"] {
             assert!(size(wrong).is_err(), "{wrong}");
         }
