@@ -108,7 +108,7 @@ impl Simulation {
     }
 
     /// Runs the seeds until one fails, on all cores. Every 16th seed runs twice, to check that the program
-    /// replays.
+    /// replays. That check needs the feature `libc`, and Linux with glibc.
     ///
     /// The variable `ATOMIX_SEEDS=1000..2000` replaces the seeds. `ATOMIX_SEED=17` runs one seed, and prints
     /// its whole timeline.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::child::Runner;
 use super::{Case, ending, report};
-use crate::{Failure, Run, Summary};
+use crate::{Failure, Run, Summary, os};
 
 /// One of this many seeds runs twice, to check that the program replays.
 const REPEAT_EVERY: usize = 16;
@@ -58,7 +58,8 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
         if run.failure.is_some() {
             return Ok(Some(run));
         }
-        if number.is_multiple_of(REPEAT_EVERY) {
+        // With real random numbers, the runs of a correct program differ too, as when it iterates a `HashMap`.
+        if os::IS_SIMULATED && number.is_multiple_of(REPEAT_EVERY) {
             report::compare(&run, &runner.run(&case, false)?.run)?;
         }
         summary.lock().add(&run);

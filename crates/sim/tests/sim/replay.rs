@@ -56,6 +56,17 @@ fn select_hash_maps_clocks_and_blocking_tasks_replay() {
 }
 
 #[test]
+fn a_program_that_iterates_a_hash_map_passes_in_each_build() {
+    Simulation::seeds(0..1).check(|world| {
+        world.complete("alice", SECOND, async |_| {
+            info!("{:?}", HashMap::<u8, u8>::from_iter((0..20).zip(0..)));
+            Ok(())
+        });
+    });
+}
+
+#[test]
+#[cfg(all(feature = "libc", target_os = "linux"))]
 fn runs_that_differ_are_reported() {
     let text = report(Simulation::seeds(0..1), |world| {
         world.complete("alice", SECOND, async |_| {
