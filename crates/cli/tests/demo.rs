@@ -17,6 +17,9 @@ async fn the_demo_passes_and_leaves_nothing() {
     let ended = ended(command.env("TMPDIR", place.path()).spawn().expect("the binary starts")).await;
     ended.check(0, &[]);
     assert!(ended.out.contains("every check held"), "{}", ended.out);
+    assert_eq!(ended.out.matches("no command was done twice").count(), 1, "{}", ended.out);
+    let (_, summary) = ended.out.split_once("\npart ").expect("a summary");
+    assert!(summary.contains("(j) ") && summary.lines().all(|line| line.len() <= 100), "{summary}");
     assert_eq!(left(place.path()), Vec::<PathBuf>::new());
     assert_eq!(processes_in(place.path()), Vec::<u32>::new());
 }

@@ -46,16 +46,17 @@ pub(crate) async fn run() -> Result {
     let late = |_| failure!("the demo took too long; is this machine overloaded?");
     let parts = async { tokio::time::timeout(AT_MOST, parts::run(&mut stage)).await.map_err(late)? };
     let result = unless_interrupted(parts).await;
+    let (summary, all_held) = (stage.summary(), stage.all_held());
     let is_interrupted = matches!(&result, Err(failure) if failure.exit == Exit::Interrupted);
-    if !is_interrupted && (result.is_err() || !stage.all_held) {
+    if !is_interrupted && (result.is_err() || !all_held) {
         show_logs(&stage.cluster);
     }
     stage.cluster.stop().await?;
     result?;
-    say!("\n{}", stage.checks);
-    let verdict = if stage.all_held { "every check held" } else { "a check did NOT hold" };
+    say!("\n{summary}");
+    let verdict = if all_held { "every check held" } else { "a check did NOT hold" };
     say!("{verdict}; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
-    ensure(stage.all_held, "a check of the demo did not hold")
+    ensure(all_held, "a check of the demo did not hold")
 }
 
 fn show_logs(cluster: &Cluster) {

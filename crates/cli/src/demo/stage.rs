@@ -13,22 +13,30 @@ use crate::process::cluster::Cluster;
 /// Longest wait for a single event.
 pub(super) const WAIT: Duration = Duration::from_secs(15);
 
+/// Maximum length of a line of the output.
+const COLUMNS: usize = 100;
+
 /// The cluster, and the steps and checks so far.
 pub(super) struct Stage {
     pub(super) cluster: Cluster,
     pub(super) begin: Instant,
     /// Time of the previous step.
     step: Instant,
-    pub(super) checks: Table,
-    pub(super) all_held: bool,
+    parts: Vec<Part>,
+}
+
+/// A row of the summary.
+struct Part {
+    name: String,
+    checks: usize,
+    held: usize,
 }
 
 impl Stage {
     /// Starts three servers.
     pub(super) fn start() -> Result<Self> {
         let cluster = Cluster::start(&std::env::current_exe()?, 3, &[])?;
-        let checks = Table::new(["check", "measured", "held"]);
-        Ok(Stage { cluster, begin: Instant::now(), step: Instant::now(), checks, all_held: true })
+        Ok(Stage { cluster, begin: Instant::now(), step: Instant::now(), parts: Vec::new() })
     }
 
     /// Connects a new client.
@@ -36,9 +44,11 @@ impl Stage {
         session::connect(&args::Cluster::at(self.cluster.addresses()), session::TIMEOUT, false).await
     }
 
-    /// Begins a part.
-    pub(super) fn part(&mut self, title: &str) {
+    /// Begins a part. The summary calls it by the letter of its title, and by `subject`.
+    pub(super) fn part(&mut self, subject: &str, title: &str) {
         say!("\n{title}");
+        let letter = title.split(' ').next().unwrap_or_default();
+        self.parts.push(Part { name: format!("{letter} {subject}"), checks: 0, held: 0 });
         self.step = Instant::now();
     }
 
@@ -48,12 +58,34 @@ impl Stage {
         say!("  {:>6.2} s  {what} ({took})", self.begin.elapsed().as_secs_f64());
     }
 
-    /// Prints the result of a check, and keeps it for the table.
+    /// Prints the result of a check, and counts it for the summary.
     pub(super) fn check(&mut self, what: &str, measured: &str, held: bool) {
-        let verdict = if held { "yes" } else { "NO" };
-        say!("  {:>6.2} s  check: {what}: {measured}: {verdict}", self.begin.elapsed().as_secs_f64());
-        self.checks.row([what, measured, verdict]);
-        self.all_held &= held;
+        let verdict = if held { "ok" } else { "FAILED" };
+        let time = format!("  {:>6.2} s  ", self.begin.elapsed().as_secs_f64());
+        let line = format!("{time}{verdict}: {what}: {measured}");
+        if line.len() <= COLUMNS {
+            say!("{line}");
+        } else {
+            let indent = " ".repeat(time.len() + verdict.len());
+            say!("{time}{verdict}: {what}:\n{indent}  {measured}");
+        }
+        let part = self.parts.last_mut().expect("each check belongs to a part");
+        part.checks += 1;
+        part.held += usize::from(held);
+    }
+
+    pub(super) fn all_held(&self) -> bool {
+        self.parts.iter().all(|part| part.held == part.checks)
+    }
+
+    /// Returns a row for each part.
+    pub(super) fn summary(&self) -> Table {
+        let mut table = Table::new(["part", "checks that held"]);
+        for Part { name, checks, held } in &self.parts {
+            let failed = if held == checks { "" } else { ": see FAILED above" };
+            table.row([name, &format!("{held} of {checks}{failed}")]);
+        }
+        table
     }
 }
 

@@ -18,7 +18,10 @@ const STRETCH: usize = 10;
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
-    stage.part("(j) a deployment replaces every server, under a stream of writes");
+    stage.part(
+        "a deployment that replaces all servers",
+        "(j) a deployment replaces every server, under a stream of writes",
+    );
     let atomix = stage.connect().await?;
     let count = atomix.long("/demo/deployed").await?;
     let mut writer = Tasks::new();

@@ -26,7 +26,10 @@ async fn all_answered(members: &mut BTreeMap<&str, Process<Event>>) -> Result {
 }
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
-    stage.part("(h) three members of a group run tasks for each other, and one is killed");
+    stage.part(
+        "a group whose member is killed",
+        "(h) three members of a group run tasks for each other, and one is killed",
+    );
     let start = |id| Ok((id, Process::start(stage, "a member", &["demo-member", "--id", id])?));
     let mut members = IDS.into_iter().map(start).collect::<Result<_>>()?;
     all_answered(&mut members).await?;

@@ -36,7 +36,10 @@ struct Holder {
 
 /// (d), (e) A holder of a lock is stopped for longer than its session lasts. The next holder is killed.
 pub(super) async fn fenced(stage: &mut Stage) -> Result {
-    stage.part("(d) a holder of a lock is stopped for longer than its session lasts, and goes on");
+    stage.part(
+        "a lock whose holder freezes",
+        "(d) a holder of a lock is stopped for longer than its session lasts, and goes on",
+    );
     let mut holders = Holders::new(stage, false).await?;
     let first = granted(holders.start()?).await?;
     holders
@@ -45,7 +48,7 @@ pub(super) async fn fenced(stage: &mut Stage) -> Result {
     let waiter = holders.waiter(1).await?;
     holders.stage.step("another waits for the lock");
     let second = holders.stop(first, waiter).await?;
-    holders.stage.part("(e) a holder of a lock is killed");
+    holders.stage.part("a lock whose holder is killed", "(e) a holder of a lock is killed");
     let waiter = holders.waiter(1).await?;
     holders.stage.step("another waits for the lock");
     let third = holders.kill(second, waiter).await?;
@@ -62,7 +65,10 @@ pub(super) async fn fenced(stage: &mut Stage) -> Result {
 
 /// (f) Three candidates stand for an election. The leader is killed, and the next leader is stopped.
 pub(super) async fn elected(stage: &mut Stage) -> Result {
-    stage.part("(f) three candidates stand for an election: the leader is killed, and the next one freezes");
+    stage.part(
+        "an election whose leaders fail",
+        "(f) three candidates stand for an election: the leader is killed, and the next one freezes",
+    );
     let mut candidates = Holders::new(stage, true).await?;
     let first = granted(candidates.start()?).await?;
     let second = candidates.waiter(1).await?;

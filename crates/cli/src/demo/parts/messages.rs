@@ -40,7 +40,10 @@ async fn more(clients: &mut Tasks<Receipt>, is_wanted: fn(&&Receipt) -> bool) ->
 }
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
-    stage.part("(i) three clients publish to a topic, and send each other requests over a message bus");
+    stage.part(
+        "a topic and a message bus",
+        "(i) three clients publish to a topic, and send each other requests over a message bus",
+    );
     let mut clients = Tasks::new();
     for id in IDS {
         clients.running.spawn(talk(id, stage.connect().await?, clients.log.clone()));

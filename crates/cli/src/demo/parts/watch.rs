@@ -25,7 +25,10 @@ type Map = DistributedMap<String, u64>;
 type Change = MapChange<String, u64>;
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
-    stage.part("(g) a map is watched while the leader is killed under writes, one after another");
+    stage.part(
+        "a watch while the leader is killed",
+        "(g) a map is watched while the leader is killed under writes, one after another",
+    );
     let watching = stage.connect().await?;
     let writing = stage.connect().await?;
     let map: Map = watching.map(WATCHED).await?;

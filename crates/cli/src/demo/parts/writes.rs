@@ -40,7 +40,7 @@ enum Write {
 pub(super) async fn run(stage: &mut Stage) -> Result {
     let users = every_server(stage).await?;
     let writes = leader_killed(stage).await?;
-    stage.part("(c) all three are killed, and restarted");
+    stage.part("a crash of all servers", "(c) all three are killed, and restarted");
     stage.cluster.kill_all().await?;
     stage.step("all three were killed");
     (0..stage.cluster.size()).try_for_each(|server| stage.cluster.start_server(server))?;
@@ -64,7 +64,7 @@ async fn entries(at: At) -> Result<BTreeMap<String, String>> {
 
 /// (a) Writes a key through each server, and reads all keys through each. Returns what was written.
 async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
-    stage.part("(a) a map, written and read through every server");
+    stage.part("reads through every server", "(a) a map, written and read through every server");
     let servers = stage.cluster.addresses();
     let mut written = BTreeMap::new();
     for server in &servers {
@@ -86,7 +86,7 @@ async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
 
 /// (b) Kills the leader while a client writes. Returns the writes.
 async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
-    stage.part("(b) the leader is killed under a stream of writes");
+    stage.part("writes while the leader is killed", "(b) the leader is killed under a stream of writes");
     let atomix = stage.connect().await?;
     let mut writer = Tasks::new();
     let keys = atomix.map(KEYS).await?;
