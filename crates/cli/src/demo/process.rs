@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use atomix::Atomix;
-use rustix::process::{Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Signal, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -96,7 +96,9 @@ pub(super) async fn as_child(
     work: impl AsyncFnOnce(&Atomix) -> Result,
 ) -> Result {
     // The kernel kills this process when the thread that started it ends, even while this process is stopped.
-    set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
+    // Elsewhere it ends with its standard input, unless the demo was killed while this process was stopped.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
     let atomix = session::connect(cluster, session_timeout, false).await?;
     tokio::select! {
         end = work(&atomix) => end?,

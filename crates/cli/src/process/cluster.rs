@@ -377,8 +377,8 @@ fn late(what: &str, within: Duration) -> Failure {
 
 /// Returns free loopback addresses for servers that this process starts. Each call returns new addresses.
 ///
-/// All of 127.0.0.0/8 is loopback. Each process uses another address there. So no process reaches the servers
-/// of another, even while its own are stopped.
+/// On Linux, all of 127.0.0.0/8 is loopback, and each process uses another address there. So no process reaches
+/// the servers of another, even while its own are stopped. macOS has only 127.0.0.1.
 ///
 /// # Errors
 /// If there are not enough free ports.
@@ -387,10 +387,11 @@ pub fn free_addresses(wanted: usize) -> io::Result<Vec<String>> {
     let ephemeral = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let end = ephemeral.split_whitespace().next().and_then(|first| first.parse().ok());
     let [_, b, c, d] = std::process::id().to_be_bytes();
+    let host = if cfg!(target_os = "linux") { Ipv4Addr::new(127, b, c, d) } else { Ipv4Addr::LOCALHOST };
     let ports = end.filter(|end| *end > FIRST_PORT).unwrap_or(32_768) - FIRST_PORT;
     let free: Vec<String> = (0..ports)
         .map(|_| FIRST_PORT + TAKEN.fetch_add(1, Ordering::Relaxed) % ports)
-        .map(|port| SocketAddrV4::new(Ipv4Addr::new(127, b, c, d), port))
+        .map(|port| SocketAddrV4::new(host, port))
         .filter(|address| TcpListener::bind(address).is_ok())
         .map(|address| address.to_string())
         .take(wanted)

@@ -1,6 +1,5 @@
 //! A command with its supervisor, from the view of the parent.
 
-use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -12,12 +11,12 @@ use tokio::process::{Child, Command};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
+use super::Job;
 use super::deadline::{Deadline, now};
 use super::descendants::Descendants;
 use super::killer::Killer;
 use super::link::{Link, Order, Report};
 use super::siblings::Sibling;
-use crate::args;
 use crate::output::stderr;
 use crate::process::signals;
 
@@ -26,37 +25,6 @@ const OWN_PROGRAM: &str = "/proc/self/exe";
 /// Times that the supervisor gets to finish after the deadline. After each, this process helps.
 const FINISH: [Duration; 4] =
     [Duration::from_millis(8), Duration::from_millis(32), Duration::from_millis(250), Duration::from_secs(2)];
-
-/// Environment variables for the command. Variables without a value are removed.
-pub(crate) type Environment = Vec<(&'static str, Option<String>)>;
-
-/// A command with its settings.
-pub(crate) struct Job<'a> {
-    /// The resource that the grant belongs to.
-    pub(crate) at: &'a args::At,
-    pub(crate) args: &'a args::Job,
-    pub(crate) grace: Duration,
-    pub(crate) environment: Environment,
-    /// Whether this process runs no other command. Only then the command gets standard input, and stops at
-    /// Ctrl-Z.
-    pub(crate) is_alone: bool,
-    /// Whether the first SIGTERM lets the command finish.
-    pub(crate) finishes_at_sigterm: bool,
-    /// Standard error of the command, in place of that of this process.
-    pub(crate) stderr: Option<OwnedFd>,
-}
-
-impl<'a> Job<'a> {
-    /// Returns the only command of this process.
-    pub(crate) fn new(
-        at: &'a args::At,
-        args: &'a args::Job,
-        grace: Duration,
-        environment: Environment,
-    ) -> Self {
-        Job { at, args, grace, environment, is_alone: true, finishes_at_sigterm: false, stderr: None }
-    }
-}
 
 /// A running command. When this is dropped, the supervisor kills the command and all processes that it
 /// started.

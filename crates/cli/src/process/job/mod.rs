@@ -13,17 +13,31 @@
 //! stopped. It is a subreaper: processes that leave the process group or the session stay its descendants,
 //! and end with it.
 
+#[cfg(not(target_os = "linux"))]
+mod absent;
+#[cfg(target_os = "linux")]
 mod children;
+#[cfg(target_os = "linux")]
 mod command;
+#[cfg(target_os = "linux")]
 mod deadline;
+#[cfg(target_os = "linux")]
 mod descendants;
+mod description;
 mod grant;
+#[cfg(target_os = "linux")]
 mod killer;
+#[cfg(target_os = "linux")]
 mod link;
+#[cfg(target_os = "linux")]
 mod siblings;
+#[cfg(target_os = "linux")]
 pub(crate) mod supervisor;
+#[cfg(target_os = "linux")]
 mod table;
+#[cfg(target_os = "linux")]
 mod terminal;
+#[cfg(target_os = "linux")]
 mod watch;
 
 use std::io;
@@ -31,10 +45,12 @@ use std::time::Duration;
 
 use atomix::{Atomix, Loss, SessionEnd};
 
-pub(crate) use self::command::{Environment, Job};
+#[cfg(not(target_os = "linux"))]
+pub(crate) use self::absent::{own_status, supervisor, watch};
+pub(crate) use self::description::{Ending, Environment, Interrupt, Job, Status};
 pub(crate) use self::grant::Grant;
-pub(crate) use self::table::own_status;
-pub(crate) use self::watch::{Ending, Interrupt, Status, run as watch};
+#[cfg(target_os = "linux")]
+pub(crate) use self::{table::own_status, watch::run as watch};
 use crate::args::{self, At};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure};
@@ -47,6 +63,17 @@ const GRACE_PART: u32 = 5;
 /// A client contacts the cluster once in each third of the session timeout. A healthy session would run into
 /// a longer grace period.
 const LONGEST_GRACE_PART: u32 = 3;
+
+/// Fails on systems that can't make sure that all processes of a command end before its grant passes on.
+pub(crate) fn ensure_supported() -> Result {
+    if !cfg!(target_os = "linux") {
+        bail!(
+            Usage,
+            "running a program under a grant needs Linux: use a Linux container, or the crate `atomix`"
+        );
+    }
+    Ok(())
+}
 
 /// Waits for a grant, runs the command while this process holds it, and returns the exit code of the command.
 /// Fails if there is no grant, if the grant was lost, or if a signal ends this process.
@@ -65,6 +92,7 @@ pub(crate) async fn run_with<G: Grant>(
     args: &args::Job,
     request: impl AsyncFnOnce(&Atomix) -> Result<(G, Environment)>,
 ) -> Result<u8> {
+    ensure_supported()?;
     let grace = grace(args.grace, args.session_timeout)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
     let result = match signals.interrupt(request(&atomix)).await {

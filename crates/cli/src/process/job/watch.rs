@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use rustix::process::{Signal, kill_current_process_group};
 use tokio::time::{sleep, timeout};
 
-use super::command::{Job, SupervisedCommand};
+use super::command::SupervisedCommand;
 use super::deadline::{Deadline, now};
 use super::link::{Order, Report};
-use super::terminal;
+use super::{Ending, Interrupt, Job, Status, terminal};
 use crate::output::stderr;
 use crate::process::signals::Signals;
 
@@ -23,37 +23,6 @@ const NAME_AFTER: Duration = Duration::from_millis(500);
 /// Longest time until a signal stops this process. The kernel ignores that signal if no shell could continue
 /// the process.
 const STOP: Duration = Duration::from_millis(100);
-
-/// How a command ended.
-pub(crate) enum Ending {
-    /// Without an [`Interrupt`].
-    Exited(Status),
-    /// After an [`Interrupt`].
-    Interrupted,
-    /// Because the grant was lost or about to expire.
-    Lost,
-}
-
-/// What is known about a command that has exited.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Status {
-    /// Its exit code, or 128 and the signal that ended it.
-    pub(crate) code: u8,
-    /// Whether it was started. Otherwise the code is that of the supervisor.
-    pub(crate) is_started: bool,
-    /// A signal that its supervisor got, if the command has failed. Terminals and service managers signal
-    /// both.
-    pub(crate) group_signal: Option<Signal>,
-}
-
-/// A request to end a command.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Interrupt {
-    /// The command's process group gets this signal.
-    PassOn(Signal),
-    /// All processes get SIGTERM, and SIGKILL within the grace period.
-    End,
-}
 
 /// A running command, and the signals that it got.
 struct Watch<'a> {

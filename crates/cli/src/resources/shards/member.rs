@@ -34,6 +34,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
         );
     }
     let data = args.data.as_ref().map_or(Ok(Any::Null), |data| typed(data, args.json))?;
+    job::ensure_supported()?;
     let grace = job::grace(args.job.grace, args.job.session_timeout)?;
     // These signals are for the commands. They must not end a member without shards.
     let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;

@@ -57,6 +57,7 @@ pub(super) enum End {
 impl<'a> Attempts<'a> {
     /// Fails if the flags contradict each other.
     pub(super) fn new(at: &'a At, handler: &'a Handler, is_alone: bool) -> Result<Self> {
+        job::ensure_supported()?;
         let delayed = handler.retry_on.iter().chain(&handler.postpone_on).map(|(code, _)| code);
         let mut codes = BTreeSet::new();
         if let Some(code) = handler.dead_on.iter().chain(delayed).find(|code| !codes.insert(**code)) {

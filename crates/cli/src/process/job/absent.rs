@@ -1,0 +1,31 @@
+//! Stands in for the supervision of commands on systems other than Linux.
+
+use std::io;
+use std::time::Duration;
+
+use super::{Ending, Interrupt, Job};
+
+/// Fails. Callers have asked [`ensure_supported`](super::ensure_supported) before they took a grant.
+pub(crate) async fn watch(
+    _: &Job<'_>,
+    _valid_for: impl Fn() -> Duration,
+    _lost: impl Future<Output = ()>,
+    _interrupt: impl AsyncFnMut() -> Interrupt,
+) -> io::Result<Ending> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Returns nothing, as on Linux without `/proc`.
+pub(crate) fn own_status(_field: &str) -> Option<String> {
+    None
+}
+
+pub(crate) mod supervisor {
+    use std::ffi::OsString;
+
+    use crate::exit::{Exit, Result};
+
+    pub(crate) async fn run(_command: &[OsString]) -> Result<u8> {
+        crate::process::job::ensure_supported().map(|()| Exit::Ok as u8)
+    }
+}
