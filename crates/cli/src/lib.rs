@@ -9,9 +9,9 @@
 // These macros panic, or block, if standard error can't be written. Use the module `stderr`.
 #![deny(clippy::print_stderr, clippy::dbg_macro)]
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(unix))]
 compile_error!(
-    "the command line of Atomix runs on Linux: on other systems, use the crate `atomix` in a program"
+    "the command line of Atomix needs Linux or macOS: on other systems, use the crate `atomix` in a program"
 );
 
 mod args;
@@ -19,6 +19,7 @@ mod client;
 mod demo;
 mod etcd;
 pub mod exit;
+mod manuals;
 mod operations;
 mod output;
 mod process;

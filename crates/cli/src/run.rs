@@ -1,6 +1,7 @@
 //! Reads the command line, and runs the command.
 
 use std::cell::Cell;
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -9,7 +10,7 @@ use atomix::resource::Registry;
 use atomix_service::internal::variables::Reader;
 use clap::{ArgMatches, FromArgMatches};
 
-use crate::args::{Command, command_line};
+use crate::args::{Command, behind_command, command_line};
 use crate::exit::{Exit, Failure, Result, complain, denial, failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status, upgrade};
 use crate::output::stderr;
@@ -19,7 +20,7 @@ use crate::resources::{
 };
 use crate::server::storages::Storages;
 use crate::server::{config, dev, serve};
-use crate::{demo, etcd, transfer};
+use crate::{demo, etcd, manuals, transfer};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
 /// of `atomix`.
@@ -79,11 +80,17 @@ pub fn run_with(
 /// The message that `atomix` would print for these words.
 #[doc(hidden)]
 pub fn check_arguments(words: &[String]) -> Result<(), String> {
-    match command_line().try_get_matches_from(words) {
+    match parse(words.iter().map(OsString::from).collect()) {
         // `--help` and `--version` end the parsing too, but are no mistakes.
         Err(error) if error.use_stderr() => Err(error.to_string()),
         _ => Ok(()),
     }
+}
+
+fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+    let atomix = command_line();
+    let words = behind_command(&atomix, words);
+    atomix.try_get_matches_from(words)
 }
 
 /// Adds a program's kinds of resources.
@@ -93,7 +100,7 @@ type Register<'a> = Box<dyn FnOnce(Registry) -> Registry + 'a>;
 fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     signals::hold_back_hangup(true);
     let register = Box::new(|registry| register(etcd::register(registry)));
-    let line = command_line().try_get_matches().unwrap_or_else(|error| refuse(&error));
+    let line = parse(std::env::args_os().collect()).unwrap_or_else(|error| refuse(&error));
     let command = Command::from_arg_matches(&line).unwrap_or_else(|error| refuse(&error));
     if !matches!(command, Command::Serve(_) | Command::Dev(_)) {
         signals::hold_back_hangup(false);
@@ -180,6 +187,8 @@ async fn execute(
         Command::Doctor(args) => return doctor::run(&args).await,
         Command::Member(args) => member::run(args).await?,
         Command::Upgrade(args) => upgrade::run(args).await?,
+        Command::Completions { shell } => manuals::completions(shell),
+        Command::Man { directory } => manuals::man_pages(&directory)?,
         Command::DemoHolder(args) => demo::holder::run(args).await?,
         Command::DemoMember(args) => demo::member::run(args).await?,
         Command::Supervise { command } => return job::supervisor::run(&command).await,

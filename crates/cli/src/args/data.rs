@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::values::duration;
-use super::{At, ResourceQuery, StatusQuery};
+use super::{At, Output, ResourceQuery, StatusQuery};
 
 /// A key of a map or multimap.
 #[derive(Debug, Args)]
@@ -17,6 +17,8 @@ pub(crate) struct KeyAt {
     /// Take and print keys and values as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) output: Output,
 }
 
 /// A value to write.
@@ -30,6 +32,8 @@ pub(crate) struct ValueAt {
     /// Take the value as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) output: Output,
 }
 
 #[derive(Debug, Subcommand)]
@@ -40,6 +44,7 @@ Examples:
   atomix map list /users --cluster 127.0.0.1:8701
 
 Keys and values are text. Those of other types are printed as JSON. With --json, arguments are JSON: 5 is a number, and \"5\" is text.
+With `--output json`, only the output is JSON.
 `get` and `remove` exit with 1 if the key is absent.")]
 pub(crate) enum Map {
     /// Sets the value of a key; prints the previous value, if any
@@ -74,7 +79,7 @@ Returns the latest acknowledged value. Exits with 1 if the key is absent.")]
         #[command(flatten)]
         key: KeyAt,
         /// Write text or bytes as they are, without a newline at the end
-        #[arg(long, conflicts_with = "json")]
+        #[arg(long, conflicts_with_all = ["json", "output"])]
         raw: bool,
     },
     /// Removes a key; prints its value
@@ -166,6 +171,8 @@ pub(crate) enum Set {
         /// Print the present values first, as lines of the kind `current`
         #[arg(long)]
         current: bool,
+        #[command(flatten)]
+        output: Output,
     },
 }
 
@@ -222,7 +229,12 @@ pub(crate) enum Value {
     /// Removes the value
     Clear(At),
     /// Prints the value now and after each change, one a line: `value`, a tab, and the value; or `none`
-    Watch(ResourceQuery),
+    Watch {
+        #[command(flatten)]
+        look: ResourceQuery,
+        #[command(flatten)]
+        output: Output,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -294,7 +306,12 @@ pub(crate) enum Queue {
     /// Removes all items, except dead tasks and those that a client has taken and not finished
     Clear(ResourceQuery),
     /// Prints every change from now on, one a line: its kind (added, removed), a tab, and the item
-    Watch(ResourceQuery),
+    Watch {
+        #[command(flatten)]
+        look: ResourceQuery,
+        #[command(flatten)]
+        output: Output,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -15,6 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["doctor", "status", "session", "member", "upgrade", "backup", "restore", "log", "etcd"],
     ),
     ("Security", &["permit", "cert"]),
+    ("Setting up a shell", &["completions", "man"]),
 ];
 
 /// Replaces the flat list in the help of `atomix` by the groups. The help of each command stays.
@@ -41,7 +42,7 @@ pub(super) fn with_groups(atomix: clap::Command) -> clap::Command {
          {{usage-heading}} {{usage}}\n\n\
          {list}\
          `atomix help <COMMAND>` describes a command, with examples.\n\n\
-         {heading}Options:{heading:#}\n\
+         {heading}Options, before or after the command:{heading:#}\n\
          {{options}}{{after-help}}"
     );
     atomix.help_template(template)

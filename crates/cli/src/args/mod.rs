@@ -6,10 +6,14 @@ mod coordination;
 mod data;
 mod doctor;
 mod etcd;
+mod global;
 mod help;
 mod list;
 mod log;
 mod member;
+mod output;
+#[cfg(test)]
+mod reference;
 mod revocation;
 mod serve;
 mod session;
@@ -26,6 +30,8 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser};
 
 pub(crate) use self::backup::Backup;
+pub(crate) use self::global::behind_command;
+pub(crate) use self::output::Output;
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,
@@ -56,7 +62,7 @@ Exit codes:
 
 /// Returns the parser of the command line.
 pub(crate) fn command_line() -> clap::Command {
-    help::with_groups(Command::command())
+    help::with_groups(global::with_options(output::with_option(Command::command(), "")))
 }
 
 /// Coordination that survives the loss of any minority of its servers.
@@ -252,6 +258,31 @@ Queries the servers in --cluster and all members that they know. Exits with 3 if
     /// Creates a CA, and certificates for servers and clients
     #[command(subcommand)]
     Cert(Cert),
+    /// Prints a script that lets a shell complete commands and options
+    #[command(
+        alias = "completion",
+        after_help = "\
+Examples:
+  atomix completions bash > ~/.local/share/bash-completion/completions/atomix
+  atomix completions zsh > ~/.zfunc/_atomix
+  atomix completions fish > ~/.config/fish/completions/atomix.fish
+
+The directory must exist, and for zsh it must be in `fpath`. The Debian package installs these scripts."
+    )]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Writes a man page for each command into a directory
+    #[command(after_help = "\
+Example:
+  atomix man ~/.local/share/man/man1
+
+After that, `man atomix-lock-run` describes `atomix lock run`. The Debian package installs these pages.")]
+    Man {
+        /// The directory; it is created if it is missing
+        directory: PathBuf,
+    },
     /// Holds a lock or leads an election, and writes to the guarded resource of the demo
     #[command(hide = true)]
     DemoHolder(DemoHolder),

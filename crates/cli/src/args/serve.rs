@@ -34,7 +34,9 @@ Never replace the data directory of a member with an older copy of a data direct
 that it has acknowledged. A server that has lost its data directory returns with an empty one and --join.
 
 The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
-another server. SIGHUP reloads the certificates, the token file and the log filter. The log names other changed settings, which need a restart.")]
+another server. SIGHUP reloads the certificates, the token file and the log filter. The log names other changed settings, which need a restart.
+
+Under systemd with Type=notify, the server reports when it is ready in the sense of /ready.")]
 pub(crate) struct Serve {
     /// TOML file with settings [env: ATOMIX_CONFIG]
     #[arg(long, value_name = "FILE")]

@@ -32,9 +32,9 @@ fn changes(command: &Command) -> bool {
         Command::Map(map) => !matches!(map, Map::Get { .. } | Map::List { .. } | Map::Watch { .. }),
         Command::Set(set) => !matches!(set, Set::Contains(_) | Set::List(_) | Set::Watch { .. }),
         Command::Multimap(multimap) => !matches!(multimap, MultiMap::Get(_) | MultiMap::List(_)),
-        Command::Value(value) => !matches!(value, Value::Get(_) | Value::Watch(_)),
+        Command::Value(value) => !matches!(value, Value::Get(_) | Value::Watch { .. }),
         Command::Long(long) => !matches!(long, Long::Get(_) | Long::Watch { .. }),
-        Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch(_)),
+        Command::Queue(queue) => !matches!(queue, Queue::Peek(_) | Queue::Status(_) | Queue::Watch { .. }),
         Command::Tasks(tasks) => !matches!(
             tasks,
             Tasks::Dead { .. } | Tasks::List(_) | Tasks::Show { .. } | Tasks::Status(_) | Tasks::Schedules(_)
@@ -74,6 +74,8 @@ fn changes(command: &Command) -> bool {
         | Command::Serve(_)
         | Command::Dev(_)
         | Command::Demo
+        | Command::Completions { .. }
+        | Command::Man { .. }
         | Command::DemoHolder(_)
         | Command::DemoMember(_)
         | Command::Supervise { .. }

@@ -160,6 +160,17 @@ pub(crate) fn field(value: &Any, is_json: bool) -> String {
     if is_json { name(&shown(value, true)) } else { escape(&shown(value, false)) }
 }
 
+/// Formats a change of a set, a value or a queue as a line: a JSON object, or the kind, a tab and the value.
+/// `--json` has always printed the columns, so only `--output json` gives the object.
+pub(crate) fn change_line(kind: &str, value: Option<&Any>, is_json: bool, is_object: bool) -> String {
+    match value {
+        Some(value) if is_object => format!(r#"{{"kind":"{kind}","value":{}}}"#, field(value, true)),
+        None if is_object => format!(r#"{{"kind":"{kind}"}}"#),
+        Some(value) => format!("{kind}\t{}", field(value, is_json)),
+        None => kind.into(),
+    }
+}
+
 /// Escapes control characters and backslashes.
 pub(crate) fn escape(text: &str) -> String {
     name(&text.replace('\\', r"\\"))

@@ -18,26 +18,30 @@ type AnyMap = DistributedMap<Any, Any>;
 /// Runs the command.
 pub(crate) async fn run(args: Map) -> Result {
     match args {
-        Map::Put { key: KeyAt { at, key, json }, value, file, ttl } => {
+        Map::Put { key: KeyAt { at, key, json, output }, value, file, ttl } => {
             let key = typed(&key, json)?;
             let value = read(value.as_deref(), file.as_deref(), json)?;
             let put = async |map: AnyMap| {
                 refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
                 let map = ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl));
-                Ok(print_values(map.put(&key, &value).await?.as_slice(), json))
+                Ok(print_values(map.put(&key, &value).await?.as_slice(), json || output.is_json()))
             };
             at.open(put).await.map(drop)
         }
-        Map::Get { key: KeyAt { at, key, json }, raw: is_raw } => {
+        Map::Get { key: KeyAt { at, key, json, output }, raw: is_raw } => {
             let typed = typed(&key, json)?;
             match at.find(async |map: AnyMap| Ok(map.get(&typed).await?)).await? {
                 Some(value) if is_raw => raw(&value).map(exit::write),
-                value => ensure(print_values(value.as_slice(), json), absent(&at.path, &key)),
+                value => {
+                    ensure(print_values(value.as_slice(), json || output.is_json()), absent(&at.path, &key))
+                }
             }
         }
-        Map::Remove(KeyAt { at, key, json }) => {
+        Map::Remove(KeyAt { at, key, json, output }) => {
             let typed = typed(&key, json)?;
-            let remove = async |map: AnyMap| Ok(print_values(map.remove(&typed).await?.as_slice(), json));
+            let remove = async |map: AnyMap| {
+                Ok(print_values(map.remove(&typed).await?.as_slice(), json || output.is_json()))
+            };
             ensure(at.find(remove).await?, absent(&at.path, &key))
         }
         Map::List { look: ResourceQuery { at, json }, prefix } => {

@@ -7,14 +7,14 @@ use serde_json::json;
 
 use crate::args::{Queue, ResourceQuery, StatusQuery, ValueAt};
 use crate::exit::{Result, ensure, say};
-use crate::output::text::{field, print_values, read};
+use crate::output::text::{change_line, print_values, read};
 
 type AnyQueue = DistributedQueue<Any>;
 
 /// Runs `atomix queue`.
 pub(crate) async fn run(args: Queue) -> Result {
     match args {
-        Queue::Push(ValueAt { at, value, json }) => {
+        Queue::Push(ValueAt { at, value, json, .. }) => {
             let item = read(value.as_deref(), None, json)?;
             at.open(async |queue: AnyQueue| Ok(queue.push(&item).await?)).await
         }
@@ -37,10 +37,10 @@ pub(crate) async fn run(args: Queue) -> Result {
         Queue::Clear(ResourceQuery { at, .. }) => {
             at.find(async |queue: AnyQueue| Ok(queue.clear().await?)).await
         }
-        Queue::Watch(ResourceQuery { at, json }) => {
+        Queue::Watch { look: ResourceQuery { at, json }, output } => {
             let line = |change| match change {
-                QueueChange::Added(item) => format!("added\t{}", field(&item, json)),
-                QueueChange::Removed(item) => format!("removed\t{}", field(&item, json)),
+                QueueChange::Added(item) => change_line("added", Some(&item), json, output.is_json()),
+                QueueChange::Removed(item) => change_line("removed", Some(&item), json, output.is_json()),
             };
             let open = async |queue: AnyQueue| Ok(queue.watch().await?);
             let next = async |changes: &mut QueueStream<Any>| changes.next().await.map(line);

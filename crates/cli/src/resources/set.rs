@@ -5,7 +5,7 @@ use atomix::resource::encoding::Any;
 
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
 use crate::exit::{Result, ensure, say};
-use crate::output::text::{field, name, print_values, refuse_twin, shown, typed};
+use crate::output::text::{change_line, name, print_values, refuse_twin, shown, typed};
 use crate::resources::map;
 
 type AnySet = DistributedSet<Any>;
@@ -42,12 +42,12 @@ pub(crate) async fn run(args: Set) -> Result {
             })
             .await
         }
-        Set::Watch { look: ResourceQuery { at, json }, current } => {
+        Set::Watch { look: ResourceQuery { at, json }, current, output } => {
             let line = |change| match change {
-                SetChange::Current(value) => format!("current\t{}", field(&value, json)),
-                SetChange::Added(value) => format!("added\t{}", field(&value, json)),
-                SetChange::Removed(value) => format!("removed\t{}", field(&value, json)),
-                SetChange::Cleared => "cleared".into(),
+                SetChange::Current(value) => change_line("current", Some(&value), json, output.is_json()),
+                SetChange::Added(value) => change_line("added", Some(&value), json, output.is_json()),
+                SetChange::Removed(value) => change_line("removed", Some(&value), json, output.is_json()),
+                SetChange::Cleared => change_line("cleared", None, json, output.is_json()),
             };
             let open = async |set: AnySet| {
                 let changes = set.watch().await?;
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: Set) -> Result {
 /// Runs `atomix multimap`.
 pub(crate) async fn run_multimap(args: MultiMap) -> Result {
     match args {
-        MultiMap::Put { key: KeyAt { at, key, json }, value, ttl } => {
+        MultiMap::Put { key: KeyAt { at, key, json, .. }, value, ttl } => {
             let key = typed(&key, json)?;
             let value = typed(&value, json)?;
             let put = async |map: AnyMultiMap| {
@@ -96,10 +96,11 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
 
 /// Prints the values that an operation returns. Fails if there are none.
 async fn values(
-    KeyAt { at, key, json }: &KeyAt,
+    KeyAt { at, key, json, output }: &KeyAt,
     operation: impl AsyncFnOnce(&AnyMultiMap, &Any) -> Result<Vec<Any>>,
 ) -> Result {
     let key = typed(key, *json)?;
-    let is_any = at.find(async |map| Ok(print_values(&operation(&map, &key).await?, *json))).await?;
+    let prints_json = *json || output.is_json();
+    let is_any = at.find(async |map| Ok(print_values(&operation(&map, &key).await?, prints_json))).await?;
     ensure(is_any, format!("{} has no such value", at.path))
 }

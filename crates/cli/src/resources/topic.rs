@@ -15,7 +15,7 @@ type AnyTopic = DistributedTopic<Any>;
 /// Runs the command.
 pub(crate) async fn run(args: Topic) -> Result {
     match args {
-        Topic::Publish { value: ValueAt { at, value, json }, atomic } => {
+        Topic::Publish { value: ValueAt { at, value, json, .. }, atomic } => {
             let message = read(value.as_deref(), None, json)?;
             let delivery = if atomic { Delivery::Atomic } else { Delivery::Sequential };
             let late = "not all subscribers have answered in time; the message may have been sent";

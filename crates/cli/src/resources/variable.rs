@@ -5,7 +5,7 @@ use atomix::{DistributedIdGenerator, DistributedLong, DistributedValue};
 
 use crate::args::{Ids, Long, NumberAt, ResourceQuery, Value, ValueAt};
 use crate::exit::{Result, ensure, print, say};
-use crate::output::text::{field, print_values, read};
+use crate::output::text::{change_line, print_values, read};
 
 type AnyValue = DistributedValue<Any>;
 
@@ -19,22 +19,22 @@ pub(crate) async fn run_value(args: Value) -> Result {
             let value = at.find(async |value: AnyValue| Ok(value.get().await?)).await?;
             ensure(print_values(value.as_slice(), json), format!("{} has no value", at.path))
         }
-        Value::Set { value: ValueAt { at, value, json }, ttl } => {
+        Value::Set { value: ValueAt { at, value, json, output }, ttl } => {
             let value = read(value.as_deref(), None, json)?;
             let set = async |variable: AnyValue| match ttl {
                 Some(ttl) => Ok(variable.set_for(&value, ttl).await?),
                 None => {
-                    print_values(variable.get_and_set(&value).await?.as_slice(), json);
+                    print_values(variable.get_and_set(&value).await?.as_slice(), json || output.is_json());
                     Ok(())
                 }
             };
             at.open(set).await
         }
         Value::Clear(at) => at.find(async |value: AnyValue| Ok(value.clear().await?)).await,
-        Value::Watch(ResourceQuery { at, json }) => {
+        Value::Watch { look: ResourceQuery { at, json }, output } => {
             let line = |value| match value {
-                None => "none".into(),
-                Some(value) => format!("value\t{}", field(&value, json)),
+                None => change_line("none", None, json, output.is_json()),
+                Some(value) => change_line("value", Some(&value), json, output.is_json()),
             };
             let open = async |value: AnyValue| Ok(value.watch().await?);
             at.follow(WATCH, false, open, async |values| values.next().await.map(line)).await

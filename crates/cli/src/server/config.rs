@@ -14,7 +14,7 @@ use crate::args::{Config, Serve};
 use crate::exit::{Result, note, print_report};
 use crate::output::stderr;
 use crate::output::table::Table;
-use crate::server::logging;
+use crate::server::{logging, systemd};
 
 /// Reads and checks the settings of `atomix serve`.
 pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
@@ -67,6 +67,7 @@ pub(crate) fn unconfigured(program: impl AsRef<OsStr>) -> tokio::process::Comman
     for name in Setting::all().map(Setting::name).filter(|name| *name != "log").chain(["config", "token"]) {
         command.env_remove(variable(name));
     }
+    command.env_remove(systemd::SOCKET);
     command
 }
 

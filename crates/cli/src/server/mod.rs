@@ -7,3 +7,4 @@ pub(crate) mod reload;
 mod repetitions;
 pub(crate) mod serve;
 pub(crate) mod storages;
+mod systemd;

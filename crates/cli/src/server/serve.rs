@@ -12,9 +12,12 @@ use crate::process::signals;
 use crate::server::logging::Log;
 use crate::server::reload::{Hangups, Reloader};
 use crate::server::storages::Storages;
+use crate::server::systemd;
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::serve";
+/// `OPEN_MAX` of macOS, which names no maximum of open files, but may refuse more than this.
+const MACOS_FILES: u64 = 10_240;
 
 /// Runs a server until a signal ends it, or until it can't continue.
 pub(crate) async fn run(
@@ -39,7 +42,9 @@ pub(crate) async fn run(
         () = stopping => {}
         _ = signals::parent_ended(flags.exit_with_stdin) => {}
         never = reloader.reload_at(&service, hangups) => match never {},
+        never = systemd::report(replica) => match never {},
     }
+    systemd::report_stop().await;
     if replica.status().role == "stopped" {
         let error = replica.failed().await;
         tracing::error!(target: LOG_TARGET, "{error}");
@@ -54,6 +59,9 @@ pub(crate) async fn run(
 /// `select`.
 pub(crate) fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     // If the system refuses, the server continues with the present limit.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    if raise(limit.maximum).is_err() && limit.current.is_some_and(|current| current < MACOS_FILES) {
+        let _ = raise(Some(MACOS_FILES));
+    }
 }

@@ -11,3 +11,4 @@ mod http;
 mod https;
 mod owners;
 mod routine_events;
+mod systemd;

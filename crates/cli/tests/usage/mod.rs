@@ -2,6 +2,7 @@
 
 mod arguments;
 mod escaping;
+mod habits;
 mod options;
 mod server_lists;
 mod stderr;

@@ -48,7 +48,7 @@ impl Submission {
 }
 
 pub(super) async fn run(args: &Submit) -> Result {
-    let ValueAt { at, value, json } = &args.value;
+    let ValueAt { at, value, json, output } = &args.value;
     args.options.check(args.unique)?;
     if let Some(file) = &args.lines {
         return submit_lines(args, file).await;
@@ -57,7 +57,7 @@ pub(super) async fn run(args: &Submit) -> Result {
     session::with(&at.cluster, async |atomix| {
         let tasks = settings::open(atomix, &at.path, &args.settings).await?;
         if args.outcome {
-            return announced(atomix, &at.path, await_outcome(&tasks, &task)).await;
+            return announced(atomix, &at.path, await_outcome(&tasks, &task, output.is_json())).await;
         }
         // Servers of all versions know this operation.
         if !args.long && args.options == Submission::default() {
@@ -72,14 +72,18 @@ pub(super) async fn run(args: &Submit) -> Result {
     .await
 }
 
-async fn await_outcome(tasks: &AnyTasks, task: &Any) -> Result {
+async fn await_outcome(tasks: &AnyTasks, task: &Any, is_json: bool) -> Result {
     let outcome = tasks.submit_and_wait(task).await?;
     let text = match outcome {
         Outcome::Done => "done",
         Outcome::Dead => "dead",
         _ => "removed",
     };
-    say!("{text}");
+    if is_json {
+        say!(r#"{{"outcome":"{text}"}}"#)
+    } else {
+        say!("{text}")
+    }
     ensure(outcome == Outcome::Done, format!("the task was not done: it is {text}"))
 }
 
@@ -160,7 +164,7 @@ fn print_ids(args: &Submit, submitted: &[Submitted]) -> Result {
         return Ok(());
     }
     let line = |Submitted { id, is_new, .. }: &Submitted| {
-        if args.value.json {
+        if args.value.json || args.value.output.is_json() {
             format!("{{\"id\":{id},\"added\":{is_new}}}\n")
         } else {
             format!("{id}\t{}\n", if *is_new { "added" } else { "exists" })

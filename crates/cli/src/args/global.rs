@@ -1,0 +1,122 @@
+//! Options that may stand before the command, as in `atomix --cluster 127.0.0.1:8701 status`.
+//!
+//! Clap's own global options can't be required, and every command would get them. But `--cluster` is required
+//! for clients and wrong for `atomix serve`. So each command keeps its options, and [`behind_command`] moves the
+//! words to the place where the command expects them.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::{Arg, Args, Command};
+
+use super::{Cluster, output};
+
+/// Commands that run or check a server. Ignoring an option such as `--tls-ca` would be a dangerous surprise there.
+const SERVERS: [&str; 3] = ["serve", "dev", "config"];
+
+/// Adds the global options to `atomix` itself, for its help and its completions.
+pub(super) fn with_options(atomix: Command) -> Command {
+    let client = Cluster::augment_args(Command::new("client"));
+    let options = client.get_arguments().filter(|option| !option.is_hide_set()).cloned();
+    // With a value from a variable, `atomix` alone would no longer print its help.
+    let options = options.map(|option| option.required(false).env(None).help_heading(None));
+    atomix.args(options).arg(output::option())
+}
+
+/// Moves the global options of a command line behind its command. `words` begins with the program's name.
+///
+/// An alias should work for all commands. So an option after the command overrides the same one before it, and
+/// a command that needs no cluster ignores the options for reaching one.
+pub(crate) fn behind_command(atomix: &Command, words: Vec<OsString>) -> Vec<OsString> {
+    let Some((program, mut rest)) = words.split_first() else { return words };
+    let mut line = vec![program.clone()];
+    let mut command = atomix;
+    let mut options = Vec::new();
+    while command.has_subcommands()
+        && let Some(word) = rest.first()
+    {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+            line.push(word.clone());
+            rest = &rest[1..];
+        } else if let Some((option, length)) = global_option(atomix, word)
+            && let Some((typed, later)) = rest.split_at_checked(length)
+        {
+            options.push((option, typed));
+            rest = later;
+        } else {
+            break;
+        }
+    }
+    // Without a whole command, the parser should complain of the command and not of the options.
+    if command.has_subcommands() {
+        options.clear();
+    }
+    let is_server = line.get(1).is_some_and(|name| SERVERS.iter().any(|server| name == server));
+    for (position, (option, typed)) in options.iter().enumerate() {
+        let own_words = rest.iter().take_while(|word| *word != "--");
+        let mut later = options[position + 1..].iter().map(|(_, typed)| &typed[0]).chain(own_words);
+        let is_overridden = later.any(|word| length_of(option, word).is_some());
+        let is_known = command.get_arguments().any(|own| own.get_long() == option.get_long());
+        // A script that has asked for JSON must not get text. So the parser gets the option, and refuses it.
+        let must_refuse = is_server || option.get_id() == "output";
+        if !is_overridden && (is_known || must_refuse) {
+            line.extend_from_slice(typed);
+        }
+    }
+    line.extend_from_slice(rest);
+    line
+}
+
+/// Returns the global option that a word begins, and the number of its words.
+fn global_option<'a>(atomix: &'a Command, word: &OsStr) -> Option<(&'a Arg, usize)> {
+    let mut options = atomix.get_arguments().filter(|option| option.get_action().takes_values());
+    options.find_map(|option| Some((option, length_of(option, word)?)))
+}
+
+/// Returns 2 if the word is the option, 1 if it also has the value, and `None` if it is something else.
+fn length_of(option: &Arg, word: &OsStr) -> Option<usize> {
+    let word = word.to_string_lossy();
+    if let Some(long) = word.strip_prefix("--") {
+        let value = long.strip_prefix(option.get_long()?)?;
+        return if value.is_empty() { Some(2) } else { value.starts_with('=').then_some(1) };
+    }
+    let value = word.strip_prefix('-')?.strip_prefix(option.get_short()?)?;
+    // A word such as `-oops` may be the value of a map.
+    let is_choice =
+        option.get_possible_values().iter().any(|it| it.matches(value.trim_start_matches('='), false));
+    if value.is_empty() { Some(2) } else { is_choice.then_some(1) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::command_line;
+
+    #[test]
+    fn options_move_behind_the_command() {
+        let atomix = command_line();
+        let words =
+            |line: &str| Vec::from_iter(format!("atomix {line}").split_whitespace().map(OsString::from));
+        for (typed, expected) in [
+            ("", ""),
+            ("--cluster a:1 status", "status --cluster a:1"),
+            ("--cluster=a:1 map --timeout 1s get /m k", "map get --cluster=a:1 --timeout 1s /m k"),
+            ("-o json --label map list", "list -o json --label map"),
+            ("-ojson status --output text", "status --output text"),
+            ("-o json map put /m k -oops", "map put -o json /m k -oops"),
+            ("--cluster a:1 --cluster b:1 status", "status --cluster b:1"),
+            ("--cluster a:1 status --cluster=b:1", "status --cluster=b:1"),
+            ("--timeout 1s lock run /l -- job --timeout 5", "lock run --timeout 1s /l -- job --timeout 5"),
+            ("--cluster a:1 log verify data", "log verify data"),
+            ("--tls-ca ca.pem dev", "dev --tls-ca ca.pem"),
+            ("-o json demo", "demo -o json"),
+            ("--cluster a:1 map gte /m", "map gte /m"),
+            ("--cluster a:1 --help", "--help"),
+            ("--cluster", "--cluster"),
+            ("--clusters a:1 status", "--clusters a:1 status"),
+            ("map put /m k --timeout 1s v", "map put /m k --timeout 1s v"),
+        ] {
+            assert_eq!(behind_command(&atomix, words(typed)), words(expected), "{typed}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! `--output`, which chooses the form of the output. Unlike `--json`, it never changes how input is read.
+
+use clap::{Args, ValueEnum};
+
+/// Commands that print nothing of their own, or only a number. Their output is JSON already.
+const WITHOUT_TEXT: &str = "set add, set remove, set contains, value clear, long get, long set, long add, \
+    lock run, election run, shards run, shards remove, group join, group remove, semaphore run, semaphore set, barrier wait, \
+    latch count-down, latch wait, tasks run, tasks work, tasks schedule, tasks cancel, tasks revive, \
+    tasks discard, tasks pause, tasks resume, tasks forget-schedule";
+
+/// A position in the help behind the other options.
+const LAST: usize = 100;
+
+/// The option `--output`.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Output {
+    /// Form of the output. It does not change how arguments are read
+    #[arg(long, short, value_name = "FORMAT")]
+    output: Option<Format>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+impl Output {
+    /// Returns whether the user has asked for JSON.
+    pub(crate) fn is_json(self) -> bool {
+        self.output == Some(Format::Json)
+    }
+}
+
+/// Returns the definition of `--output`.
+pub(super) fn option() -> clap::Arg {
+    let holder = Output::augment_args(clap::Command::new("output"));
+    holder.get_arguments().next().cloned().expect("`Output` has a field").display_order(LAST)
+}
+
+/// Gives `--output` to each command that can print JSON. `path` is the name of `command` without `atomix`.
+///
+/// Where `--json` concerns only the output, `--output json` sets that flag. A command whose `--json` also
+/// concerns its input has an [`Output`] of its own.
+pub(super) fn with_option(mut command: clap::Command, path: &str) -> clap::Command {
+    if command.has_subcommands() {
+        return command.mut_subcommands(|subcommand| {
+            let path = format!("{path} {}", subcommand.get_name());
+            with_option(subcommand, path.trim_start())
+        });
+    }
+    let has_output = command.get_arguments().any(|arg| arg.get_id() == "output");
+    let prints_json = command.get_arguments().any(is_json_for_output);
+    if !has_output && (prints_json || WITHOUT_TEXT.split(", ").any(|name| name == path)) {
+        command = command.arg(option());
+    }
+    // `mut_arg` would move the flag to the end of the help.
+    command.mut_args(|arg| {
+        if is_json_for_output(&arg) { arg.default_value_if("output", "json", "true") } else { arg }
+    })
+}
+
+fn is_json_for_output(arg: &clap::Arg) -> bool {
+    arg.get_id() == "json" && arg.get_help().is_some_and(|help| help.to_string().starts_with("Print JSON"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_listed_command_exists() {
+        let atomix = crate::args::command_line();
+        for path in WITHOUT_TEXT.split(", ") {
+            let found = path.split(' ').try_fold(&atomix, |command, name| command.find_subcommand(name));
+            assert!(found.is_some(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Tells systemd the state of the server, for a unit with `Type=notify`.
+
+use std::convert::Infallible;
+use std::time::Duration;
+use std::{env, future, io};
+
+use atomix::{Replica, Status};
+use sd_notify::NotifyState;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+/// The variable in which systemd names its socket.
+pub(crate) const SOCKET: &str = "NOTIFY_SOCKET";
+
+/// The name of this module in the log, by which operators filter.
+const LOG_TARGET: &str = "atomix_cli::serve";
+/// Pause after each look at the status, which changes with every write.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Longest delay of a stop while systemd does not read its socket.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sends `READY=1` when the server is ready in the sense of `/ready`, so that `systemctl restart` returns only
+/// when the next server may stop. Also keeps the line of `systemctl status` current.
+pub(crate) async fn report(replica: &Replica) -> Infallible {
+    if env::var_os(SOCKET).is_some()
+        && let Err(error) = follow(replica).await
+    {
+        warn!(target: LOG_TARGET, "can't tell systemd the server's state: {error}; check {SOCKET}");
+    }
+    future::pending().await
+}
+
+/// Tells systemd that the server has begun to stop.
+pub(crate) async fn report_stop() {
+    if env::var_os(SOCKET).is_some() {
+        // systemd also learns of the stop when the process ends.
+        let _ = timeout(STOP_TIMEOUT, send(Some(NotifyState::Stopping), "stopping".into())).await;
+    }
+}
+
+async fn follow(replica: &Replica) -> io::Result<()> {
+    let mut statuses = replica.statuses();
+    let mut reported = String::new();
+    loop {
+        let (is_ready, line) = {
+            let status = statuses.borrow_and_update();
+            (status.is_ready(), line(&status))
+        };
+        if line != reported {
+            // systemd ignores a further `READY=1`.
+            send(is_ready.then_some(NotifyState::Ready), line.clone()).await?;
+            reported = line;
+        }
+        sleep(PAUSE).await;
+        if statuses.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// Describes the server in one line. A line break would begin another field of the message.
+fn line(status: &Status) -> String {
+    if status.is_ready() {
+        format!("ready, {}", status.role)
+    } else if status.notice.is_empty() {
+        "not ready: no leader is known".into()
+    } else {
+        format!("not ready: {}", status.notice.replace('\n', " "))
+    }
+}
+
+/// Sends from another thread, because a full socket must not block consensus.
+async fn send(state: Option<NotifyState<'static>>, line: String) -> io::Result<()> {
+    let notify =
+        move || sd_notify::notify(&Vec::from_iter(state.into_iter().chain([NotifyState::Status(&line)])));
+    spawn_blocking(notify).await?
+}
