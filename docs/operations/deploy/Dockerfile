@@ -2,7 +2,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked -p atomix-cli
+RUN cargo build --profile dist --locked -p atomix-cli --features etcd
 
 FROM debian:bookworm-slim
 RUN install -d -o 10001 -g 10001 -m 0700 /var/lib/atomix

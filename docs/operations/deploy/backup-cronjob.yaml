@@ -46,7 +46,8 @@ spec:
                 - { name: ATOMIX_TLS_KEY, value: "/etc/atomix/backup/backup.key" }
               # The verification loads the state, so it needs about as much memory as a server.
               resources:
-                requests: { cpu: 100m, memory: 512Mi }
+                requests: { cpu: 100m, memory: 3Gi }
+                limits: { memory: 3Gi }
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -5,11 +5,16 @@ x-server: &server
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
+  mem_limit: 3g
+  # A voter may take 25 s to hand its vote to a standby.
+  stop_grace_period: 30s
 
 x-settings: &settings
   ATOMIX_LISTEN: "0.0.0.0:8701"
-  ATOMIX_BOOTSTRAP: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
+  ATOMIX_SEEDS: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
   ATOMIX_DATA_DIR: "/var/lib/atomix"
+  # A third of mem_limit.
+  ATOMIX_MAX_STATE_BYTES: "1GiB"
   ATOMIX_ADMIN: "0.0.0.0:9701"
   # An upgrade can be undone for a day, or until `atomix upgrade finish`.
   ATOMIX_HOLD_UPGRADES: "24h"
@@ -38,7 +43,23 @@ services:
       ATOMIX_ADVERTISE: "atomix-2:8701"
     volumes: ["data-2:/var/lib/atomix", "./tls/2:/etc/atomix/tls:ro"]
 
+  # Makes one backup: docker compose run --rm backup
+  backup:
+    <<: *server
+    profiles: [backup]
+    restart: "no"
+    # Writes a new file, verifies it, and only then removes the oldest.
+    command: [backup, /var/lib/atomix, --keep, "14", --timeout, 5m]
+    environment:
+      ATOMIX_CLUSTER: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
+      ATOMIX_TLS_CA: "/etc/atomix/backup/ca.pem"
+      ATOMIX_TLS_CERT: "/etc/atomix/backup/backup.pem"
+      ATOMIX_TLS_KEY: "/etc/atomix/backup/backup.key"
+    # A new volume gets the owner of this directory in the image.
+    volumes: ["backups:/var/lib/atomix", "./tls/backup:/etc/atomix/backup:ro"]
+
 volumes:
+  backups:
   data-0:
   data-1:
   data-2:

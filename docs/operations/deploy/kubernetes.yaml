@@ -39,6 +39,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      # A voter may take 25 s to hand its vote to a standby.
+      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -46,6 +48,12 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
+        # Remove this constraint if your nodes have no zones.
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: atomix }
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
@@ -60,7 +68,12 @@ spec:
             - { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: ATOMIX_LISTEN, value: "0.0.0.0:8701" }
             - { name: ATOMIX_ADVERTISE, value: "$(POD).atomix.$(NS).svc:8701" }
-            - { name: ATOMIX_BOOTSTRAP, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
+            - { name: ATOMIX_SEEDS, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
+            # Where Kubernetes does not copy this label from the node to the pod, the server has no zone.
+            - name: ATOMIX_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            # A third of the memory limit.
+            - { name: ATOMIX_MAX_STATE_BYTES, value: "1Gi" }
             - { name: ATOMIX_DATA_DIR, value: "/var/lib/atomix/data" }
             - { name: ATOMIX_ADMIN, value: "0.0.0.0:9701" }
             # A rollout can be undone for a day, or until `atomix upgrade finish`.
@@ -79,7 +92,8 @@ spec:
             httpGet: { path: /ready, port: admin }
             periodSeconds: 2
           resources:
-            requests: { cpu: 500m, memory: 512Mi }
+            requests: { cpu: 500m, memory: 3Gi }
+            limits: { memory: 3Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

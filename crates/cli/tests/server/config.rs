@@ -120,6 +120,23 @@ async fn files_are_read_as_people_save_them() {
     }
 }
 
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/deploy");
+
+#[tokio::test]
+async fn the_backup_commands_of_the_examples_run() {
+    let (cluster, shell) = crate::support::servers::served().await;
+    for file in ["atomix-backup.service", "compose.yaml", "backup-cronjob.yaml"] {
+        let text = shell.read(&format!("{EXAMPLES}/{file}"));
+        let line = text.lines().find(|line| line.contains("--keep")).expect("a command");
+        let line =
+            line[line.find("backup").expect("its name")..].replace([',', '"', ']'], "").replace(" /", " ");
+        let directory = line.split(' ').nth(1).expect("a directory");
+        std::fs::create_dir_all(shell.path(directory)).expect("a directory");
+        assert!(shell.out(&line).await.contains("verified"), "{file}");
+    }
+    cluster.stop().await.expect("stopped");
+}
+
 #[tokio::test]
 async fn the_examples_of_deployments_pass_the_check() {
     for (file, address, certificate) in [
@@ -130,7 +147,13 @@ async fn the_examples_of_deployments_pass_the_check() {
         let mut shell = Shell::new();
         shell.out("cert init prod --dir tls").await;
         shell.out(&format!("cert server {address} --dir tls --out tls/{certificate}")).await;
-        let text = shell.read(&format!("{}/../../docs/operations/deploy/{file}", env!("CARGO_MANIFEST_DIR")));
+        let text = shell.read(&format!("{EXAMPLES}/{file}"));
+        // The backup of Compose is a client, and the zone of a pod comes from its node.
+        let text = text
+            .split("\n  backup:")
+            .next()
+            .expect("a text")
+            .replace("ATOMIX_ZONE\n", "ATOMIX_ZONE: \"a\"\n");
         let text = text.replace("/etc/atomix/", "").replace("$(POD)", "atomix-1").replace("$(NS)", "default");
         shell.write("a", if file == "atomix.toml" { &text } else { "" });
         let mut names = Vec::new();
