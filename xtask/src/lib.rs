@@ -12,6 +12,7 @@ mod check;
 mod ci;
 pub mod copy;
 mod dashboard;
+mod dist;
 mod fuzz;
 mod ignored;
 mod instructions;
@@ -57,7 +58,13 @@ enum Task {
     /// Check the licences of everything that is linked
     Licences,
     /// Package every crate, and compile clients for Windows and macOS
-    Packages,
+    Packages {
+        /// Also compile each crate from its package, which takes minutes
+        #[arg(long)]
+        verify: bool,
+    },
+    /// Build a tarball and a Debian package of the binary (needs cargo-deb)
+    Dist(dist::Arguments),
     /// Check the Python scripts (needs ruff and mypy)
     Python,
     /// Fuzz the decoders of frames, values, keys, snapshots and backups (needs a C++ compiler)
@@ -110,7 +117,8 @@ fn run(task: Task) -> Result<End> {
         Task::Layers { plant } => layers::run(plant),
         Task::Dashboard => dashboard::run(),
         Task::Licences => licences::run(),
-        Task::Packages => packages::run(),
+        Task::Packages { verify } => packages::run(verify),
+        Task::Dist(arguments) => dist::run(&arguments),
         Task::Python => python::run(),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::BadInput => bad_input(),

@@ -12,12 +12,21 @@ use crate::task::{End, Result};
 /// Linux.
 const PLATFORMS: [&str; 2] = ["x86_64-pc-windows-gnu", "x86_64-apple-darwin"];
 
-pub(crate) fn run() -> Result<End> {
+pub(crate) fn run(verify: bool) -> Result<End> {
     // Cargo refuses a dependency without a version, and a missing file.
     let metadata = Metadata::load()?;
     let published = metadata.workspace_root.join("crates");
     let packages = metadata.packages.iter().filter(|package| package.manifest_path.starts_with(&published));
-    let mut package = cargo(&["package", "--no-verify", "--locked", "--allow-dirty", "--quiet"]);
+    for package in packages.clone() {
+        let licence = package.manifest_path.with_file_name("LICENSE");
+        ensure!(
+            licence.is_file(),
+            "a package needs its licence: `ln -s ../../LICENSE {}`",
+            licence.display()
+        );
+    }
+    let mut package = cargo(&["package", "--locked", "--allow-dirty", "--quiet"]);
+    package.args((!verify).then_some("--no-verify"));
     pass(package.args(packages.map(|package| format!("--package={}", package.name))))?;
     // All other steps build the command line with the feature `etcd`.
     pass(&mut cargo(&["clippy", "--quiet", "--locked", "--package", "atomix-cli", "--", "-D", "warnings"]))?;
