@@ -80,8 +80,10 @@ async fn commands(shell: &Shell) -> BTreeSet<String> {
             leaves.insert(group);
             continue;
         };
-        let rows =
-            list.lines().take_while(|line| *line != "Options:").filter_map(|line| line.strip_prefix("  "));
+        let rows = list
+            .lines()
+            .take_while(|line| !line.starts_with("Options"))
+            .filter_map(|line| line.strip_prefix("  "));
         let names = rows.filter_map(|row| row.split(' ').next()).filter(|name| !["", "help"].contains(name));
         let names = names.map(|name| format!("{group} {name}").trim().to_owned());
         groups.extend(names.filter(|name| !UNAUDITED.split(", ").any(|other| other == name)));
