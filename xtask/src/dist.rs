@@ -50,7 +50,9 @@ pub(crate) fn run(Arguments { profile, maintainer }: &Arguments) -> Result<End> 
     let metadata = Metadata::with_all_features()?;
     pass(cargo(&["build", "--profile", profile]).args(words(BINARY)))?;
     let built = metadata.target_directory.join(if profile == "dev" { "debug" } else { profile });
-    let prefix = built.join("prefix");
+    // `cargo deb` looks here, whichever profile has built the binary.
+    let release = metadata.target_directory.join("release");
+    let prefix = release.join("prefix");
     lay_out(&prefix, &built.join("atomix"), &metadata)?;
 
     let packages = metadata.target_directory.join("packages");
@@ -60,11 +62,11 @@ pub(crate) fn run(Arguments { profile, maintainer }: &Arguments) -> Result<End> 
     let mut tar = Command::new("tar");
     tar.args(words("--create --gzip --sort=name --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX"));
     tar.arg(format!("--transform=s,^prefix,{name},")).arg("--file").arg(&tarball);
-    pass(tar.arg("--directory").arg(&built).arg("prefix"))?;
+    pass(tar.arg("--directory").arg(&release).arg("prefix"))?;
     println!("{}", tarball.display());
 
     // The symbols stay, so that backtraces name their functions.
-    let mut deb = cargo(&["deb", "--no-build", "--no-strip", "--profile", profile]);
+    let mut deb = cargo(&["deb", "--no-build", "--no-strip"]);
     deb.args(words(BINARY)).arg("--output").arg(&packages);
     deb.args(maintainer.iter().flat_map(|name| ["--maintainer", name]));
     pass(deb.args((profile == "dev").then_some("--fast")))?;
@@ -89,6 +91,11 @@ fn lay_out(prefix: &Path, binary: &Path, metadata: &Metadata) -> Result<()> {
         fs::write(place(path)?, output(Command::new(binary).args(["completions", shell]))?)?;
     }
     pass(Command::new(binary).arg("man").arg(place("share/man/man1")?))?;
+    // Debian's policy asks for it, and cargo-deb compresses nothing that is below `target`.
+    let mut gzip = Command::new("gzip");
+    pass(
+        gzip.args(words("-9 --no-name --recursive share/man share/doc/atomix/changelog")).current_dir(prefix),
+    )?;
     Ok(fs::write(place("share/doc/atomix/THIRD-PARTY")?, notices(metadata)?)?)
 }
 
@@ -127,8 +134,11 @@ mod tests {
         for (source, _) in FILES {
             assert!(root().join(source).is_file(), "{source}");
         }
-        for (_, path) in FILES.into_iter().chain(COMPLETIONS).filter(|(source, _)| *source != "LICENSE") {
-            assert!(manifest.contains(&format!("\"target/release/prefix/{path}\"")), "{path}");
+        // cargo-deb finds these two by their names.
+        let needs_entry =
+            |source: &str| !source.ends_with("/atomix.service") && !source.ends_with(".sysusers");
+        for (_, path) in FILES.into_iter().chain(COMPLETIONS).filter(|(source, _)| needs_entry(source)) {
+            assert!(manifest.contains(&format!("\"target/release/prefix/{path}")), "{path}");
         }
     }
 }
