@@ -46,6 +46,16 @@ pub trait Disk: Send {
         self.allocate(name, length)
     }
 
+    /// Cuts a file to `length` bytes, and frees the space of the rest. The length is durable only after `sync`.
+    /// The default does nothing. Then a volume that other files have filled has no room for a snapshot.
+    ///
+    /// # Errors
+    /// The error of the operating system.
+    fn shorten(&mut self, name: &str, length: u64) -> io::Result<()> {
+        let _ = (name, length);
+        Ok(())
+    }
+
     /// Announces a later call of `allocate` with the same arguments. A disk may create the file in the
     /// background, so that `allocate` returns at once. After a crash that file may be complete, partial or
     /// missing.

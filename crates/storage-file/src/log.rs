@@ -215,12 +215,44 @@ impl Log {
         self.tail.map_or(0, |tail| tail.length.saturating_sub(tail.offset))
     }
 
+    /// Returns whether the log is not being repaired.
+    fn is_sound(&self) -> bool {
+        !self.ends_damaged && self.abandoned.is_empty() && self.deferred.is_none()
+    }
+
+    /// Makes room for a small snapshot on a full volume, from the unused end of the newest segment. After a
+    /// crash the file has either length, and both hold all its batches.
+    ///
+    /// # Errors
+    /// If the device refused.
+    pub(crate) fn give_room_to_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        let Some(tail) = self.tail.filter(|tail| self.is_sound() && tail.segment >= self.trusted_from) else {
+            return Ok(());
+        };
+        let log_bytes = self.segments.lock().iter().map(|segment| segment.length).sum();
+        let Some(lacking) = self.spares.lacking_for_snapshot(disk, self.unused(), log_bytes) else {
+            return Ok(());
+        };
+        let length = tail.length - lacking;
+        self.tail = Some(Tail { length, ..tail });
+        if let Some(newest) = self.segments.lock().back_mut().filter(|newest| newest.number == tail.segment) {
+            newest.length = length;
+        }
+        let name = names::segment(tail.segment);
+        match disk.shorten(&name, length).and_then(|()| disk.sync(&name)) {
+            // The next write finds a lost file too, and begins its repair.
+            Err(error) if is_lost(disk, &name, length, &error) => Ok(()),
+            // A file system that copies on write may need room even for this.
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Ok(()),
+            result => result.map_err(failed("shorten", &name)),
+        }
+    }
+
     /// Returns whether the newest segment should end early. A log that is being repaired stays as it is.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk) -> bool {
-        let is_sound = !self.ends_damaged && self.abandoned.is_empty() && self.deferred.is_none();
         let is_worth =
             |tail: Tail| tail.segment < self.trusted_from || self.spares.may_end_early(disk, tail.length);
-        is_sound && self.tail.is_some_and(is_worth)
+        self.is_sound() && self.tail.is_some_and(is_worth)
     }
 
     /// Whether the next start would find the same damage again.

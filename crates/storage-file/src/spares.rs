@@ -110,6 +110,23 @@ impl Spares {
         length > short && Volume::of(disk).map_or(self.reserve.is_some(), has_room)
     }
 
+    /// Returns the bytes that the present segment should give up, so that the next snapshot fits and replaces
+    /// the log. The segment has `unused` bytes left, and the whole log has `log_bytes`.
+    pub(crate) fn lacking_for_snapshot(
+        &self,
+        disk: &mut dyn Disk,
+        unused: u64,
+        log_bytes: u64,
+    ) -> Option<u64> {
+        // One short segment follows the present one. As much again is for the small files, and for rounding.
+        let short = self.short_length();
+        let lacking = self.kept_free.saturating_add(2 * short).saturating_sub(Volume::of(disk)?.beside(0));
+        // Other files may take the space first, so the log keeps some. And the gain must refill the reserve.
+        let is_worth =
+            lacking.saturating_add(short) <= unused && log_bytes >= 2 * reserve_bytes(self.segment_bytes);
+        (lacking > 0 && is_worth).then_some(lacking)
+    }
+
     /// Does the same as [`Spares::begin`] for a short segment, from which the lengths double again. It never
     /// takes the reserve.
     ///

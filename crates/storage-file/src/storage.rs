@@ -378,7 +378,12 @@ impl Storage for FileStorage {
     }
 
     fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
-        self.run(|disk, open| open.end_segment(disk))
+        self.run(|disk, open| {
+            if open.manifests.current().repair_until.is_none() {
+                open.log.give_room_to_snapshot(disk)?;
+            }
+            open.end_segment(disk)
+        })
     }
 
     fn reclaim(&mut self) -> Result<(), StorageError> {

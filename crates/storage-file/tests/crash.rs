@@ -173,7 +173,7 @@ fn operations_per_batch() {
             Operation::Write { .. } => "write",
             Operation::Sync { .. } => "sync",
             Operation::SyncDir => "sync names",
-            Operation::Rename { .. } | Operation::Remove { .. } => "other",
+            Operation::Rename { .. } | Operation::Remove { .. } | Operation::Shorten { .. } => "other",
         };
         ran.disk.operations()[from..until].iter().map(kind).collect()
     };

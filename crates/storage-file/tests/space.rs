@@ -67,3 +67,39 @@ fn d9_space_returns_also_after_the_reserve_is_used_up() {
     let opened = open(&disk, SEGMENT).unwrap();
     assert_eq!((opened.entries.len(), opened.recovered.damage), (1, Vec::new()));
 }
+
+#[test]
+fn d9_a_small_snapshot_gets_room_from_the_log_when_other_files_have_taken_the_last_byte() {
+    const LONG: u64 = 8 * SEGMENT;
+    let disk = CrashDisk::new(Image::default());
+    disk.tell_total(1 << 20);
+    let mut storage = open(&disk, LONG).unwrap().storage;
+    run(&mut storage, &identify()).unwrap();
+    run(&mut storage, &append(entries(1, 1..=150, VALUE))).unwrap();
+    run(&mut storage, &append(entries(1, 151..=300, VALUE))).unwrap();
+    run(&mut storage, &append(entries(1, 301..=450, VALUE))).unwrap();
+    disk.tell_total(storage.space().unwrap().used);
+    let mut last = 450;
+    while storage.has_room().unwrap() {
+        last += 1;
+        run(&mut storage, &append(entries(1, last..=last, VALUE))).unwrap();
+    }
+    // This disk has let the log take a segment that was announced earlier.
+    disk.tell_total(storage.space().unwrap().used);
+    // A large snapshot would not fit anyway, so the log keeps its room.
+    storage.keep_free(LONG);
+    run(&mut storage, &Step::PrepareReclaim).unwrap();
+    assert_eq!(storage.space().unwrap().free, 0);
+
+    storage.keep_free(2_000);
+    run(&mut storage, &Step::PrepareReclaim).unwrap();
+    assert!(storage.space().unwrap().free >= 2_000);
+    assert_eq!(storage.find_damage(), None);
+    let restarted = open(&CrashDisk::new(disk.image()), LONG).unwrap();
+    assert_eq!((restarted.entries.len() as u64, restarted.recovered.damage), (last, Vec::new()));
+
+    for step in [Step::Publish(id(term(1), index(last))), Step::Compact(index(last)), Step::Reclaim] {
+        run(&mut storage, &step).unwrap();
+    }
+    assert!(storage.has_room().unwrap());
+}

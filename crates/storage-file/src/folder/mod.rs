@@ -325,6 +325,11 @@ impl Disk for FolderDisk {
         self.zeros.set_aside(&self.folder, name, length)
     }
 
+    fn shorten(&mut self, name: &str, length: u64) -> io::Result<()> {
+        self.folder.writable()?;
+        self.folder.file(name)?.set_len(length)
+    }
+
     fn prepare(&mut self, name: &str, length: u64) {
         self.zeros.prepare(&self.folder, name, length);
     }

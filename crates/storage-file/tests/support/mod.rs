@@ -38,6 +38,10 @@ pub(crate) enum Operation {
         offset: usize,
         bytes: Vec<u8>,
     },
+    Shorten {
+        file: usize,
+        length: usize,
+    },
     Rename {
         from: String,
         to: String,
@@ -111,6 +115,7 @@ impl Image {
                 self.names.insert(name.clone(), *file);
             }
             Operation::Write { file, offset, bytes } => write(&mut self.files[*file], *offset, bytes),
+            Operation::Shorten { file, length } => Arc::make_mut(&mut self.files[*file]).truncate(*length),
             Operation::Rename { from, to } => {
                 if let Some(file) = self.names.remove(from) {
                     self.names.insert(to.clone(), file);
@@ -344,7 +349,7 @@ impl State {
         let synced = |number: usize| {
             let after = &operations[number + 1..];
             match &operations[number] {
-                Operation::Write { file, .. } => after
+                Operation::Write { file, .. } | Operation::Shorten { file, .. } => after
                     .iter()
                     .any(|later| matches!(later, Operation::Sync { file: synced } if synced == file)),
                 Operation::Sync { .. } | Operation::SyncDir => true,
@@ -408,6 +413,11 @@ impl Disk for CrashDisk {
             return Err(io::ErrorKind::StorageFull.into());
         }
         state.run(|now| Ok(Operation::Allocate { name, file: now.files.len(), length, background: false }))
+    }
+
+    fn shorten(&mut self, name: &str, length: u64) -> io::Result<()> {
+        let length = length as usize;
+        self.state.lock().unwrap().run(|now| Ok(Operation::Shorten { file: find(now, name)?, length }))
     }
 
     fn prepare(&mut self, name: &str, length: u64) {
