@@ -51,6 +51,20 @@ impl Leaf {
         self.len() > MOST_RECORDS || (self.bytes.len() > MOST_BYTES && self.len() > 1)
     }
 
+    /// Returns whether both leaves together fill at most half of one, so that writes don't split it again soon.
+    pub(super) fn may_absorb(&self, later: &Leaf) -> bool {
+        self.len() + later.len() <= MOST_RECORDS / 2 && self.bytes.len() + later.bytes.len() <= MOST_BYTES / 2
+    }
+
+    /// Adds the records of the next leaf.
+    pub(super) fn absorb(&mut self, later: &Leaf) {
+        for place in 0..later.len() {
+            self.push(later.key(place), [later.value(place), &[]]);
+        }
+        self.bytes.shrink_to_fit();
+        self.positions.shrink_to_fit();
+    }
+
     /// Adds a record at the end. The buffer may keep spare room, which a clone does not have.
     pub(super) fn push(&mut self, key: &[u8], value: [&[u8]; 2]) {
         self.positions.push(Position::new(self.bytes.len(), key));

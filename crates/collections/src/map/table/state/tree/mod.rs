@@ -1,7 +1,7 @@
 //! A persistent B+ tree from bytes to short bytes. A record has no allocation of its own.
 //!
-//! A clone shares all nodes, and a write copies the shared nodes on its path. Nodes split but never merge,
-//! because a small node takes little memory. An empty node is removed.
+//! A clone shares all nodes, and a write copies the shared nodes on its path. An empty node is removed, and
+//! small neighbours merge. Otherwise the few records that outlive their neighbours would each keep a node.
 //!
 //! A value is passed in two parts, so that the caller need not join them first.
 
@@ -192,6 +192,8 @@ impl Node {
                 child.remove(sought);
                 if child.len() == 0 {
                     children.remove(place);
+                } else if !merge(children, place) && place > 0 {
+                    merge(children, place - 1);
                 }
             }
         }
@@ -241,6 +243,29 @@ fn split(children: &mut Vec<Child>, place: usize) {
     children.insert(place + 1, later);
     split(children, place + 1);
     split(children, place);
+}
+
+/// Merges a child with the next one, if both are small. Returns whether it did.
+fn merge(children: &mut Vec<Child>, place: usize) -> bool {
+    let are_small =
+        children.get(place + 1).is_some_and(|later| match (&*children[place].node, &*later.node) {
+            (Node::Leaf(earlier), Node::Leaf(later)) => earlier.may_absorb(later),
+            (earlier, later) => earlier.len() + later.len() <= MOST_CHILDREN / 2,
+        });
+    if !are_small {
+        return false;
+    }
+    let Child { separator, node } = children.remove(place + 1);
+    match (Arc::make_mut(&mut children[place].node), &*node) {
+        (Node::Leaf(earlier), Node::Leaf(later)) => earlier.absorb(later),
+        (Node::Branch(earlier), Node::Branch(later)) => {
+            // Searches have ignored the separator of the first child, so it may be out of date.
+            earlier.push(Child { separator, node: later[0].node.clone() });
+            earlier.extend_from_slice(&later[1..]);
+        }
+        _ => unreachable!("all leaves have the same depth"),
+    }
+    true
 }
 
 impl Child {
@@ -310,5 +335,38 @@ impl TreeBuilder {
         let separator = self.separator.take().unwrap_or(Separator::NONE);
         self.leaves.push(Child::new(separator, Node::Leaf(self.open.clone())));
         self.open.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(node: &Node) -> usize {
+        match node {
+            Node::Leaf(_) => 1,
+            Node::Branch(children) => 1 + children.iter().map(|child| nodes(&child.node)).sum::<usize>(),
+        }
+    }
+
+    #[test]
+    fn records_that_outlive_their_neighbours_share_nodes() {
+        for (step, is_backwards) in [(32, false), (32, true), (500, false), (500, true)] {
+            let mut tree = Tree::default();
+            let mut numbers = Vec::from_iter(0..50_000_u32);
+            for number in &numbers {
+                tree.insert(&number.to_be_bytes(), [b"v", b""], &mut |_| {});
+            }
+            let kept = Vec::from_iter(numbers.iter().step_by(step).map(|number| number.to_be_bytes()));
+            if is_backwards {
+                numbers.reverse();
+            }
+            for number in numbers.iter().filter(|number| !(**number as usize).is_multiple_of(step)) {
+                tree.remove(&number.to_be_bytes());
+            }
+            assert!(tree.range(&[], None, false).map(|(key, _)| key).eq(kept.iter().map(|key| &key[..])));
+            assert!(kept.iter().all(|key| tree.get(key) == Some(b"v")));
+            assert!(nodes(&tree.root) <= kept.len() / 4, "{} nodes at step {step}", nodes(&tree.root));
+        }
     }
 }
