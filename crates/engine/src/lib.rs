@@ -67,6 +67,7 @@ mod options;
 mod origin;
 mod output;
 mod overview;
+mod quotas;
 mod readiness;
 mod reads;
 mod repair;

@@ -34,7 +34,7 @@ fn has_default_limits(node: &Node, id: LinkId) -> bool {
 
 /// Returns whether any limit of single clients applies to the client at a link.
 pub(crate) fn has_limits(node: &Node, id: LinkId) -> bool {
-    let is_of_clients = |limit: &Limit| !matches!(limit, Limit::AllConnections | Limit::StateBytes);
+    let is_of_clients = |limit: &Limit| *limit != Limit::AllConnections && !limit.is_quota();
     node.options.limits.keys().any(is_of_clients) || has_default_limits(node, id)
 }
 

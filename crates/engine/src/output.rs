@@ -124,6 +124,8 @@ pub enum Output {
     Restore(SnapshotMeta, StateLoader),
     /// Drop a state that is no longer needed, on a thread for which no client waits.
     Retire(RetiredState),
+    /// Return free memory to the system, after the earlier `Retire`s. The state has shrunk, or was replaced.
+    ReleaseMemory,
     /// Log an event.
     Notice(Notice),
     /// Stop this server now. No output follows.
@@ -168,6 +170,7 @@ impl Output {
             | Output::Answer { .. }
             | Output::Close(_)
             | Output::Retire(_)
+            | Output::ReleaseMemory
             | Output::Notice(_)
             | Output::Stop(_) => false,
         }
@@ -448,6 +451,7 @@ impl fmt::Debug for Output {
             Output::Checksums(_) => write!(f, "Checksums"),
             Output::EncodeBackup(meta, _) => write!(f, "EncodeBackup({:?})", meta.last),
             Output::Retire(_) => write!(f, "Retire"),
+            Output::ReleaseMemory => write!(f, "ReleaseMemory"),
             Output::Notice(notice) => write!(f, "{notice:?}"),
             Output::Stop(reason) => write!(f, "Stop({reason})"),
         }

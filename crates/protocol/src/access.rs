@@ -99,6 +99,11 @@ pub enum Limit {
     /// Bytes of all resources together: the quota of the state. At the quota, a leader refuses commands that
     /// may add data, from every client. By default there is none.
     StateBytes,
+    /// Memory of all resources together, by an estimate that is equal on all servers. It is a second quota, which
+    /// also refuses small things that outlast their session. By default there is none.
+    ///
+    /// Clients are told of [`Limit::StateBytes`] for both quotas, because earlier ones can't decode this one.
+    StateMemory,
 }
 
 impl Limit {
@@ -112,7 +117,15 @@ impl Limit {
         Limit::BytesInFlight,
         Limit::LogRate,
         Limit::StateBytes,
+        Limit::StateMemory,
     ];
+
+    /// Returns whether this limit is a quota of the state, which all clients share.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_quota(self) -> bool {
+        matches!(self, Limit::StateBytes | Limit::StateMemory)
+    }
 
     /// Returns the name of the setting.
     #[must_use]
@@ -137,6 +150,7 @@ impl Limit {
             Limit::BytesInFlight => ("max-client-bytes-in-flight", 16 << 20),
             Limit::LogRate => ("max-client-log-bytes-per-second", 64 << 20),
             Limit::StateBytes => ("max-state-bytes", u64::MAX),
+            Limit::StateMemory => ("max-state-memory", u64::MAX),
         }
     }
 }

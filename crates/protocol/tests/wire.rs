@@ -341,7 +341,7 @@ fn backup_frames() -> Vec<(&'static str, Frame)> {
 }
 
 fn access_frames() -> Vec<(&'static str, Frame)> {
-    let limits = Limit::ALL.iter().copied().filter(|limit| *limit != Limit::StateBytes).map(Denial::Limit);
+    let limits = Limit::ALL.iter().copied().filter(|limit| !limit.is_quota()).map(Denial::Limit);
     let denials = [Denial::Anonymous, Denial::UnknownToken, Denial::Forbidden].into_iter().chain(limits);
     let responses = [
         ClientResponse::Counters(vec![("connections".into(), 300)]),

@@ -184,10 +184,12 @@ pub use crate::registry::snapshot::{StoredResource, stored_resources};
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 #[doc(hidden)]
 pub use crate::state::hooks::Hooks;
+#[doc(hidden)]
+pub use crate::state::memory;
 pub use crate::state::operation::{Answer, Apply, Operation, Operations, Reply};
 pub use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 #[doc(hidden)]
-pub use crate::state::size::{SizeChange, StateSize, decode_as};
+pub use crate::state::size::{Measure, SizeChange, StateSize, decode_as};
 #[doc(hidden)]
 pub use crate::state::stored::{Stored, StoredList};
 pub use crate::state::{operation, ordered, parts};

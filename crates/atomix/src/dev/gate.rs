@@ -127,6 +127,14 @@ impl Host for ServerSide {
         self.host.memory_bytes()
     }
 
+    fn memory_limit_bytes(&self) -> Option<u64> {
+        self.host.memory_limit_bytes()
+    }
+
+    fn release_memory(&self) {
+        self.host.release_memory();
+    }
+
     fn cores(&self) -> usize {
         self.host.cores()
     }

@@ -74,7 +74,7 @@ fn rate_of_client(BusyClient { client, requests_per_second, .. }: &BusyClient) -
 /// Returns a finding if a server refuses requests for a limit right now.
 fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     // The quota is no limit of one client, and has its own finding.
-    if limit == Limit::StateBytes {
+    if limit.is_quota() {
         return None;
     }
     let counter = format!("{}_refusals_total", limit.name().replace('-', "_"));

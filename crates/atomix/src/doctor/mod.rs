@@ -22,6 +22,7 @@ mod elections;
 mod evidence;
 mod gaps;
 mod members;
+mod memory;
 mod mixture;
 mod report;
 mod resources;
@@ -41,6 +42,8 @@ pub use atomix_protocol::setup::Setup;
 use atomix_transport::Transport;
 
 use self::evidence::Evidence;
+#[doc(hidden)]
+pub use self::memory::memory_shortage;
 pub use self::report::{Finding, Report, ServerReport, Severity, Subject};
 use crate::{Atomix, Error, IntoAddresses, with_relays};
 

@@ -134,7 +134,7 @@ pub enum Subject {
     MixedSettings,
     /// A certificate in a server's chain ends soon.
     Certificate,
-    /// The state is near its quota, or above it.
+    /// The state is near a quota or above it, or a server's memory limit is too low for it.
     Quota,
     /// A resource has stopped.
     StoppedResource,

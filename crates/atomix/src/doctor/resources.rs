@@ -6,11 +6,17 @@ use super::{Finding, Severity, Subject, Thresholds};
 
 /// Share of the quota, in percent, from which on it is a finding.
 const NEAR_QUOTA: u64 = 80;
+/// Each quota: its setting, its gauge, the gauge that it bounds, and that amount in words.
+const QUOTAS: [[&str; 4]; 2] = [
+    ["max-state-bytes", "state_quota_bytes", "state_bytes", "the state has"],
+    ["max-state-memory", "state_memory_quota_bytes", "state_memory_bytes", "the memory of the state is"],
+];
 /// Most findings of one kind. One cause often hits many resources, and would bury the other findings.
 const MOST: usize = 5;
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
-    findings.extend(quota(evidence));
+    findings.extend(QUOTAS.iter().filter_map(|names| quota(evidence, names)));
+    super::memory::examine(evidence, findings);
     findings.extend(etcd_quota(evidence));
 
     let stopped = evidence.troubles.iter().filter_map(|trouble| {
@@ -53,21 +59,21 @@ pub(super) fn add_first(mut all: impl Iterator<Item = Finding>, findings: &mut V
 }
 
 /// Only the leader's quota counts.
-fn quota(evidence: &Evidence) -> Option<Finding> {
+fn quota(evidence: &Evidence, [setting, most, used, words]: &[&str; 4]) -> Option<Finding> {
     let leader = evidence.leader()?;
-    let quota = leader.gauge("state_quota_bytes").filter(|quota| *quota > 0)?;
-    let state = leader.gauge("state_bytes")?;
+    let quota = leader.gauge(most).filter(|quota| *quota > 0)?;
+    let state = leader.gauge(used)?;
     let percent = state.saturating_mul(100) / quota;
     if percent < NEAR_QUOTA {
         return None;
     }
     let severity = if state >= quota { Severity::Critical } else { Severity::Warning };
-    let mut problem = format!("the state has {}, which is {percent} % of its quota", size(state));
+    let mut problem = format!("{words} {}, which is {percent} % of its quota", size(state));
     if let Some(largest) = evidence.sizes.first() {
         problem += &format!("; the largest resource is {}, with {}", largest.path, size(largest.bytes));
     }
-    let remedy = "delete data, or raise `max-state-bytes` on all servers";
-    Some(Finding::new(severity, Subject::Quota, &problem, remedy))
+    let remedy = format!("delete data, or raise `{setting}` on all servers");
+    Some(Finding::new(severity, Subject::Quota, &problem, &remedy))
 }
 
 /// Each gateway applies its own quota, so the fullest one counts.

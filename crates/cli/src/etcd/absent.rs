@@ -27,5 +27,9 @@ impl Listener {
         match self {}
     }
 
+    pub(crate) fn replace_quota(&self, _: Option<u64>) {
+        match *self {}
+    }
+
     pub(crate) async fn stop(self) {}
 }

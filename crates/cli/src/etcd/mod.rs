@@ -9,10 +9,10 @@ mod import;
 mod serve;
 
 #[cfg(feature = "etcd")]
-pub(crate) use atomix_etcd::register;
+pub(crate) use atomix_etcd::{Gateway, register};
 
 #[cfg(not(feature = "etcd"))]
-pub(crate) use self::absent::{Listener, register, run};
+pub(crate) use self::absent::{Listener, Listener as Gateway, register, run};
 #[cfg(feature = "etcd")]
 pub(crate) use self::{import::run, serve::Listener};
 

@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::Once;
 
+use atomix::host::System;
+use atomix::{Host, Limit};
 use atomix_service::internal::sources::variable;
 use atomix_service::internal::variables::{self, Reader};
 use atomix_service::internal::{Layers, Origin, Setting, ValidSettings};
@@ -48,6 +50,11 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
             "warning: without TLS, every process that reaches this server can read, change and remove everything",
         );
     }
+    if let Some(warning) =
+        System.memory_limit_bytes().and_then(|most| memory_warning(&checked.flags.limits, most))
+    {
+        note(&warning);
+    }
     let mut table = Table::new(["setting", "source", "value"]);
     let mut settings = Vec::new();
     for setting in Setting::all() {
@@ -58,6 +65,15 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
     }
     print_report(*json, json!({ "settings": settings }), table.to_string());
     Ok(())
+}
+
+/// Compares the quotas with the memory limit of this process.
+fn memory_warning(limits: &[(Limit, u64)], most: u64) -> Option<String> {
+    let quota = |wanted| limits.iter().find(|(limit, _)| *limit == wanted).map(|(_, bytes)| *bytes);
+    let [memory, bytes] =
+        [Limit::StateMemory, Limit::StateBytes].map(|it| quota(it).filter(|it| *it != u64::MAX));
+    let (problem, remedy) = atomix::doctor::memory_shortage(most, memory, bytes, None)?;
+    Some(format!("warning: here {problem}: {remedy}"))
 }
 
 /// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the
@@ -87,6 +103,13 @@ fn tell(warnings: Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_quota_above_a_third_of_the_memory_limit_gets_a_warning() {
+        let warning = |quota: u64| memory_warning(&[(Limit::StateMemory, quota << 20)], 768 << 20);
+        assert_eq!(warning(256), None);
+        assert!(warning(512).is_some_and(|warning| warning.contains("`max-state-memory` to 256MiB")));
+    }
 
     #[test]
     fn each_variable_of_a_flag_is_known() {

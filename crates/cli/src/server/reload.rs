@@ -10,6 +10,7 @@ use atomix_service::internal::{HTTPS, Origin, TLS, ValidSettings, Values};
 use tokio::signal::unix::{self, SignalKind};
 use tracing::{error, info, warn};
 
+use crate::etcd::Gateway;
 use crate::exit::{Result, failure};
 use crate::process::signals;
 use crate::server::logging::Log;
@@ -61,16 +62,21 @@ impl<'a> Reloader<'a> {
     }
 
     /// Reloads at each signal.
-    pub(crate) async fn reload_at(&self, service: &Service, mut hangups: Hangups) -> Infallible {
+    pub(crate) async fn reload_at(
+        &self,
+        service: &Service,
+        etcd: Option<&Gateway>,
+        mut hangups: Hangups,
+    ) -> Infallible {
         loop {
             hangups.next().await;
-            if let Err(failure) = self.reload(service).await {
+            if let Err(failure) = self.reload(service, etcd).await {
                 error!(target: LOG_TARGET, "SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
             }
         }
     }
 
-    async fn reload(&self, service: &Service) -> Result {
+    async fn reload(&self, service: &Service, etcd: Option<&Gateway>) -> Result {
         let origin = self.origin.clone();
         // A slow disk must not block consensus, which runs on this thread.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
@@ -114,6 +120,11 @@ impl<'a> Reloader<'a> {
         service.replica().replace_limits(flags.limits)?;
         changed.retain(|name| !Limit::ALL.iter().any(|limit| limit.name() == *name));
         reloaded.push("the limits");
+        if let Some(gateway) = etcd {
+            gateway.replace_quota(flags.etcd_quota);
+            changed.remove("etcd-quota");
+            reloaded.push("etcd's quota");
+        }
         info!(target: LOG_TARGET, "SIGHUP: reloaded {}", reloaded.join(", "));
         if !changed.is_empty() {
             warn!(target: LOG_TARGET, "SIGHUP: these changed settings need a restart: {}", Vec::from_iter(changed).join(", "));

@@ -41,8 +41,8 @@ pub(crate) async fn run(
     tokio::select! {
         () = stopping => {}
         _ = signals::parent_ended(flags.exit_with_stdin) => {}
-        never = reloader.reload_at(&service, hangups) => match never {},
         never = systemd::report(replica) => match never {},
+        never = reloader.reload_at(&service, etcd.as_ref(), hangups) => match never {},
     }
     systemd::report_stop().await;
     if replica.status().role == "stopped" {

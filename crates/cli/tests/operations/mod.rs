@@ -10,6 +10,7 @@ mod mapped_port;
 mod member_names;
 mod member_safeguards;
 mod members;
+mod memory;
 mod permit;
 mod seeds;
 mod sizes;

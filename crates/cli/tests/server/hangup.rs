@@ -46,13 +46,55 @@ async fn a_reload_raises_lowers_and_removes_the_quota() {
         shell.out(&format!("map put /large {key} --file value --timeout 1m")).await;
     }
     let low = "max-state-bytes = '1MiB'";
-    for (key, (file, code)) in
-        [(low, 1), ("max-state-bytes = '1GiB'", 0), (low, 1), ("", 0)].into_iter().enumerate()
-    {
+    let files = [
+        (low, 1),
+        ("max-state-bytes = '1GiB'", 0),
+        (low, 1),
+        ("max-state-memory = '1GiB'", 0),
+        ("max-state-memory = '1MiB'", 1),
+        ("", 0),
+    ];
+    for (key, (file, code)) in files.into_iter().enumerate() {
         shell.write("a.toml", file);
         server.signal(Signal::HUP);
         server.says("reloaded the log filter, the limits").await;
         shell.run(&format!("map put /large new{key} v")).await.check(code, &[]);
+    }
+}
+
+#[tokio::test]
+async fn a_reload_lowers_a_limit_for_a_client_that_is_connected() {
+    let shell = Shell::new();
+    let address = free_addresses(1).expect("a port").remove(0);
+    shell.write("a.toml", "max-session-handles = 100");
+    let mut server =
+        shell.start(&format!("serve --config a.toml --listen {address} --bootstrap {address} --data-dir d"));
+    server.says("serving").await;
+    let client = atomix::Atomix::builder().wait_for_recovery().connect([address]).await.expect("a client");
+    let _open = (client.lock("/a").await.expect("opened"), client.lock("/b").await.expect("opened"));
+    for (file, passes) in [("max-session-handles = 2", false), ("", true)] {
+        shell.write("a.toml", file);
+        server.signal(Signal::HUP);
+        server.says("reloaded the log filter, the limits").await;
+        assert_eq!(client.lock("/c").await.is_ok(), passes, "{file}");
+    }
+}
+
+#[cfg(feature = "etcd")]
+#[tokio::test]
+async fn a_reload_changes_the_quota_of_etcd() {
+    let shell = Shell::new();
+    let addresses = free_addresses(3).expect("ports");
+    let [address, etcd, admin] = &addresses[..] else { unreachable!() };
+    shell.write("a.toml", "etcd-quota = '1MiB'");
+    let server = shell.start(&format!(
+        "serve --config a.toml --listen {address} --bootstrap {address} --etcd-listen {etcd} --admin {admin} --data-dir d"
+    ));
+    answers(admin, "GET /metrics", 200, "atomix_etcd_quota_bytes 1048576").await;
+    for (file, bytes) in [("etcd-quota = '2MiB'", 2_u64 << 20), ("", 2 << 30)] {
+        shell.write("a.toml", file);
+        server.signal(Signal::HUP);
+        answers(admin, "GET /metrics", 200, &format!("atomix_etcd_quota_bytes {bytes}")).await;
     }
 }
 

@@ -15,7 +15,8 @@ use super::queueing::Command;
 use crate::conditions::Conditions;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::{access, disk, limits, sizes};
+use crate::quotas::{self, Quota};
+use crate::{access, disk, limits};
 
 impl Leader {
     /// Takes a command of a client.
@@ -269,32 +270,18 @@ fn check_space(
 ) -> Result<(), NotLogged> {
     let is_full = conditions.is_disk_full;
     let is_crowded = disk::has_too_much_in_flight(node, command.len());
-    if !is_full && !is_crowded && !sizes::may_reach_quota(node) {
-        return Ok(());
+    if !is_full && !is_crowded {
+        return quotas::check(node, conditions.link, session, command);
     }
-    let growth = growth_by(node, session, command);
-    if growth == Growth::Frees {
-        return Ok(());
-    }
-    if is_full && growth != Growth::Reads && !node.machine.serves_readers(command) {
+    let growth = Quota::Bytes.growth(node, session, command);
+    let passes_when_full = matches!(growth, Growth::Frees | Growth::Reads);
+    if is_full && !passes_when_full && !node.machine.serves_readers(command) {
         node.stats.full_refused += 1;
         return Err(NotLogged::Full);
     }
-    match growth {
-        Growth::Stores => sizes::check_quota(node, conditions.link)?,
-        Growth::Exchanges => sizes::check_exchange(node)?,
-        Growth::Replaces => sizes::check_replacement(node)?,
-        _ => return Ok(()),
-    }
-    if is_crowded { Err(NotLogged::Busy) } else { Ok(()) }
-}
-
-fn growth_by(node: &Node, session: SessionId, command: &Bytes) -> Growth {
-    // An instance has the index of its opening. The state can't tell what a later one will be.
-    let (applied, _) = node.table.applied();
-    let is_ahead = matches!(Envelope::decode(command), Ok(Envelope::Operation(operation, _)) if operation.instance.0 > applied.0);
-    let sizes = node.machine.sizes().filter(|_| !is_ahead);
-    sizes.map_or(Growth::Stores, |sizes| sizes.growth(session, command))
+    quotas::check(node, conditions.link, session, command)?;
+    let has_data = matches!(growth, Growth::Stores | Growth::Exchanges | Growth::Replaces);
+    if is_crowded && has_data { Err(NotLogged::Busy) } else { Ok(()) }
 }
 
 /// Returns why a command must not be logged, if it creates a resource of a kind without a level, or if the

@@ -51,6 +51,7 @@ pub(crate) struct Outline {
     applied: (Index, ClusterTime),
     sessions: usize,
     state_bytes: Option<u64>,
+    state_memory: Option<u64>,
     has_rules: bool,
     /// The version of the rules that `stand_in` has. `None` if the state machine was not asked yet.
     rules_version: Option<Index>,
@@ -70,6 +71,7 @@ impl Node {
         outline.applied = table.applied();
         outline.sessions = table.len();
         outline.state_bytes = machine.sizes().map(Sizes::state_bytes);
+        outline.state_memory = machine.sizes().map(|sizes| sizes.state_memory(outline.applied.1));
         let rules = machine.access();
         let version = Some(rules.map_or(Index::ZERO, Access::version));
         if outline.rules_version != version {
@@ -97,6 +99,14 @@ impl Node {
     /// Returns the size of the applied state, if the state machine can tell.
     pub(crate) fn state_bytes(&self) -> Option<u64> {
         if self.is_lent() { self.outline.state_bytes } else { self.machine.sizes().map(Sizes::state_bytes) }
+    }
+
+    /// Returns about the memory of the applied state, if the state machine can tell.
+    pub(crate) fn state_memory(&self) -> Option<u64> {
+        if self.is_lent() {
+            return self.outline.state_memory;
+        }
+        self.machine.sizes().map(|sizes| sizes.state_memory(self.table.applied().1))
     }
 
     /// Returns the rules and tokens. While the state is lent, they decide only actions without a session.

@@ -287,6 +287,7 @@ impl Snapshots {
             let old_sessions = Table::replace(&mut node.table, *sessions);
             let old_machine = node.machine.replace(machine);
             node.push(Output::Retire(RetiredState(Box::new((old_sessions, old_machine)))));
+            node.push(Output::ReleaseMemory);
             Ok(())
         })
     }

@@ -115,8 +115,10 @@ impl Reclaiming {
         // Half of the headroom is still left, so commands go on while the snapshot is written.
         let least = node.options.snapshot_log_bytes / TIGHT_SHARE;
         let runs_out = space.is_tight && log_bytes > space.headroom.max(least);
-        // On a volume that other files have filled, each attempt would take the last free bytes.
-        let may_fit = space.free >= sizes::state_bytes(node) / 2;
+        // On a volume that other files have filled, each attempt would take the last free bytes. For a
+        // small snapshot, storage takes room from the log.
+        let state = sizes::state_bytes(node);
+        let may_fit = space.free >= state / 2 || state <= least;
         has_shrunk || (may_fit && (runs_out || node.disk.needs_snapshot))
     }
 
@@ -165,12 +167,16 @@ impl Reclaiming {
     /// An own snapshot of `size` bytes is published.
     pub(super) fn on_published(&mut self, node: &mut Node, size: u64) {
         self.other_bytes = size.saturating_sub(self.state_at_begin);
-        if matches!(core::mem::take(&mut self.stage), Stage::Writing { .. }) {
+        if let Stage::Writing { peak } = core::mem::take(&mut self.stage) {
             self.pause_until = node.now + PAUSE;
             if node.disk.space.is_some() {
                 node.disk.taken = Taken::default();
             }
             self.reclaim(node);
+            // Until now the log in memory, or the copy for an earlier snapshot, may have kept the deleted data.
+            if peak.saturating_sub(self.state_at_begin) > peak / SHRUNK_SHARE {
+                node.push(Output::ReleaseMemory);
+            }
         }
     }
 

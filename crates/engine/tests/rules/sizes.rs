@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix_collections::legacy::map::MapState;
 use atomix_collections::legacy::map::op::{Put, Remove};
 use atomix_collections::queue::Queue;
-use atomix_collections::queue::op::Configure;
+use atomix_collections::queue::op::{Configure, Push};
 use atomix_coordination::lock::Lock;
 use atomix_coordination::semaphore::Semaphore;
 use atomix_coordination::semaphore::op::SetPermits;
@@ -93,6 +93,31 @@ fn d10_a_burst_exceeds_the_quota_by_one_command_at_most() {
     assert!(world.counter("max_state_bytes_refusals_total") >= 1);
 }
 
+/// Each item has a few bytes in its command, and hundreds in memory.
+#[test]
+fn d10_a_burst_of_small_items_exceeds_the_memory_quota_by_one_command_at_most() {
+    let (mut world, map) = with_map(3, |options| options.limits = [(Limit::StateMemory, 20_000)].into());
+    let queue = world.open(map.client, Queue::KIND, "/queue");
+    let push = queue.body(&Push { value: Bytes::new() });
+    let sequences: Vec<u64> = (0..60).map(|_| world.begin(map.client, push.clone())).collect();
+    sequences.iter().for_each(|sequence| _ = world.ending(map.client, *sequence));
+    let refused = (0..60).map(|_| world.command(map.client, push.clone())).find(Result::is_err);
+    assert_eq!(refused, Some(refusal(NotDone::OverQuota)));
+    assert!((20_000..21_000).contains(&world.counter("state_memory_bytes")));
+    assert!(world.counter("state_bytes") < 2_000);
+    assert!(world.counter("max_state_memory_refusals_total") >= 1);
+    assert_eq!(world.counter("max_state_bytes_refusals_total"), 0);
+}
+
+#[test]
+fn d9_a_small_state_gets_a_snapshot_on_a_volume_without_a_free_byte() {
+    let (mut world, map) = with_map(1, |_| {});
+    fill(&mut world, map, 1);
+    world.step(0, Input::Space(Space::default()));
+    world.step(0, Input::Room(false));
+    world.until("space", |world| reclaims(world, 0) == 1);
+}
+
 /// In etcd, an alarm stays until an operator has compacted, defragmented and disarmed (etcd 9992, 14267).
 #[test]
 fn d10_at_the_quota_clients_read_lock_and_remove_and_writes_then_go_on() {
@@ -141,10 +166,11 @@ fn d9_space_returns_after_a_large_deletion_and_not_after_a_small_one() {
     fill(&mut world, map, 10);
     remove(&mut world, map, 0);
     world.run(10 * SECOND);
-    assert_eq!(world.status(0).counters.snapshots_taken, 0);
+    assert_eq!((world.status(0).counters.snapshots_taken, world.servers[0].disk.memory_releases), (0, 0));
     delete(&mut world, map.client);
     world.run(10 * SECOND);
     assert_eq!((world.status(0).counters.snapshots_taken, reclaims(&world, 0)), (1, 1));
+    assert_eq!(world.servers[0].disk.memory_releases, 1);
 }
 
 #[test]

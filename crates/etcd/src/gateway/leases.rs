@@ -15,7 +15,7 @@ use crate::wire::messages::{
 const KEEP_ALIVES: usize = 256;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseResponse> {
-    let grant = Grant { id: request.id, seconds: request.ttl, quota: call.shared.quota };
+    let grant = Grant { id: request.id, seconds: request.ttl, quota: call.shared.quota() };
     Ok(response(&call, call.caller.command(&grant).await?.1?))
 }
 

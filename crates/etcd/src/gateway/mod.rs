@@ -20,6 +20,7 @@ mod watch;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -49,7 +50,7 @@ type Result<T> = std::result::Result<T, tonic::Status>;
 
 /// What all calls share.
 struct Shared {
-    quota: u64,
+    quota: Arc<AtomicU64>,
     cluster: Cluster,
     local: Local,
     callers: Callers,
@@ -64,6 +65,12 @@ struct Shared {
     is_stopping: tokio::sync::watch::Receiver<bool>,
 }
 
+impl Shared {
+    fn quota(&self) -> u64 {
+        self.quota.load(Ordering::Relaxed)
+    }
+}
+
 /// A server for etcd's clients, beside a [`Replica`]. Dropping it begins a graceful stop.
 ///
 /// If the replica has TLS, the gateway shows its certificate, and callers need one of the cluster or a login.
@@ -71,6 +78,7 @@ struct Shared {
 #[must_use = "the gateway stops when it is dropped"]
 pub struct Gateway {
     server: Server,
+    quota: Arc<AtomicU64>,
     /// Dropping it ends all streams.
     is_stopping: tokio::sync::watch::Sender<bool>,
     _tasks: JoinSet<()>,
@@ -104,6 +112,17 @@ impl Gateway {
     #[must_use]
     pub fn url(&self) -> String {
         self.server.url()
+    }
+
+    /// Replaces the [quota](GatewayBuilder::quota) for later calls. `None` restores the default.
+    ///
+    /// ```
+    /// # fn example(gateway: &atomix_etcd::Gateway) {
+    /// gateway.replace_quota(Some(4 << 30));
+    /// # }
+    /// ```
+    pub fn replace_quota(&self, bytes: Option<u64>) {
+        self.quota.store(bytes.unwrap_or(QUOTA), Ordering::Relaxed);
     }
 
     /// Ends all streams, so that their clients move to other servers. Returns when the calls in flight have
@@ -203,8 +222,9 @@ impl GatewayBuilder {
         let url = format!("{}://{address}", if https.is_some() { "https" } else { "http" });
         let is_stopping = tokio::sync::watch::Sender::new(false);
         let local = Local::new(self.reader);
+        let quota = Arc::new(AtomicU64::new(self.quota));
         let shared = Arc::new(Shared {
-            quota: self.quota,
+            quota: quota.clone(),
             cluster: Cluster::new(self.statuses),
             callers: Callers::new(self.reception, self.own, local.clone()),
             local,
@@ -224,7 +244,12 @@ impl GatewayBuilder {
             server = server.https(https);
         }
         let server = server.start(routes::router(shared.clone()))?;
-        Ok(Gateway { server, is_stopping, _tasks: upkeep::start(&shared, url, self.retention, self.gauges) })
+        Ok(Gateway {
+            server,
+            quota,
+            is_stopping,
+            _tasks: upkeep::start(&shared, url, self.retention, self.gauges),
+        })
     }
 }
 

@@ -134,7 +134,7 @@ async fn why_unhealthy(probe: Probe, shared: &Shared, query: Option<&str>) -> St
         Err(_) if shared.cluster.leaderless_for().is_some() => "RAFT NO LEADER".into(),
         Err(error) => format!("RANGE ERROR:{}", error.message()),
         Ok(view) if view.check_open().is_err() => "IMPORT NOT FINISHED".into(),
-        Ok(view) if needs_room && view.check_room(shared.quota).is_err() => "ALARM NOSPACE".into(),
+        Ok(view) if needs_room && view.check_room(shared.quota()).is_err() => "ALARM NOSPACE".into(),
         Ok(_) => String::new(),
     }
 }

@@ -126,19 +126,19 @@ async fn announce_once(shared: &Shared, url: &str) -> Result<()> {
 async fn observe(shared: Arc<Shared>, gauges: Gauges) {
     let mut was_full = false;
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
-        let is_full = view.check_room(shared.quota).is_err();
+        let is_full = view.check_room(shared.quota()).is_err();
         if is_full && !was_full {
             let remedy = "compact it, delete keys, or raise the quota";
             warn!(
                 bytes = view.bytes(),
-                quota = shared.quota,
+                quota = shared.quota(),
                 "etcd's key space is full, so puts are refused: {remedy}"
             );
         } else if was_full && !is_full {
             info!("etcd's key space has room again");
         }
         was_full = is_full;
-        gauges.set(view.bytes(), shared.quota);
+        gauges.set(view.bytes(), shared.quota());
         publish(&shared, view);
         shared.callers.close_idle();
         sleep(ROUND).await;
@@ -148,7 +148,7 @@ async fn observe(shared: Arc<Shared>, gauges: Gauges) {
 fn publish(shared: &Shared, view: View) {
     gauge!(REVISION).set(view.revision as f64);
     gauge!(BYTES).set(view.bytes() as f64);
-    gauge!(QUOTA).set(shared.quota as f64);
+    gauge!(QUOTA).set(shared.quota() as f64);
     gauge!(WATCHES).set(shared.hub.watches() as f64);
 }
 
@@ -168,7 +168,7 @@ async fn compact(shared: Arc<Shared>, retention: Duration) {
             drop(view);
             if let Some((_, revision)) = goal {
                 // After a failure, the next round compacts further.
-                _ = shared.callers.own.command(&Compact { revision, quota: shared.quota }).await;
+                _ = shared.callers.own.command(&Compact { revision, quota: shared.quota() }).await;
             }
         }
         sleep((retention / COMPACTIONS).max(ROUND / 10)).await;

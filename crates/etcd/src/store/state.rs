@@ -165,6 +165,7 @@ impl Resource for Store {
 impl Store {
     fn state_size(&self) -> StateSize {
         StateSize::new(self.keys.len(), self.bytes_with(SNAPSHOT_OVERHEAD))
+            .with_memory(self.bytes_with(MEMORY_OVERHEAD))
     }
 
     /// The clock sets the revision, so it is also above those of other clusters that were restored before.

@@ -1,14 +1,17 @@
 //! What a leader asks before it logs a command of a delegated session: its rights, its levels, and its cost.
 
-use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
 use atomix_protocol::envelope::OpenResource;
 use atomix_protocol::feature::Feature;
+use atomix_protocol::{InstanceId, Sequence, SessionId};
 use atomix_session::{Growth, KindLevel};
+use bytes::Bytes;
 
-use super::wire::{Action, Call, Command, Name};
+use super::wire::{Action, Ask, Call, Command, Name};
 use crate::registry::Registry;
 use crate::registry::machine::Kind;
+use crate::state::context::Caller;
+use crate::state::size::Measure;
 
 impl Registry {
     /// Decides about a command. `may` returns whether the gateway's client has a right at a path. That client has
@@ -58,7 +61,7 @@ impl Registry {
     }
 
     /// Returns what a command can do to the size of the state. A holder must be able to renew at the quota.
-    pub(crate) fn growth_by_delegation(&self, command: &Command) -> Growth {
+    pub(crate) fn growth_by_delegation(&self, measure: Measure, command: &Command) -> Growth {
         let growth =
             |kind: Option<&Kind>, call: &Call| kind.map(|kind| (kind.growth)(call.number, &call.body));
         match command {
@@ -67,6 +70,9 @@ impl Registry {
                 let session = self.state.delegations.get(key.session);
                 let call = match session.and_then(|session| session.find(&ask.name)) {
                     Some(_) => ask.repeat.as_ref(),
+                    None if measure == Measure::Memory && self.adds_memory(key.session, ask) => {
+                        return Growth::Stores;
+                    }
                     None => Some(&ask.request),
                 };
                 let growth = call.and_then(|call| growth(self.kinds.get(ask.resource_kind.as_str()), call));
@@ -77,6 +83,19 @@ impl Registry {
             }
             Command::Act(..) => Growth::Frees,
         }
+    }
+
+    /// Returns whether a new request leaves something that outlasts its session.
+    fn adds_memory(&self, session: SessionId, ask: &Ask) -> bool {
+        let resource = self.state.paths.get(ask.name.path.as_str());
+        let existing = resource.and_then(|id| self.state.resources.get(id)).map(|slot| slot.machine.clone());
+        // The kinds that delegated sessions can hold are cheap to create.
+        let kind = self.kinds.get(ask.resource_kind.as_str()).filter(|kind| kind.delegated.is_some());
+        let machine = existing.or_else(|| (kind?.create)(&Bytes::new()).ok());
+        let caller = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+        let Call { number, body } = &ask.request;
+        let change = machine.and_then(|machine| machine.size_change(Measure::Memory, caller, *number, body));
+        change.is_some_and(|change| change.after > change.before)
     }
 
     /// Returns the opening that a command makes, with its session. The limits of the caller apply to it.

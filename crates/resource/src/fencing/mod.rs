@@ -166,6 +166,13 @@ pub struct Fences {
 }
 
 impl Fences {
+    /// Returns about the memory of the tokens.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        crate::memory::tree::<(ResourceId, Index)>(self.greatest.len())
+    }
+
     /// Accepts a token, and from then on refuses all smaller ones of the same lock.
     ///
     /// If the command came from [`Handle::command_fenced`](crate::Handle::command_fenced) and the lock was

@@ -67,6 +67,7 @@ impl Permissions {
     fn state_size(&self) -> StateSize {
         let entries = self.rules.len() + self.tokens.len();
         StateSize::new(entries, entries * ENTRY_BYTES)
+            .with_memory(entries * (ENTRY_BYTES + crate::memory::REQUEST))
     }
 }
 

@@ -7,7 +7,7 @@ use atomix_protocol::access::Right;
 use atomix_protocol::envelope::{OpenResource, OperationStatus};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{InstanceId, SessionId, codec};
-use atomix_session::{Context as EntryContext, Growth, Sizes, StateMachine};
+use atomix_session::{Context as EntryContext, Growth, StateMachine};
 use bytes::Bytes;
 
 use super::table::{Owner, Receipt};
@@ -17,6 +17,7 @@ use crate::registry::Registry;
 use crate::registry::machine::Kind;
 use crate::request::Request;
 use crate::state::operation::Reply;
+use crate::state::size::Measure;
 use crate::transaction::wire::{Call, Commit, decode_decision};
 
 /// Longest note that counts as no data, for the quota and for full disks.
@@ -136,23 +137,25 @@ impl Registry {
             .is_some_and(|keyed| keyed.command.is_none_or(|inner| self.admits(session, &inner)))
     }
 
-    /// Returns what an encoded [`Keyed`] can do to the size of the state. Receipts have a limit of their own.
-    pub(crate) fn growth_by_keyed(&self, session: SessionId, keyed: &[u8]) -> Growth {
+    /// Returns what an encoded [`Keyed`] can do to the size of the state. Receipts count only as memory.
+    pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
         let growth = match keyed.command.as_ref().map(|command| (command, Request::decode(command))) {
             // The opening of its instance may not be applied yet.
             Some((_, Request::Operation { operation, body, .. })) => {
-                self.growth_by_operation(session, operation, body).unwrap_or(Growth::Stores)
+                self.growth_by_operation(measure, session, operation, body).unwrap_or(Growth::Stores)
             }
-            Some((command, _)) => self.growth(session, command),
+            Some((command, _)) => self.growth_by(measure, session, command),
             None => Growth::Passing,
         };
+        let is_repeat = self.state.receipts.get(&keyed.key).is_some();
         match growth {
             // The first request may have reached the quota, and its repeat must still get the reply.
-            Growth::Stores | Growth::Replaces | Growth::Exchanges
-                if self.state.receipts.get(&keyed.key).is_some() =>
+            Growth::Stores | Growth::Replaces | Growth::Exchanges if is_repeat => Growth::Passing,
+            Growth::Replaces | Growth::Exchanges | Growth::Passing
+                if measure == Measure::Memory && !is_repeat =>
             {
-                Growth::Passing
+                Growth::Stores
             }
             Growth::Frees | Growth::Reads if keyed.note.len() > SHORT_NOTE => Growth::Passing,
             growth => growth,

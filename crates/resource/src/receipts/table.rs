@@ -1,5 +1,6 @@
 //! Runs on servers: the receipts, and their limits. All replicas must decide alike, so no limit changes.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub const KEPT_FOR: Duration = Duration::from_secs(600);
 pub const MOST_BYTES: usize = 128 << 20;
 /// Bytes that a receipt counts beside its note and its reply. That is about its share of the memory.
 const RECEIPT_BYTES: usize = 224;
+/// Memory of a receipt beyond [`Receipt::bytes`], which can't change because replicas decide by it.
+const FURTHER_MEMORY: usize = 128;
 /// Most receipts that one command removes.
 const EXPIRED_PER_COMMAND: usize = 64;
 
@@ -43,12 +46,19 @@ impl Receipt {
     fn bytes(&self) -> usize {
         RECEIPT_BYTES + self.note.len() + self.reply.as_ref().map_or(0, Bytes::len)
     }
+
+    fn has_passed(&self, now: ClusterTime) -> bool {
+        Duration::from_millis(now.0.saturating_sub(self.time.0)) >= KEPT_FOR
+    }
 }
 
 /// All receipts. A snapshot has them as one list, oldest first.
 #[derive(Clone, Default)]
 pub(crate) struct Receipts {
-    by_age: Vector<(Arc<Receipt>, Owner)>,
+    /// Each receipt has the value of `added_memory` from before it was added.
+    by_age: Vector<(Arc<Receipt>, Owner, u64)>,
+    /// Memory of all receipts that were ever added. Only its differences have a meaning.
+    added_memory: u64,
     /// Invariant: derived from `by_age`, one to one.
     by_key: OrdMap<Hash, Arc<Receipt>>,
     /// Invariant: the sum of [`Receipt::bytes`].
@@ -62,6 +72,20 @@ impl Receipts {
         self.bytes == 0
     }
 
+    /// Returns the memory of the receipts whose time has not passed. Only commands remove the others, so those
+    /// must not keep commands out.
+    pub(crate) fn memory(&self, now: ClusterTime) -> u64 {
+        if self.is_empty() {
+            return 0;
+        }
+        let order = |(receipt, ..): &(Arc<Receipt>, Owner, u64)| {
+            if receipt.has_passed(now) { Ordering::Less } else { Ordering::Greater }
+        };
+        let oldest = self.by_age.front().filter(|oldest| order(oldest).is_gt());
+        let first = oldest.or_else(|| self.by_age.get(self.by_age.binary_search_by(order).err()?));
+        first.map_or(0, |(.., added_before)| self.added_memory - added_before)
+    }
+
     pub(super) fn is_full_for(&self, owner: Owner) -> bool {
         self.bytes + self.by_owner.get(&owner).unwrap_or(&0) >= 2 * MOST_BYTES
     }
@@ -69,14 +93,14 @@ impl Receipts {
     /// Returns the owners of all receipts, oldest first, if any has one. A snapshot has them in a part of their own.
     pub(crate) fn owners(&self) -> Option<Vec<Owner>> {
         let has_owners = self.by_owner.get_max().is_some_and(|(owner, _)| *owner > 0);
-        has_owners.then(|| self.by_age.iter().map(|(_, owner)| *owner).collect())
+        has_owners.then(|| self.by_age.iter().map(|(_, owner, _)| *owner).collect())
     }
 
     /// Returns the same receipts with these owners. `None` if their numbers differ.
     pub(crate) fn with_owners(self, owners: Vec<Owner>) -> Option<Self> {
         let mut owned = Receipts::default();
         let is_complete = owners.len() == self.by_age.len();
-        for ((receipt, _), owner) in self.by_age.into_iter().zip(owners) {
+        for ((receipt, ..), owner) in self.by_age.into_iter().zip(owners) {
             owned.add(receipt, owner);
         }
         is_complete.then_some(owned)
@@ -91,19 +115,18 @@ impl Receipts {
         *self.by_owner.entry(owner).or_default() += receipt.bytes();
         self.bytes += receipt.bytes();
         self.by_key.insert(receipt.key, receipt.clone());
-        self.by_age.push_back((receipt, owner));
+        let added_before = self.added_memory;
+        self.added_memory += (receipt.bytes() + FURTHER_MEMORY) as u64;
+        self.by_age.push_back((receipt, owner, added_before));
     }
 
     /// Removes some receipts whose time has passed. The others stay valid until a later command removes them.
     pub(crate) fn expire(&mut self, now: ClusterTime) {
-        let has_passed = |(receipt, _): &(Arc<Receipt>, Owner)| {
-            Duration::from_millis(now.0.saturating_sub(receipt.time.0)) >= KEPT_FOR
-        };
         for _ in 0..EXPIRED_PER_COMMAND {
-            if self.is_empty() || !self.by_age.front().is_some_and(has_passed) {
+            if self.is_empty() || !self.by_age.front().is_some_and(|(oldest, ..)| oldest.has_passed(now)) {
                 return;
             }
-            if let Some((oldest, owner)) = self.by_age.pop_front() {
+            if let Some((oldest, owner, _)) = self.by_age.pop_front() {
                 let left = self.by_owner.remove(&owner).unwrap_or(0) - oldest.bytes();
                 self.by_owner.extend((left > 0).then_some((owner, left)));
                 self.bytes -= oldest.bytes();
@@ -115,7 +138,7 @@ impl Receipts {
 
 impl Serialize for Receipts {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.by_age.iter().map(|(receipt, _)| &**receipt))
+        serializer.collect_seq(self.by_age.iter().map(|(receipt, ..)| &**receipt))
     }
 }
 
@@ -164,11 +187,20 @@ mod tests {
     }
 
     #[test]
+    fn receipts_count_as_memory_until_their_time_has_passed() {
+        let mut receipts = Receipts::default();
+        let counts = [1, 2, 3].map(|owner| fill(&mut receipts, owner, ClusterTime(owner)));
+        assert_eq!(counts, [128, 64, 32]);
+        let left = [0, 1, 2, 3].map(|time| receipts.memory(ClusterTime(time).plus(KEPT_FOR)) >> 20);
+        assert_eq!(left, [224, 96, 32, 0]);
+    }
+
+    #[test]
     fn m11_a_client_leaves_room_for_the_receipts_of_others_also_after_a_snapshot() {
         let mut receipts = Receipts::default();
         assert_eq!([1, 2, 3].map(|owner| fill(&mut receipts, owner, ClusterTime(owner))), [128, 64, 32]);
         let mut restored = Receipts::default();
-        receipts.by_age.iter().for_each(|(receipt, _)| restored.add(receipt.clone(), 0));
+        receipts.by_age.iter().for_each(|(receipt, ..)| restored.add(receipt.clone(), 0));
         assert!(restored.owners().is_none() && restored.clone().with_owners(vec![1]).is_none());
         let mut restored = restored.with_owners(receipts.owners().unwrap()).unwrap();
         assert_eq!([1, 3, 4].map(|owner| restored.is_full_for(owner)), [true, true, false]);

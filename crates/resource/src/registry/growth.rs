@@ -11,7 +11,8 @@ use super::Registry;
 use crate::fencing::wire;
 use crate::request::Request;
 use crate::state::context::Caller;
-use crate::state::size::SizeChange;
+use crate::state::memory;
+use crate::state::size::{Measure, SizeChange};
 use crate::transaction::wire::Commit;
 
 /// Longest command that counts as a release, although no resource says so.
@@ -43,13 +44,15 @@ impl Balance {
 }
 
 impl Registry {
-    pub(crate) fn growth_by(&self, session: SessionId, command: &Bytes) -> Growth {
+    pub(crate) fn growth_by(&self, measure: Measure, session: SessionId, command: &Bytes) -> Growth {
         let known = match Request::decode(command) {
-            Request::Operation { operation, body, .. } => self.growth_by_operation(session, operation, body),
+            Request::Operation { operation, body, .. } => {
+                self.growth_by_operation(measure, session, operation, body)
+            }
             Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
-            Request::Commit(open) => Some(self.growth_by_transaction(session, &open.configuration)),
-            Request::Keyed(open) => Some(self.growth_by_keyed(session, &open.configuration)),
-            Request::Delegation(command) => Some(self.growth_by_delegation(&command)),
+            Request::Commit(open) => Some(self.growth_by_transaction(measure, session, &open.configuration)),
+            Request::Keyed(open) => Some(self.growth_by_keyed(measure, session, &open.configuration)),
+            Request::Delegation(command) => Some(self.growth_by_delegation(measure, &command)),
             Request::Delete(_)
             | Request::Resume(_)
             | Request::AnnounceFencing(_)
@@ -73,11 +76,12 @@ impl Registry {
     /// Returns `None` if the operation finds no resource.
     pub(crate) fn growth_by_operation(
         &self,
+        measure: Measure,
         session: SessionId,
         operation: Operation,
         body: Bytes,
     ) -> Option<Growth> {
-        let (_, growth, change) = self.predict(session, operation, body)?;
+        let (_, growth, change) = self.predict(measure, session, operation, body)?;
         Some(if growth == Growth::Stores && change.after <= change.before {
             Growth::Replaces
         } else {
@@ -88,6 +92,7 @@ impl Registry {
     /// Returns the resource of an operation, the growth that its kind declares, and what it would replace.
     fn predict(
         &self,
+        measure: Measure,
         session: SessionId,
         operation: Operation,
         body: Bytes,
@@ -95,13 +100,18 @@ impl Registry {
         let resource = self.state.instance_of(session, operation.instance)?;
         let slot = self.state.resources.get(&resource)?;
         let (number, body) = wire::innermost(operation.number, body);
-        let growth = (self.kinds.get(slot.kind)?.growth)(number, &body);
+        let declared = (self.kinds.get(slot.kind)?.growth)(number, &body);
         let caller = Caller { session, instance: operation.instance, sequence: Sequence::ZERO };
-        let known = slot.machine.size_change(caller, number, &body);
+        let known = slot.machine.size_change(measure, caller, number, &body);
+        let adds_memory = measure == Measure::Memory && known.as_ref().is_some_and(|it| it.after > it.before);
+        let growth = if adds_memory { Growth::Stores } else { declared };
         let is_unknown = known.is_none();
         let mut change = known.unwrap_or_default();
         if growth == Growth::Stores && is_unknown {
-            change.after = body.len().max(1);
+            change.after = match measure {
+                Measure::Bytes => body.len().max(1),
+                Measure::Memory => body.len() + memory::REQUEST,
+            };
         } else if growth == Growth::Stores && self.state.unwritten.contains(resource) {
             // The first write makes a resource stay.
             change.after += 1;
@@ -110,7 +120,7 @@ impl Registry {
     }
 
     /// Returns the net effect of an encoded [`Commit`] on the size of the state.
-    fn growth_by_transaction(&self, session: SessionId, encoded: &[u8]) -> Growth {
+    fn growth_by_transaction(&self, measure: Measure, session: SessionId, encoded: &[u8]) -> Growth {
         let Some(commit) = Commit::decode(encoded) else { return Growth::Stores };
         let rank = |growth: &Growth| match growth {
             Growth::Frees => 0,
@@ -121,7 +131,7 @@ impl Registry {
         let mut greatest = None;
         let mut balance = Balance::default();
         for effect in &commit.effects {
-            let predicted = self.predict(session, effect.call.operation, effect.call.body.clone());
+            let predicted = self.predict(measure, session, effect.call.operation, effect.call.body.clone());
             let Some((resource, growth, change)) = predicted else { return Growth::Stores };
             greatest = greatest.into_iter().chain([growth]).max_by_key(rank);
             balance.count(resource, change, self.completion_by(session, effect).is_some());
@@ -130,7 +140,8 @@ impl Registry {
             return greatest.unwrap_or(Growth::Reads);
         }
         // A removal of all keys overlaps with those of single keys.
-        let size = |resource| self.state.resources.get(resource).map_or(0, |slot| slot.size.bytes as usize);
+        let size =
+            |resource| self.state.resources.get(resource).map_or(0, |slot| slot.size.of(measure) as usize);
         let removed: usize = balance.removed.iter().map(|(resource, bytes)| size(resource).min(*bytes)).sum();
         if balance.added < balance.completed && encoded.len() <= RELEASE_BYTES {
             Growth::Frees

@@ -23,7 +23,7 @@ use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 use crate::state::hooks::KeysReadBy;
 use crate::state::operation::{Operations, Reply};
 use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource};
-use crate::state::size::{self, SizeChange, StateSize};
+use crate::state::size::{self, Measure, SizeChange, StateSize};
 use crate::state::snapshot;
 
 /// A resource of any kind. Snapshots that are still being written share it.
@@ -85,7 +85,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn session_closes(&mut self, session: SessionId);
     fn leader_changed(&mut self, cx: &mut Context<'_>);
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
-    fn size_change(&self, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
+    fn size_change(&self, measure: Measure, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
     fn standing(&self, request: Caller) -> Standing;
     fn version(&self) -> u16;
     fn release(&self) -> Release;
@@ -179,8 +179,8 @@ impl<R: Resource> Machine for R {
         (R::HOOKS.queue_gauges)(self, now)
     }
 
-    fn size_change(&self, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange> {
-        (R::HOOKS.size_change)(self, caller, number, body)
+    fn size_change(&self, measure: Measure, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange> {
+        (R::HOOKS.size_change)(self, measure, caller, number, body)
     }
 
     fn standing(&self, request: Caller) -> Standing {
@@ -204,7 +204,8 @@ impl<R: Resource> Machine for R {
     }
 
     fn counted_size(&self) -> Option<StateSize> {
-        R::HOOKS.state_size.map(|state_size| state_size(self))
+        let size = R::HOOKS.state_size?(self);
+        Some(StateSize { memory: size.memory + size_of::<R>() as u64, ..size })
     }
 
     fn count_entries(&self) -> u64 {

@@ -16,11 +16,15 @@ use super::Registry;
 use super::machine::Machine;
 use super::state::{Slot, State};
 use super::stopped::guarded;
+use crate::path::counted_prefixes;
+use crate::state::memory;
 use crate::state::resource::kind_name;
-use crate::state::size::StateSize;
+use crate::state::size::{Measure, StateSize};
 
 /// Bytes of a resource in a snapshot, beside its path, its kind and its state.
 const HEADER_BYTES: usize = 32;
+/// Memory of a resource in the tables of the registry, beside its path.
+const SLOT_MEMORY: usize = 512;
 /// Bytes of paths and numbers after which a page ends.
 const PAGE_BYTES: u64 = 128 << 10;
 /// Largest state that a query measures itself, so that its answer shows the latest change.
@@ -36,6 +40,8 @@ const CHANGED_SHARE: u64 = 16;
 pub(crate) struct Totals {
     /// Invariant: the sum of [`Slot::bytes`].
     bytes: u64,
+    /// Invariant: the sum of [`Slot::memory`].
+    memory: u64,
     /// Changes since the latest measurement began.
     changed: Changes,
     /// Changes that the present measurement covers.
@@ -56,6 +62,13 @@ impl Slot {
         self.header_bytes() + self.size.bytes
     }
 
+    /// Returns about the memory of this resource, as if it shared no prefix of its path with another one.
+    fn memory(&self) -> u64 {
+        let prefix = |prefix: &str| prefix.len() + memory::ALLOCATION + memory::item::<(&str, u64)>();
+        let prefixes: usize = counted_prefixes(&self.path).map(prefix).sum();
+        (SLOT_MEMORY + self.path.len() + prefixes) as u64 + self.size.memory
+    }
+
     fn header_bytes(&self) -> u64 {
         (self.path.len() + self.kind.len() + HEADER_BYTES) as u64
     }
@@ -64,11 +77,13 @@ impl Slot {
 impl Totals {
     pub(crate) fn add(&mut self, resource: ResourceId, slot: &mut Slot) {
         self.bytes += slot.bytes();
+        self.memory += slot.memory();
         self.update(resource, slot);
     }
 
     pub(crate) fn remove(&mut self, resource: ResourceId, slot: &Slot) {
         self.bytes -= slot.bytes();
+        self.memory -= slot.memory();
         self.changed.bytes -= self.changed.resources.remove(&resource).unwrap_or(0);
     }
 
@@ -97,7 +112,9 @@ impl Totals {
     }
 
     fn resize(&mut self, slot: &mut Slot, size: StateSize) {
-        self.bytes = self.bytes - mem::replace(&mut slot.size, size).bytes + size.bytes;
+        let before = mem::replace(&mut slot.size, size);
+        self.bytes = self.bytes - before.bytes + size.bytes;
+        self.memory = self.memory - before.memory + size.memory;
     }
 
     fn is_out_of_date(&self, resource: ResourceId) -> bool {
@@ -156,7 +173,7 @@ fn measure(machine: &dyn Machine, most: u64) -> StateSize {
     let mut counter = ByteCounter { bytes: 0, most };
     // A state that can't be written is reported when a snapshot is due.
     let _ = guarded(|| machine.write(&mut counter));
-    StateSize { entries: guarded(|| machine.count_entries()).unwrap_or(0), bytes: counter.bytes }
+    StateSize::measured(guarded(|| machine.count_entries()).unwrap_or(0), counter.bytes)
 }
 
 struct ByteCounter {
@@ -190,7 +207,15 @@ impl Sizes for Registry {
     }
 
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth {
-        self.growth_by(session, command)
+        self.growth_by(Measure::Bytes, session, command)
+    }
+
+    fn state_memory(&self, now: ClusterTime) -> u64 {
+        self.state.totals.memory + self.state.receipts.memory(now)
+    }
+
+    fn memory_growth(&self, session: SessionId, command: &Bytes) -> Growth {
+        self.growth_by(Measure::Memory, session, command)
     }
 
     fn queues(&self, after: &str, now: ClusterTime) -> QueuePage {
@@ -214,7 +239,7 @@ impl Sizes for Registry {
         }
         Measurement::new(move || {
             let sizes = copies.into_iter().map(|(resource, machine)| {
-                let StateSize { entries, bytes } = measure(&*machine, u64::MAX);
+                let StateSize { entries, bytes, .. } = measure(&*machine, u64::MAX);
                 Measured::new(resource, entries, bytes)
             });
             sizes.collect()
@@ -226,7 +251,7 @@ impl Sizes for Registry {
         let awaited = mem::take(&mut totals.measuring).resources;
         for size in measured.iter().filter(|size| awaited.contains_key(&size.resource)) {
             if let Some(slot) = resources.get_mut(&size.resource) {
-                totals.resize(slot, StateSize { entries: size.entries, bytes: size.bytes });
+                totals.resize(slot, StateSize::measured(size.entries, size.bytes));
             }
         }
     }

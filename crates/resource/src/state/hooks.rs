@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::context::{Caller, Context};
 use super::resource::Resource;
-use super::size::{SizeChange, StateSize};
+use super::size::{Measure, SizeChange, StateSize};
 use crate::delegation::Holdable;
 use crate::fencing::FenceRefusal;
 use crate::own_writes::footprint::{KeysRead, KeysWritten};
@@ -25,7 +25,7 @@ type JudgeToken<R> = fn(&R, Index) -> Option<Result<(), FenceRefusal>>;
 type Reconfigure<R> = fn(&mut R, <R as Resource>::Configuration, &dyn Fn(Feature) -> bool);
 
 /// Predicts the effect of a command on the size, from its caller, its number and its body.
-type PredictChange<R> = fn(&R, Caller, u16, &Bytes) -> Option<SizeChange>;
+type PredictChange<R> = fn(&R, Measure, Caller, u16, &Bytes) -> Option<SizeChange>;
 
 /// Reads a state of this many bytes.
 type ReadInPieces<R> = fn(&mut dyn Read, u64) -> Result<R, &'static str>;
@@ -39,7 +39,8 @@ pub struct Hooks<R: Resource> {
     /// Returns whether the arguments of a command make it one that only removes data.
     pub is_removal: fn(u16, &Bytes) -> bool,
     /// Returns what a command would do to the size of the present state. With `None`, a command that stores
-    /// counts with its length. Only the leader calls this, at the quota.
+    /// counts with its length. A command that adds memory by this answer stores, whatever its flags say. Only the
+    /// leader calls this, near a quota.
     pub size_change: PredictChange<R>,
     /// Returns the request that a command completes. Its reply must be whether that request had a grant.
     pub completed_request: fn(u16, &Bytes) -> Option<Sequence>,
@@ -81,7 +82,7 @@ impl<R: Resource> Hooks<R> {
     pub const NONE: Self = Hooks {
         state_size: None,
         is_removal: |_, _| false,
-        size_change: |_, _, _, _| None,
+        size_change: |_, _, _, _, _| None,
         completed_request: |_, _| None,
         keys_read: |_, _, _| None,
         keys_written: |command, _| {

@@ -7,6 +7,7 @@ pub(crate) mod context;
 mod flags;
 pub(crate) mod garbage;
 pub(crate) mod hooks;
+pub mod memory;
 pub mod operation;
 pub mod ordered;
 pub mod parts;

@@ -6,10 +6,15 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};
 
+use super::memory;
 use crate::fencing::{Fenceable, Fenced};
 
 /// About the bytes of one holder, waiter or watcher in a snapshot.
 const REQUEST_BYTES: usize = 32;
+/// Memory of an item in a state that is measured, beside its bytes.
+const MEASURED_ITEM: u64 = 256;
+/// Most memory for each byte of such an item. So the numbers of a list don't count like the entries of a map.
+const MEASURED_BYTE: u64 = 24;
 /// Deepest level of structs, variants and options at which collections are looked for.
 const DEPTH: u8 = 8;
 
@@ -18,13 +23,36 @@ const DEPTH: u8 = 8;
 pub struct StateSize {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
+    /// Memory beside the state's own struct.
+    pub(crate) memory: u64,
 }
 
 impl StateSize {
-    /// Creates the size of a state with this many entries, and about this many bytes in a snapshot.
+    /// Creates the size of a state with this many entries, and about this many bytes in a snapshot and in
+    /// memory.
     #[must_use]
     pub fn new(entries: usize, bytes: usize) -> Self {
-        StateSize { entries: entries as u64, bytes: bytes as u64 }
+        StateSize { entries: entries as u64, bytes: bytes as u64, memory: bytes as u64 }
+    }
+
+    /// Creates the size of a state that was encoded. Its layout in memory is unknown, so that is a guess.
+    pub(crate) fn measured(entries: u64, bytes: u64) -> Self {
+        let items = entries.saturating_mul(MEASURED_ITEM);
+        let overhead = items.min(bytes.saturating_sub(entries).saturating_mul(MEASURED_BYTE));
+        StateSize { entries, bytes, memory: bytes + overhead }
+    }
+
+    pub(crate) fn of(self, measure: Measure) -> u64 {
+        match measure {
+            Measure::Bytes => self.bytes,
+            Measure::Memory => self.memory,
+        }
+    }
+
+    /// Replaces the estimate of the [`memory`].
+    #[must_use]
+    pub fn with_memory(self, memory: usize) -> Self {
+        StateSize { memory: memory as u64, ..self }
     }
 
     /// Creates the size of a state whose entries are holders, waiters or subscribers.
@@ -36,8 +64,18 @@ impl StateSize {
     /// Adds the bytes of requests that are no entries, such as watches.
     #[must_use]
     pub fn with_requests(self, requests: usize) -> Self {
-        StateSize { bytes: self.bytes + (requests * REQUEST_BYTES) as u64, ..self }
+        let bytes = self.bytes + (requests * REQUEST_BYTES) as u64;
+        StateSize { bytes, memory: self.memory + (requests * memory::REQUEST) as u64, ..self }
     }
+}
+
+/// What a quota counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measure {
+    /// Bytes in a snapshot.
+    Bytes,
+    /// Bytes in [`memory`].
+    Memory,
 }
 
 /// What a command replaces in a state, in bytes. The default changes nothing.
@@ -49,6 +87,14 @@ pub struct SizeChange {
     pub before: usize,
     /// Size of what takes its place.
     pub after: usize,
+}
+
+impl SizeChange {
+    /// Creates the change of a command that only adds this many bytes.
+    #[must_use]
+    pub fn adding(after: usize) -> Self {
+        SizeChange { after, ..SizeChange::default() }
+    }
 }
 
 /// Decodes a command in postcard, if it is `O` or the fenced form of `O`.

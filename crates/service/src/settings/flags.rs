@@ -212,9 +212,12 @@ fn limit_flag(each: &Limit) -> Arg {
         Limit::StateBytes => {
             "Quota for all resources together: once they have this size, commands that may add data are refused"
         }
+        Limit::StateMemory => {
+            "Quota for the memory of all resources together. A server needs three times as much"
+        }
         _ => "A limit of clients",
     };
-    let is_size = each.name().contains("bytes");
+    let is_size = each.name().contains("bytes") || each.is_quota();
     let most = each.default_value();
     let (default, unit) =
         if is_size && most.is_multiple_of(1 << 20) { (most >> 20, "MiB") } else { (most, "") };

@@ -85,10 +85,10 @@ pub enum NotDone {
     /// The server closes the connection each time that it gets this query, or sends the answer.
     #[error("the server closes the connection at this query; the query or its answer may be too large")]
     AnswerLost,
-    /// The cluster's state has reached its quota: [`Limit::StateBytes`]. Commands that remove data or release
-    /// something still pass.
+    /// The cluster's state has reached its quota: [`Limit::StateBytes`] or [`Limit::StateMemory`].
+    /// Commands that remove data or release something still pass.
     #[error(
-        "the cluster's state has reached its quota `max-state-bytes`: remove data, or have an operator raise the quota"
+        "the cluster's state has reached its quota `max-state-bytes` or `max-state-memory`: remove data, or have an operator raise the quota"
     )]
     OverQuota,
 }

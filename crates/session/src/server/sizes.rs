@@ -23,6 +23,19 @@ pub trait Sizes {
     /// Returns what a command can do to the size of the state.
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth;
 
+    /// Returns about the memory that the state takes at a time, as counted or last measured. The call must be
+    /// cheap.
+    #[doc(hidden)]
+    fn state_memory(&self, _now: ClusterTime) -> u64 {
+        self.state_bytes()
+    }
+
+    /// Returns what a command can do to [`Sizes::state_memory`].
+    #[doc(hidden)]
+    fn memory_growth(&self, session: SessionId, command: &Bytes) -> Growth {
+        self.growth(session, command)
+    }
+
     /// Returns the work that measures the changed resources. [`Sizes::end_measuring`] follows before the next
     /// call. Unless it `is_complete`, it leaves out large resources whose commands were few: a change during
     /// a measurement copies its resource.

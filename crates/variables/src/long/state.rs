@@ -21,7 +21,7 @@ impl Resource for Long {
     const KIND: &'static str = "std/long";
     const HOOKS: Hooks<Self> = Hooks {
         state_size: Some(Self::state_size),
-        size_change: |_, _, _, _| Some(SizeChange::default()),
+        size_change: |_, _, _, _, _| Some(SizeChange::default()),
         keys_read: Self::keys_read,
         keys_written: Self::keys_written,
         has_written: Some(Self::has_written),

@@ -9,8 +9,9 @@ use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{TakesTurns, Turn, Turns};
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Participants,
-    QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl, decode_as,
+    Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Measure,
+    Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl, decode_as,
+    memory,
 };
 use serde::{Deserialize, Serialize};
 
@@ -90,14 +91,16 @@ impl Value {
 impl Value {
     fn state_size(&self) -> StateSize {
         let bytes = self.held.as_ref().map_or(0, |held| held.value.len());
-        StateSize::new(self.held.iter().count(), bytes).with_requests(self.watchers.len())
+        let memory =
+            bytes + memory::SHARED_BYTES + memory::deadlines::<()>(self.expiry.len()) + self.fences.memory();
+        StateSize::new(self.held.iter().count(), bytes).with_memory(memory).with_requests(self.watchers.len())
     }
 
     fn is_removal(command: u16, body: &Bytes) -> bool {
         written_by(command, body).is_some_and(|(value, _)| value.is_none())
     }
 
-    fn size_change(&self, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+    fn size_change(&self, _: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         let (value, when) = written_by(command, body)?;
         let after = value.map_or(0, |value| value.len());
         let before = self.held.as_ref().map_or(0, |held| held.value.len());

@@ -3,19 +3,54 @@
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::{
-    Bytes, Caller, ClusterTime, Index, Operation, QueueGauges, Sequence, SessionId, SizeChange, StateSize,
+    Bytes, Caller, ClusterTime, Index, Measure, Operation, QueueGauges, Sequence, SessionId, SizeChange,
+    StateSize,
 };
 
-use super::task::TASK_BYTES;
+use super::task::{TASK_BYTES, Task};
 use super::{Queue, of_session};
 use crate::queue::op::{self, Reader, Unwatch, Watch};
+use crate::queue::settings::QueueSettings;
+
+/// Memory of the first nodes of a queue's maps and indexes. They stay when the queue is drained.
+const NODES_MEMORY: usize = 6 << 10;
+/// Memory of a schedule with the longest name and text.
+const SCHEDULE_MEMORY: usize = 3 * op::NAME_BYTES + 1_024;
 
 impl Queue {
     pub(super) fn state_size(&self) -> StateSize {
         let bytes = self.waiting.bytes() + self.in_hand.bytes() + self.dead.bytes();
         let requests =
             self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
-        StateSize::new(self.len(), bytes).with_requests(requests)
+        let tasks = self.waiting.memory() + self.in_hand.memory() + self.dead.memory();
+        let memory = NODES_MEMORY + tasks + self.extension.schedules.len() * SCHEDULE_MEMORY;
+        StateSize::new(self.len(), bytes).with_memory(memory).with_requests(requests)
+    }
+
+    /// Returns whether the queue stays when no session has it open.
+    pub(super) fn outlasts_sessions(&self) -> bool {
+        let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
+        let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
+        let keeps_records = !self.extension.schedules.is_empty() || !self.imports.is_empty();
+        self.len() > 0 || keeps_settings || keeps_records
+    }
+
+    /// Returns whether a command gives the queue settings for which it would stay.
+    fn gets_settings(&self, command: u16, body: &Bytes) -> bool {
+        let is_own = |settings: QueueSettings| settings != QueueSettings::default();
+        match command {
+            op::Declare::NUMBER => {
+                let wanted = postcard::from_bytes::<op::Declare>(body).ok().and_then(|it| it.settings);
+                is_own(self.settings) || wanted.is_some_and(|wanted| is_own(wanted.into()))
+            }
+            op::Agree::NUMBER => {
+                is_own(self.settings)
+                    || postcard::from_bytes::<op::Agree>(body).is_ok_and(|it| is_own(it.settings.into()))
+            }
+            op::Pause::NUMBER => postcard::from_bytes::<op::Pause>(body).is_ok_and(|it| it.is_paused),
+            op::Reconfigure::NUMBER => true,
+            _ => false,
+        }
     }
 
     pub(super) fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
@@ -72,7 +107,16 @@ impl Queue {
         Some(done??.request)
     }
 
-    pub(super) fn size_change(&self, caller: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+    pub(super) fn size_change(
+        &self,
+        measure: Measure,
+        caller: Caller,
+        command: u16,
+        body: &Bytes,
+    ) -> Option<SizeChange> {
+        if measure == Measure::Memory && !self.outlasts_sessions() && self.gets_settings(command, body) {
+            return Some(SizeChange::adding(NODES_MEMORY));
+        }
         let id = match command {
             op::Done::NUMBER => {
                 self.grants.get(&Caller { sequence: Self::completed_request(command, body)?, ..caller })?.task
@@ -83,21 +127,29 @@ impl Queue {
                 id.filter(|id| self.waiting.tasks().contains_key(id))?
             }
             op::Enqueue::NUMBER => {
-                return Some(added(postcard::from_bytes::<op::Enqueue>(body).ok()?.tasks.iter(), 0));
+                let tasks = postcard::from_bytes::<op::Enqueue>(body).ok()?.tasks;
+                return Some(added(measure, tasks.into_iter().map(|task| (task, op::Extras::default()))));
             }
             op::Add::NUMBER => {
-                let tasks = postcard::from_bytes::<op::Add>(body).ok()?.tasks;
-                let extras = tasks.iter().map(|(_, extras)| extras.bytes()).sum();
-                return Some(added(tasks.iter().map(|(task, _)| task), extras));
+                return Some(added(measure, postcard::from_bytes::<op::Add>(body).ok()?.tasks.into_iter()));
             }
             _ => return None,
         };
         let task = self.in_hand.get(&id).or_else(|| self.waiting.tasks().get(&id))?;
-        Some(SizeChange { key: id.0.to_le_bytes().to_vec().into(), before: task.stored_bytes(), after: 0 })
+        let before = match measure {
+            Measure::Bytes => task.stored_bytes(),
+            Measure::Memory => task.memory(),
+        };
+        Some(SizeChange { key: id.0.to_le_bytes().to_vec().into(), before, after: 0 })
     }
 }
 
-fn added<'a>(tasks: impl Iterator<Item = &'a op::NewTask>, extra_bytes: usize) -> SizeChange {
-    let bytes = |task: &op::NewTask| task.value.len() + task.key.as_ref().map_or(0, String::len) + TASK_BYTES;
-    SizeChange { after: tasks.map(bytes).sum::<usize>() + extra_bytes, ..SizeChange::default() }
+fn added(measure: Measure, tasks: impl Iterator<Item = (op::NewTask, op::Extras)>) -> SizeChange {
+    let bytes = |(task, extras): (op::NewTask, op::Extras)| match measure {
+        Measure::Bytes => {
+            task.value.len() + task.key.as_ref().map_or(0, String::len) + extras.bytes() + TASK_BYTES
+        }
+        Measure::Memory => Task::new(task, extras, None, ClusterTime::ZERO).memory(),
+    };
+    SizeChange::adding(tasks.map(bytes).sum())
 }

@@ -206,10 +206,7 @@ impl Resource for Queue {
     }
 
     fn is_idle(&self) -> bool {
-        let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
-        let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
-        let keeps_records = !self.extension.schedules.is_empty() || !self.imports.is_empty();
-        self.len() == 0 && self.takers.is_empty() && !keeps_settings && !keeps_records
+        self.takers.is_empty() && !self.outlasts_sessions()
     }
 
     fn participants(&self, list: &mut Participants) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_resource::{ClusterTime, Index};
+use atomix_resource::{ClusterTime, Index, memory};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,10 @@ use crate::queue::op::{
 
 /// About the bytes of a task in a snapshot, beside its value and its texts.
 pub(super) const TASK_BYTES: usize = 24;
+/// Memory of a task beside its value and its details: in the map of tasks, and in the indexes of waiting ones.
+const TASK_MEMORY: usize = memory::item::<(Index, Task)>() + 192 + memory::SHARED_BYTES;
+/// Memory of a delay in the calendar, and of a key or a group in its index.
+const INDEX_MEMORY: usize = 128;
 
 /// An item, and what an extended queue knows about it.
 #[derive(Clone, Debug)]
@@ -197,6 +201,26 @@ impl Task {
             + self.extras().map_or(0, Extras::bytes)
             + errors
             + TASK_BYTES
+    }
+
+    /// Returns about the memory of the task. A change of its place or of its turn has no effect on it.
+    pub(super) fn memory(&self) -> usize {
+        let is_delayed = self.details.due > self.details.added.unwrap_or_default();
+        let plain = TASK_MEMORY + self.item.value.len() + usize::from(is_delayed) * INDEX_MEMORY;
+        if self.details.rare.is_none() {
+            return plain;
+        }
+        let text = |text: &str| text.len() + memory::ALLOCATION;
+        let key = self.key().map_or(0, |key| 2 * text(key) + INDEX_MEMORY);
+        let group = self.group().map_or(0, |group| text(group) + INDEX_MEMORY);
+        let headers = self.extras().into_iter().flat_map(|extras| &extras.headers);
+        let headers: usize =
+            headers.map(|(name, value)| text(name) + text(value) + size_of::<(String, String)>()).sum();
+        let errors: usize = self.errors().iter().map(|(_, error)| text(&error.text)).sum();
+        let error_list = errors.min(1) * KEPT_ERRORS * size_of::<(ClusterTime, AttemptEnd)>();
+        let rare = key + group + headers + errors + error_list;
+        let boxes = size_of::<RareDetails>() + size_of::<Additions>() + 2 * memory::ALLOCATION;
+        plain + rare + rare.min(1) * boxes
     }
 
     /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that

@@ -13,16 +13,26 @@ pub(super) struct TaskMap {
     tasks: OrdMap<Index, Task>,
     /// Invariant: the sum of [`Task::stored_bytes`].
     bytes: usize,
+    /// Invariant: the sum of [`Task::memory`].
+    memory: usize,
 }
 
 impl TaskMap {
     pub(super) fn insert(&mut self, id: Index, task: Task) {
         self.bytes += task.stored_bytes();
-        self.bytes -= self.tasks.insert(id, task).map_or(0, |replaced| replaced.stored_bytes());
+        self.memory += task.memory();
+        if let Some(replaced) = self.tasks.insert(id, task) {
+            self.subtract(&replaced);
+        }
     }
 
     pub(super) fn remove(&mut self, id: &Index) -> Option<Task> {
-        self.tasks.remove(id).inspect(|task| self.bytes -= task.stored_bytes())
+        self.tasks.remove(id).inspect(|task| self.subtract(task))
+    }
+
+    fn subtract(&mut self, task: &Task) {
+        self.bytes -= task.stored_bytes();
+        self.memory -= task.memory();
     }
 
     /// Returns a task for a change that leaves its size as it is.
@@ -33,6 +43,11 @@ impl TaskMap {
     /// Returns about the bytes that the tasks have in a snapshot.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns about the memory of the tasks.
+    pub(super) fn memory(&self) -> usize {
+        self.memory
     }
 }
 

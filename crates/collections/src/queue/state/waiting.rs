@@ -89,6 +89,11 @@ impl WaitingTasks {
         self.tasks.bytes()
     }
 
+    /// Returns about the memory of the tasks.
+    pub(super) fn memory(&self) -> usize {
+        self.tasks.memory()
+    }
+
     /// Returns all tasks by their ids.
     pub(super) fn tasks(&self) -> &OrdMap<Index, Task> {
         &self.tasks

@@ -14,8 +14,8 @@ use atomix_resource::grant::{GrantEvent, Granting};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
-    InstanceId, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId, Slice,
-    StateSize, TimerId,
+    InstanceId, Measure, Operation, Participants, QueryContext, Resource, Right, Sequence, SessionId,
+    SizeChange, Slice, StateSize, TimerId, memory,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,10 @@ const ID_BYTES: usize = 256;
 const DATA_BYTES: usize = 1 << 20;
 /// Bytes that each member counts, beside its id and its data.
 const MEMBER_BYTES: usize = 64;
+/// Memory of the first nodes of a group's maps.
+const NODES_MEMORY: usize = 4 << 10;
+/// Bytes of data with which a known member may return at the quota, even if it had less.
+const RETURNING_BYTES: usize = 1 << 10;
 /// How many clients of an ended session are cleaned up with one entry. All tasks together have a limit of
 /// their own.
 const PER_SLICE: usize = 128;
@@ -222,6 +226,7 @@ impl Resource for Group {
     const RIGHT: Right = Right::Own;
     const HOOKS: Hooks<Self> = Hooks {
         state_size: Some(Self::state_size),
+        size_change: Self::size_change,
         holdable: Some(Holdable {
             standing: Self::standing,
             commands: Commands {
@@ -294,8 +299,25 @@ impl Group {
 
     fn state_size(&self) -> StateSize {
         let requests = self.members.len() + self.watchers.len() + 3 * self.tasks.all.len();
+        let bytes = self.bytes + self.tasks.stored_bytes();
+        // The keys of deadlines repeat the ids, twice each.
+        let deadlines = memory::deadlines::<String>(self.forget.len()) + self.forget.len() * 2 * ID_BYTES;
+        let members = self.members.len() * memory::item::<(String, Member)>();
+        let memory = NODES_MEMORY + bytes + members + deadlines;
+        StateSize::new(self.members.len(), bytes).with_memory(memory).with_requests(requests)
+    }
 
-        StateSize::new(self.members.len(), self.bytes + self.tasks.stored_bytes()).with_requests(requests)
+    /// A persistent member outlasts its session. A client that recovers was a member before, so it passes.
+    fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+        if measure != Measure::Memory || command != Join::NUMBER {
+            return None;
+        }
+        let Ok(Join { how: How::Persistent { id, .. }, data }) = postcard::from_bytes(body) else {
+            return None;
+        };
+        let returns =
+            self.members.get(&id).is_some_and(|known| data.len() <= known.data.len().max(RETURNING_BYTES));
+        (!returns).then(|| SizeChange::adding(id.len() + data.len() + MEMBER_BYTES))
     }
 }
 

@@ -24,7 +24,7 @@ use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::{
     Apply, BadConfiguration, Bytes, Caller, ClusterTime, CommandContext, Context, Deletion, Hooks, Index,
-    InstanceId, Participants, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId,
+    InstanceId, Participants, Resource, Right, Sequence, SessionId, Slice, StateSize, TimerId, memory,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -40,6 +40,8 @@ use super::op::{
 const GRANTS_PER_SLICE: usize = 256;
 /// About the bytes of a shard without a name in a snapshot.
 const SLOT_BYTES: usize = 12;
+/// Memory of the first nodes of the maps.
+const NODES_MEMORY: usize = 4 << 10;
 
 /// Identifies a member: the index of the entry in which its name first joined.
 type MemberId = Index;
@@ -282,7 +284,12 @@ impl Shards {
             + self.grants.len()
             + self.watchers.len()
             + self.supervision.health.len();
-        StateSize::new(self.slots.len(), bytes).with_requests(requests)
+        let names = if self.count.is_some() { 0 } else { self.slots.len() * memory::ALLOCATION };
+        let slots = memory::tree::<(ShardId, Slot)>(self.slots.len()) + names;
+        let members =
+            self.members.len() * super::NAME_BYTES + memory::deadlines::<MemberId>(self.absences.len());
+        let memory = NODES_MEMORY + slots + members + self.name_bytes as usize + self.process_bytes as usize;
+        StateSize::new(self.slots.len(), bytes).with_memory(memory).with_requests(requests)
     }
 
     /// A later grant of another shard says nothing about a token. So a token passes only while it is held.

@@ -24,6 +24,8 @@ pub(crate) struct Disk {
     /// Largest own snapshot that has room.
     pub(crate) snapshot_room: Option<usize>,
     pub(crate) space_tasks: Vec<SpaceTask>,
+    /// How often the server has returned its free memory.
+    pub(crate) memory_releases: u32,
     /// An entry that can't be read.
     pub(crate) bad_entry: Option<Index>,
     /// Whether the published snapshot can't be read.
@@ -168,6 +170,10 @@ impl Disk {
             }
             Output::Space(task) => {
                 self.space_tasks.push(task);
+                Vec::new()
+            }
+            Output::ReleaseMemory => {
+                self.memory_releases += 1;
                 Vec::new()
             }
             Output::BeginRepair | Output::Retire(_) => Vec::new(),

@@ -53,7 +53,7 @@ pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse> 
 
 pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderOnly> {
     let (_, revision) =
-        call.caller.command(&Compact { revision: request.revision, quota: call.shared.quota }).await?;
+        call.caller.command(&Compact { revision: request.revision, quota: call.shared.quota() }).await?;
     call.shared.written.notify_one();
     Ok(HeaderOnly { header: call.header(revision?) })
 }
@@ -107,7 +107,7 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
 
 /// Sends a transaction that writes. The first command is one that servers of 0.1.2 have too.
 async fn write(call: &Call, txn: &Txn) -> Result<(atomix::Index, std::result::Result<Done, Refusal>)> {
-    let (caller, quota) = (&call.caller, call.shared.quota);
+    let (caller, quota) = (&call.caller, call.shared.quota());
     let usual = if txn.has_puts() {
         caller.command(&Write { txn: txn.clone(), quota }).await?
     } else {

@@ -186,6 +186,7 @@ impl World {
                 }
                 self.unreadable(server, Invariant::NoUnexpectedStop, format!("stops: {reason}"))?
             }
+            Output::ReleaseMemory => {}
             other => self.start_task(server, other)?,
         }
         Ok(())

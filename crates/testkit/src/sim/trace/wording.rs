@@ -261,6 +261,7 @@ pub(crate) fn server_output(world: &World, server: Node, output: &ServerOutput) 
         Output::TakeSnapshot(meta, _) => format!("begins to write snapshot {}", meta.last),
         Output::Publish(meta) => format!("publishes snapshot {}", meta.last),
         Output::Compact(index) => format!("compacts its log through index {index}"),
+        Output::ReleaseMemory => "returns its free memory".into(),
         Output::Stop(reason) => format!("stops: {reason}"),
         other => format!("asks its disk for {}", brief(other)),
     }

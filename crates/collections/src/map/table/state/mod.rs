@@ -19,13 +19,13 @@ use atomix_resource::receipts::changed_reply;
 use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, ClusterTime, CommandContext, Content, Context, Deletion, Fact,
-    Hooks, Participants, QueryContext, Reply, Resource, SessionId, SizeChange, Slice, StateSize, TimerId,
-    Ttl, decode_as,
+    Hooks, Measure, Participants, QueryContext, Reply, Resource, SessionId, SizeChange, Slice, StateSize,
+    TimerId, Ttl, decode_as,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::entries::{ENTRY_BYTES, Entries};
+use self::entries::{ENTRY_BYTES, Entries, entry_memory};
 use self::page::page;
 use self::publishing::Watches;
 use super::footprint;
@@ -137,7 +137,8 @@ impl<K: TableKind> Resource for Table<K> {
 impl<K: TableKind> Table<K> {
     fn state_size(&self) -> StateSize {
         let bytes = self.entries.stored_bytes(self.expiry.len());
-        StateSize::new(self.entries.len(), bytes).with_requests(self.watchers.len())
+        let memory = self.entries.memory(self.expiry.len()) + self.fences.memory();
+        StateSize::new(self.entries.len(), bytes).with_memory(memory).with_requests(self.watchers.len())
     }
 
     fn is_removal(command: u16, body: &Bytes) -> bool {
@@ -145,12 +146,13 @@ impl<K: TableKind> Table<K> {
             || decode_as::<WriteKeeping>(command, body).is_some_and(|write| write.value.is_none())
     }
 
-    fn size_change(&self, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
+    fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         if decode_as::<Clear>(command, body).is_some() {
-            return Some(SizeChange {
-                before: self.entries.stored_bytes(self.expiry.len()),
-                ..SizeChange::default()
-            });
+            let before = match measure {
+                Measure::Bytes => self.entries.stored_bytes(self.expiry.len()),
+                Measure::Memory => self.entries.memory(self.expiry.len()),
+            };
+            return Some(SizeChange { before, ..SizeChange::default() });
         }
         let keeping = decode_as::<WriteKeeping>(command, body);
         let keeps_deadline = keeping.is_some();
@@ -166,9 +168,11 @@ impl<K: TableKind> Table<K> {
         let held = self.entries.get(&key);
         let had_deadline = self.expiry.remaining(&key, ClusterTime::ZERO).is_some();
         let has_deadline = if keeps_deadline && held.is_some() { had_deadline } else { keep_ms.is_some() };
-        // A deadline repeats its key.
-        let bytes =
-            |value: &Bytes, expires| value.len() + (key.len() + ENTRY_BYTES) * (1 + usize::from(expires));
+        let bytes = |value: &Bytes, expires| match measure {
+            // A deadline repeats its key.
+            Measure::Bytes => value.len() + (key.len() + ENTRY_BYTES) * (1 + usize::from(expires)),
+            Measure::Memory => entry_memory(&key, value, expires),
+        };
         let after = value.map_or(0, |value| bytes(&value, has_deadline));
         let before = held.as_ref().map_or(0, |held| bytes(&held.value, had_deadline));
         // A write whose condition fails frees nothing.

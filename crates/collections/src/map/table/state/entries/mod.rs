@@ -5,7 +5,7 @@ mod tests;
 
 use std::fmt;
 
-use atomix_resource::Index;
+use atomix_resource::{ClusterTime, Index, memory};
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::de::{Error, MapAccess, Visitor};
@@ -20,6 +20,20 @@ use crate::map::table::span::Span;
 const PACKED_BYTES: usize = 1 << 10;
 /// Bytes of an entry in a snapshot beside its key and its value: two lengths and the version.
 pub(super) const ENTRY_BYTES: usize = 7;
+/// Memory of a record beside its key and its value: the version, its position, and its share of the leaf.
+const RECORD_MEMORY: usize = 32;
+/// Further memory of an entry whose value is not in the tree.
+const LARGE_MEMORY: usize = memory::item::<(Bytes, Entry)>() + 2 * memory::SHARED_BYTES;
+/// Memory of a deadline beside its key.
+const DEADLINE_MEMORY: usize = 2 * memory::item::<(Bytes, ClusterTime)>() + memory::SHARED_BYTES;
+/// Memory of a tree with one leaf, beside its records.
+const ROOT_MEMORY: usize = 192;
+
+/// Returns about the memory of one entry.
+pub(super) fn entry_memory(key: &[u8], value: &[u8], expires: bool) -> usize {
+    let totals = Totals { entries: 1, key_bytes: key.len(), value_bytes: value.len() };
+    totals.memory(usize::from(value.len() > PACKED_BYTES), usize::from(expires))
+}
 
 /// Entries by key. A clone is cheap.
 ///
@@ -42,6 +56,18 @@ struct Totals {
 }
 
 impl Totals {
+    /// Returns about the memory of the entries, if `large` of them are not in the tree, and `expiring` have a
+    /// deadline.
+    fn memory(&self, large: usize, expiring: usize) -> usize {
+        // A separator or the map of large entries may repeat a key. Leaves have spare room.
+        let content = 2 * self.key_bytes + self.value_bytes + self.value_bytes / 8;
+        let entries = content + self.entries * RECORD_MEMORY + large * LARGE_MEMORY;
+        if expiring == 0 {
+            return entries;
+        }
+        entries + expiring * (self.key_bytes.div_ceil(self.entries.max(1)) + DEADLINE_MEMORY)
+    }
+
     fn add(&mut self, key: &[u8], value: &[u8]) {
         self.entries += 1;
         self.key_bytes += key.len();
@@ -65,6 +91,14 @@ impl Entries {
         }
         // Each deadline repeats its key.
         entries + expiring * (key_bytes.div_ceil(self.len().max(1)) + ENTRY_BYTES)
+    }
+
+    /// Returns about the memory of the entries, if `expiring` of them have a deadline.
+    pub(super) fn memory(&self, expiring: usize) -> usize {
+        let large = self.large.len();
+        let first_nodes = large.min(1) * memory::node::<(Bytes, Entry)>()
+            + expiring.min(1) * 2 * memory::node::<(Bytes, ClusterTime)>();
+        ROOT_MEMORY + first_nodes + self.totals.memory(large, expiring)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -1,0 +1,134 @@
+//! The quota of the memory, and the return of memory after a deletion.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use atomix::resource::receipts::{Keyable, KeyedRequest};
+use atomix::{Atomix, QueueSettings, Transaction};
+use atomix_cli::cluster::{Cluster, free_addresses};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::support::run::{WAIT, executable};
+use crate::support::shell::Shell;
+
+type Test = Result<(), Box<dyn std::error::Error>>;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+async fn server(flags: &[&str]) -> (Cluster, Atomix) {
+    let cluster = Cluster::start(&executable(), 1, flags).expect("a server");
+    cluster.leader(WAIT).await.expect("a leader");
+    let atomix =
+        Atomix::builder().session_timeout(WAIT).connect(cluster.addresses()).await.expect("a client");
+    (cluster, atomix)
+}
+
+#[track_caller]
+fn is_refused<T>(result: Result<T, impl Display>) -> bool {
+    result.err().inspect(|error| assert!(error.to_string().contains("quota"), "{error}")).is_some()
+}
+
+/// Asks a server to let a member with an id join a group, in a new session of the HTTP API.
+async fn joins_over_http(address: &str, path: &str) -> bool {
+    let ask = async |request: &str, headers: &str, body: &str| {
+        let mut link = TcpStream::connect(address).await.expect("connected");
+        let head = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{headers}");
+        let whole = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
+        link.write_all(whole.as_bytes()).await.expect("written");
+        let mut answer = String::new();
+        link.read_to_string(&mut answer).await.expect("an answer");
+        answer
+    };
+    let opened = ask("POST /v1/sessions", "", "{}").await;
+    let (_, body) = opened.split_once("\r\n\r\n").expect("a body");
+    let session: serde_json::Value = serde_json::from_str(body).expect("JSON");
+    let header = format!("atomix-session: {}\r\n", session["session"].as_str().expect("a session"));
+    let answer = ask(&format!("PUT /v1/groups/members{path}"), &header, r#"{"id": "a"}"#).await;
+    let has_joined = answer.starts_with("HTTP/1.1 2");
+    assert!(has_joined || answer.contains("quota"), "{answer}");
+    has_joined
+}
+
+#[tokio::test]
+async fn only_the_memory_quota_refuses_small_things_that_outlast_their_session() -> Test {
+    for (quota, refuses) in [("--max-state-memory", true), ("--max-state-bytes", false)] {
+        let http = free_addresses(1)?.remove(0);
+        let (cluster, atomix) = server(&[quota, "100KiB", "--http", &http]).await;
+        let own = QueueSettings::default().attempts(3);
+        atomix.task_queue::<u32>("/known/tasks", own).await?;
+        atomix.group::<String>("/known/group").await?.join_as("a", &"short".into()).await?;
+        let map = atomix.map::<u32, String>("/map").await?;
+        let keyed = |key: u8| map.keyed(&KeyedRequest::new(&[&[key]], &[]));
+        keyed(0).put(&0, "x").await?;
+        map.put(&1, &"x".repeat(200_000)).await?;
+
+        let group = atomix.group::<String>("/new/group").await?;
+        let plain = atomix.task_queue::<u32>("/new/plain", QueueSettings::default()).await?;
+        let refused = [
+            is_refused(group.join_as("a", &String::new()).await),
+            !joins_over_http(&http, "/new/http").await,
+            is_refused(atomix.task_queue::<u32>("/new/tasks", own).await),
+            is_refused(plain.pause().await),
+            is_refused(keyed(1).put(&0, "y").await),
+        ];
+        assert_eq!(refused, [refuses; 5], "{quota}");
+
+        let known = atomix.task_queue::<u32>("/known/tasks", own).await?;
+        known.pause().await?;
+        atomix.group::<String>("/known/group").await?.join_as("a", &"a longer address".into()).await?;
+        atomix.group::<()>("/temporary").await?.join().await?;
+        drop(atomix.lock("/lock").await?.lock().await?);
+        keyed(0).put(&0, "x").await?;
+        map.put(&0, "z").await?;
+        map.remove(&1).await?;
+        atomix.task_queue::<u32>("/later", own).await?;
+        cluster.stop().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn at_the_memory_quota_fewer_bytes_pass_only_if_they_take_less_memory() -> Test {
+    let (cluster, atomix) = server(&["--max-state-memory", "100KiB"]).await;
+    let map = atomix.map::<u32, String>("/map").await?;
+    map.put(&0, &"x".repeat(100)).await?;
+    map.put(&1, &"x".repeat(1_000)).await?;
+    map.put(&2, &"x".repeat(200_000)).await?;
+    assert!(is_refused(map.put_for(&0, "", DAY).await));
+    for (entries, refuses) in [(20, true), (2, false)] {
+        let txn = Transaction::new();
+        map.within(&txn).remove(&1);
+        (10..10 + entries).for_each(|key| _ = map.within(&txn).put_for(&key, "", DAY));
+        assert_eq!(is_refused(txn.commit().await), refuses);
+    }
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", &cluster.addresses().join(","));
+    let report = shell.run("doctor").await;
+    assert!(report.code == Some(9) && report.out.contains("raise `max-state-memory`"), "{report:?}");
+    Ok(cluster.stop().await?)
+}
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[tokio::test]
+async fn memory_returns_to_the_system_after_a_deletion() -> Test {
+    let (cluster, atomix) = server(&[]).await;
+    let resident = || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0)?)).ok()?;
+        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse().ok())
+    };
+    let idle: u64 = resident().ok_or("no memory")?;
+    let (large, small) =
+        (atomix.map::<u32, String>("/large").await?, atomix.map::<u32, u32>("/small").await?);
+    let value = "x".repeat(20_000);
+    for first in (0..4_000).step_by(40) {
+        futures_util::future::try_join_all((first..first + 40).map(|key| large.set(&key, &value))).await?;
+        // These entries lie between the others on the heap, and stay.
+        small.put(&first, &0).await?;
+    }
+    let full = resident().ok_or("no memory")?;
+    atomix.delete("/large").await?;
+    let has_returned = async || resident().filter(|now| *now < idle.midpoint(full));
+    atomix_cli::cluster::until("less memory", WAIT, has_returned).await?;
+    Ok(cluster.stop().await?)
+}

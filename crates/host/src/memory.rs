@@ -1,0 +1,69 @@
+//! The memory of this process: its limit, and the return of what is free.
+
+use std::path::Path;
+
+/// The first version of cgroups shows a number near 2 to the power of 63 for no limit.
+const UNLIMITED: u64 = 1 << 62;
+
+/// Returns the lowest memory limit of this process's cgroup and of those above it. `read` returns a file's text.
+pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let limit_of = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", "memory.max")
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+        } else {
+            return None;
+        };
+        // A container may see the host's name of its group, and have that group mounted as the root.
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
+    };
+    groups.lines().filter_map(limit_of).min().filter(|bytes| *bytes < UNLIMITED)
+}
+
+/// Returns the free pages of the heap to the system. By itself, glibc only does so at the end of a heap.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[expect(unsafe_code, reason = "std has no call that trims the heap")]
+pub(crate) fn release() {
+    // SAFETY: This is the signature in glibc's `malloc.h`. The function accepts any number, locks each arena
+    // itself, and touches no allocated block.
+    unsafe extern "C" {
+        safe fn malloc_trim(pad: usize) -> std::ffi::c_int;
+    }
+    malloc_trim(0);
+}
+
+/// Other allocators have no such call.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub(crate) fn release() {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_the_group_and_its_parents_counts() {
+        let v1 = "memory/memory.limit_in_bytes";
+        for (groups, files, expected) in [
+            ("0::/\n", &[("memory.max", "1000\n")][..], Some(1_000)),
+            ("0::/\n", &[("memory.max", "max\n")], None),
+            ("0::/a/b:c\n", &[("a/b:c/memory.max", "900"), ("a/memory.max", "2000")], Some(900)),
+            ("0::/a/b\n", &[("a/b/memory.max", "max"), ("a/memory.max", "2000")], Some(2_000)),
+            ("5:cpu:/\n4:memory:/docker/1f\n0::/\n", &[(v1, "3000\n")], Some(3_000)),
+            ("4:memory:/\n", &[(v1, "9223372036854771712\n")], None),
+            ("", &[("memory.max", "1000")], None),
+        ] {
+            let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
+                Ok(name) => {
+                    files.iter().find(|(file, _)| name == Path::new(file)).map(|(_, text)| (*text).into())
+                }
+                Err(_) => Some(groups.to_owned()),
+            };
+            assert_eq!(limit(&read), expected, "{groups:?} {files:?}");
+        }
+    }
+}
