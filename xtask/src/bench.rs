@@ -23,9 +23,12 @@ pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
             | Benchmark::Http
             | Benchmark::HttpReaders
             | Benchmark::Beside
+            | Benchmark::Quota
     );
     if !has_options && !arguments.is_empty() {
-        return Err(usage("only peers, scaling, consensus, http, http-readers and beside take arguments"));
+        return Err(usage(
+            "only peers, scaling, consensus, http, http-readers, beside and quota take arguments",
+        ));
     }
     // The benchmarks find the server's binary beside their own.
     let mut build = cargo(&words("build --release --locked --package bench --package atomix-cli"));

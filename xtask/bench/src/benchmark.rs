@@ -32,6 +32,8 @@ pub(crate) enum Benchmark {
     Recovery,
     /// Memory of a server during ten million writes
     Memory,
+    /// Memory of servers at their quota, with the most wasteful data of each kind
+    Quota,
     /// Writes while the leader has idle connections and slow writers
     Crowd,
     /// Durable writes with TLS, beside those without

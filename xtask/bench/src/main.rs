@@ -52,6 +52,8 @@ enum Command {
         /// The other binary `atomix`
         other: PathBuf,
     },
+    /// Memory of servers at their quota, with the most wasteful data of each kind
+    Quota(standalone::quota::Options),
     /// One member of the floor
     #[command(hide = true)]
     Floor(peers::floor::Options),
@@ -95,6 +97,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Beside { other } => return harness::server::run(standalone::beside::run(&other)),
+        Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Syncs { file } => peers::slow::disk::probe(&file)?,
         Command::Recover { data, keep } => return standalone::recovery::child(&data, keep),

@@ -12,6 +12,7 @@ mod lock;
 mod log;
 mod members;
 mod memory;
+pub(crate) mod quota;
 pub(crate) mod recovery;
 pub(crate) mod table;
 mod tls;
