@@ -5,6 +5,8 @@
 //! crate `atomix`. The commands use its public interface too. The other public modules are for the tests and
 //! benchmarks of this project.
 
+// A module uses only those before it in `LAYERS` of `tests/usage/modules.rs`.
+
 #![forbid(unsafe_code)]
 // These macros panic, or block, if standard error can't be written. Use the module `stderr`.
 #![deny(clippy::print_stderr, clippy::dbg_macro)]
@@ -16,19 +18,20 @@ compile_error!(
 
 mod args;
 mod client;
+pub mod cluster;
 mod demo;
 mod etcd;
 pub mod exit;
+mod job;
 mod manuals;
 mod operations;
 mod output;
-mod process;
 mod resources;
 mod run;
 mod server;
+pub mod signals;
 mod transfer;
 
 pub use crate::operations::status;
 pub use crate::output::table;
-pub use crate::process::{cluster, signals};
 pub use crate::run::{check_arguments, run, run_over, run_with};

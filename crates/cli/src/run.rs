@@ -13,13 +13,13 @@ use clap::{ArgMatches, FromArgMatches};
 use crate::args::{Command, behind_command, command_line};
 use crate::exit::{Exit, Failure, Result, complain, denial, failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status, upgrade};
-use crate::output::stderr;
-use crate::process::{cluster, job, signals};
+use crate::output::{stderr, warnings};
 use crate::resources::{
     coordination, group, holders, list, management, map, queue, set, tasks, topic, txn, variable,
 };
 use crate::server::storages::Storages;
 use crate::server::{config, dev, serve};
+use crate::{cluster, job, signals};
 use crate::{demo, etcd, manuals, transfer};
 
 /// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
@@ -129,7 +129,7 @@ fn refuse(error: &clap::Error) -> ! {
         std::process::exit(error.exit_code());
     }
     if error.kind() == clap::error::ErrorKind::MissingRequiredArgument {
-        config::warn_of_variables(Reader::Client);
+        warnings::warn_of_variables(Reader::Client);
     }
     if !crate::output::text::is_plain(error) {
         crate::exit::note(error.to_string().trim_end());

@@ -307,7 +307,7 @@ pub(crate) struct Cluster {
     #[arg(long, env = "ATOMIX_CLUSTER", required = true)]
     #[arg(value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = addresses)]
     pub(crate) cluster: Vec<String>,
-    /// Longest wait for the cluster
+    /// Maximum wait for the cluster
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) timeout: Duration,
     /// Text that operators see with the session of this command, such as the name of a job

@@ -10,7 +10,7 @@ use atomix_service::internal::variables::Reader;
 
 use crate::args::Identity;
 use crate::exit::{Result, bail, failure};
-use crate::server::config::warn_of_variables;
+use crate::output::warnings::warn_of_variables;
 
 impl Identity {
     /// Returns a transport that shows the certificate and the token of this client.

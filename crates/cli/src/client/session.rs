@@ -11,11 +11,13 @@ use futures_util::future::{FutureExt as _, LocalBoxFuture};
 use crate::args::{At, Cluster};
 use crate::exit::{Failure, Result, denial};
 use crate::output::stderr;
-use crate::process::signals;
+use crate::signals;
 
 /// Default session timeout. If the close of the session does not reach the cluster, the session ends after
 /// this time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time between two checks of an awaited condition.
+pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// Time to close a session that has probably ended already.
 pub(crate) const COURTESY: Duration = Duration::from_secs(1);
 /// Filter for the log lines that say why a TLS handshake has failed.
@@ -87,7 +89,7 @@ async fn run(cluster: &Cluster, recovers: bool, command: Command<'_>) -> Result<
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
         (Some(end @ SessionEnd::Denied), Some(missing)) => {
-            Failure::new(failure.exit, format!("{end}; {}; the last refusal: {missing}", failure.message))
+            Failure::new(failure.exit, format!("end; {}; the last refusal: {missing}", failure.message))
         }
         (
             Some(
@@ -97,7 +99,7 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
                 | SessionEnd::RevocationIgnored),
             ),
             _,
-        ) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
+        ) => Failure::new(failure.exit, format!("end; {}", failure.message)),
         (_, Some(missing)) => denial::naming(&missing, failure),
         _ => failure,
     })

@@ -9,7 +9,7 @@ use super::fenced_store::Write;
 use super::process::{as_child, report};
 use crate::args::DemoHolder;
 use crate::exit::Result;
-use crate::process::job::Grant;
+use crate::job::Grant;
 
 /// Path of the lock.
 pub(super) const LOCK: &str = "/demo/lock";

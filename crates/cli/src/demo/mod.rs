@@ -27,10 +27,10 @@ mod writer;
 use std::time::Duration;
 
 use self::stage::Stage;
+use crate::cluster::Cluster;
 use crate::exit::{Exit, Result, ensure, failure, say};
 use crate::output::stderr;
-use crate::process::cluster::Cluster;
-use crate::process::signals::unless_interrupted;
+use crate::signals::unless_interrupted;
 
 /// Time limit of the whole demo.
 const AT_MOST: Duration = Duration::from_secs(50);
@@ -55,7 +55,7 @@ pub(crate) async fn run() -> Result {
     result?;
     say!("\n{summary}");
     let verdict = if all_held { "every check held" } else { "a check did NOT hold" };
-    say!("{verdict}; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
+    say!("verdict; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
     ensure(all_held, "a check of the demo did not hold")
 }
 

@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use super::stage::{Stage, WAIT};
 use crate::args;
 use crate::client::session;
+use crate::cluster::in_time;
 use crate::exit::{Failure, Result, failure};
-use crate::process::cluster::in_time;
-use crate::process::signals;
+use crate::signals;
 
 /// A child process that prints events. It is killed when this is dropped.
 pub(super) struct Process<E> {

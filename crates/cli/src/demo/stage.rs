@@ -6,9 +6,9 @@ use atomix::Atomix;
 
 use crate::args;
 use crate::client::session;
+use crate::cluster::Cluster;
 use crate::exit::{Result, say};
 use crate::output::table::Table;
-use crate::process::cluster::Cluster;
 
 /// Longest wait for a single event.
 pub(super) const WAIT: Duration = Duration::from_secs(15);

@@ -4,8 +4,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::stage::WAIT;
+use crate::cluster::in_time;
 use crate::exit::Result;
-use crate::process::cluster::in_time;
 
 /// The events of all tasks, in their order. It closes when the tasks are to end.
 pub(super) type Log<E> = watch::Sender<Vec<E>>;

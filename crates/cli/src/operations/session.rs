@@ -10,10 +10,10 @@ use crate::exit::{Result, failure, note, say};
 use crate::output::clients::{
     CLIENT_HEADS, activity, client_cells, client_name, elapsed, json_line, participant_json,
 };
+use crate::output::durations::{exact, rough};
 use crate::output::table::{Table, or_dash};
 use crate::resources::holders::{cut_to, explain_version};
 use crate::resources::revocation::end_session;
-use crate::resources::tasks::forms::{exact, rough};
 
 /// Runs `atomix session`.
 pub(crate) async fn run(args: Session) -> Result {

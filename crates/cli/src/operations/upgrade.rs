@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use crate::args::{ClusterQuery, Upgrade};
 use crate::exit::{Failure, Result, bail, denial, failure, say};
 use crate::output::clients::json_line;
+use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
-use crate::resources::tasks::forms::{milliseconds, rough};
+use crate::resources::tasks::forms::milliseconds;
 
 /// Runs `atomix upgrade`.
 pub(crate) async fn run(args: Upgrade) -> Result {
@@ -48,7 +49,7 @@ fn explain(error: Error) -> Failure {
             "not done: the leader has a version before 0.1.3, which knows no holds; to hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
         ),
         error if error.is_unknown() => {
-            failure!(OutcomeUnknown, "{error}; before you roll back, see `atomix upgrade status`")
+            failure!(OutcomeUnknown, "error; before you roll back, see `atomix upgrade status`")
         }
         error => denial::of_manager(error),
     }

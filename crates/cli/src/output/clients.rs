@@ -8,9 +8,9 @@ use atomix_http::json::{ClusterClient, ClusterParticipant};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::name;
-use crate::resources::tasks::forms::rough;
 
 /// Heads of the columns of [`client_cells`].
 pub(crate) const CLIENT_HEADS: [&str; 3] = ["client", "address", "reported by the client"];

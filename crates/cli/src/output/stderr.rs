@@ -13,7 +13,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use rustix::io::Errno;
 
-/// Most bytes that wait for the reader.
+/// Maximum bytes that wait for the reader.
 const QUEUE_BYTES: usize = 4 << 20;
 /// Longest wait of [`flush`].
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

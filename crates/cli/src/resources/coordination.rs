@@ -17,11 +17,12 @@ use crate::args::{
 };
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print, say};
+use crate::job;
 use crate::output::stderr;
-use crate::output::text::{WithData, field, or_unreadable, typed};
-use crate::process::job;
-use crate::process::signals::{Signals, unless_interrupted};
+use crate::output::text::{WithData, field, or_unreadable};
 use crate::resources::holders::{Named, announced, holders_in_words};
+use crate::resources::values::typed;
+use crate::signals::{Signals, unless_interrupted};
 
 /// Time between two attempts to reach the cluster again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -98,7 +99,7 @@ async fn granted<G>(
     };
     let advice = format!("see `atomix {kind} status {path}`, or wait longer");
     let holders = holders_in_words(atomix, path).await.map(|words| format!(": {words}")).unwrap_or_default();
-    bail!("{path} is held by another client{waited}{holders}; {advice}")
+    bail!("{path} is held by another client{waited}holders; {advice}")
 }
 
 /// Returns the holder of a lock, the number of clients that share it, and the number of waiting clients.
@@ -233,7 +234,7 @@ async fn stand(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
             ended => return ended,
         };
         stderr::tell(format_args!(
-            "{failure}; this process stands for election again when it reaches the cluster"
+            "failure; this process stands for election again when it reaches the cluster"
         ));
         if tokio::time::timeout(PAUSE, signals.next()).await.is_ok() {
             bail!(Interrupted, "interrupted");

@@ -9,10 +9,11 @@ use serde_json::json;
 
 use crate::args::{Group, ResourceQuery};
 use crate::exit::{Exit, Result, ensure, say};
+use crate::job::{self, Grant};
 use crate::output::table::Table;
-use crate::output::text::{escape, name, shown, typed};
-use crate::process::job::{self, Grant};
+use crate::output::text::{escape, name, shown};
 use crate::resources::holders::Awaited;
+use crate::resources::values::typed;
 
 /// A membership does not expire while its client recovers. It ends only if it is removed, or if another
 /// process joins with the same id.

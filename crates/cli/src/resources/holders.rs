@@ -20,14 +20,14 @@ use crate::output::clients::{activity, elapsed, json_line, participant_json, par
 use crate::output::stderr;
 use crate::output::text::name;
 
-/// Most lines of holders and waiters in the status of a resource.
+/// Maximum number of lines of holders and waiters in the status of a resource.
 const STATUS_LINES: usize = 100;
-/// Most clients in a message.
+/// Maximum number of clients in a message.
 const NAMED: usize = 3;
 /// Time after which a command says that it waits. A shorter wait is not worth a line in a job's log.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// Longest time between two attempts to learn what a command waits for.
-const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+const MAX_PAUSE: Duration = Duration::from_secs(8);
 
 /// Runs `atomix holders`.
 pub(crate) async fn run(Holders { under, look, sort, limit }: &Holders) -> Result {
@@ -171,7 +171,7 @@ impl Awaited {
                 stderr::tell(format_args!("{line}"));
                 return std::future::pending().await;
             }
-            pause = LONGEST_PAUSE.min(2 * pause);
+            pause = MAX_PAUSE.min(2 * pause);
         }
     }
 

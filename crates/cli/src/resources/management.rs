@@ -7,9 +7,9 @@ use futures_util::{StreamExt, stream};
 
 use crate::args::{At, folder};
 use crate::client::session;
+use crate::client::session::POLL;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print};
 use crate::output::text::name;
-use crate::process::cluster::POLL;
 use crate::resources::holders::Awaited;
 
 /// Resources of a folder that are deleted at once.

@@ -6,9 +6,8 @@ use atomix::{DistributedMap, MapChange};
 
 use crate::args::{KeyAt, Map, ResourceQuery};
 use crate::exit::{self, Result, ensure, say};
-use crate::output::text::{
-    excerpt, field, listed_value, name, print_values, raw, read, refuse_twin, shown, typed,
-};
+use crate::output::text::{excerpt, field, listed_value, name, shown};
+use crate::resources::values::{print_values, raw, read, refuse_twin, typed};
 
 /// Words for messages of a watch.
 pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];

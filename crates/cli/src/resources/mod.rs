@@ -1,6 +1,7 @@
 //! Commands that use the resources of a cluster. Each is a client with a session of its own.
 
 pub(crate) mod coordination;
+mod following;
 pub(crate) mod group;
 pub(crate) mod holders;
 pub(crate) mod list;
@@ -13,4 +14,5 @@ pub(crate) mod shards;
 pub(crate) mod tasks;
 pub(crate) mod topic;
 pub(crate) mod txn;
+pub(crate) mod values;
 pub(crate) mod variable;

@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::args::{Queue, ResourceQuery, StatusQuery, ValueAt};
 use crate::exit::{Result, ensure, say};
-use crate::output::text::{change_line, print_values, read};
+use crate::output::text::change_line;
+use crate::resources::values::{print_values, read};
 
 type AnyQueue = DistributedQueue<Any>;
 

@@ -11,10 +11,11 @@ use crate::args::{At, Cluster, EndSession, Revoke};
 use crate::client::session;
 use crate::exit::{Result, bail, say};
 use crate::output::clients::{client_json, json_line};
+use crate::output::durations::rough;
 use crate::output::stderr;
 use crate::output::text::name;
 use crate::resources::holders::holders_in_words;
-use crate::resources::tasks::forms::{milliseconds, rough};
+use crate::resources::tasks::forms::milliseconds;
 
 /// Time after which the command says why it waits. Most holders let go sooner.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
@@ -35,7 +36,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
                 let holders = holders().await.unwrap_or_default();
                 bail!("several sessions hold {shown}, so name one with --session, or use --all{holders}")
             }
-            _ => bail!("no client holds {shown}; nothing was changed"),
+            _ => bail!("no client holds shown; nothing was changed"),
         };
         print_handover(path, &handover, args.json);
         if args.no_wait {
@@ -149,7 +150,7 @@ async fn wait(
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => bail!(OutcomeUnknown, "{state}, and the cluster has stopped answering; {rest}"),
         Err(_) => {
-            bail!(OutcomeUnknown, "{state}; a new leader waits out the session timeout again, and {rest}")
+            bail!(OutcomeUnknown, "state; a new leader waits out the session timeout again, and {rest}")
         }
     }
 }

@@ -5,8 +5,9 @@ use atomix::resource::encoding::Any;
 
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
 use crate::exit::{Result, ensure, say};
-use crate::output::text::{change_line, name, print_values, refuse_twin, shown, typed};
+use crate::output::text::{change_line, name, shown};
 use crate::resources::map;
+use crate::resources::values::{print_values, refuse_twin, typed};
 
 type AnySet = DistributedSet<Any>;
 type AnyMultiMap = DistributedMultiMap<Any, Any>;

@@ -7,8 +7,9 @@ use atomix::resource::encoding::Any;
 use crate::args::{ResourceQuery, Topic, ValueAt};
 use crate::client::session;
 use crate::exit::{Result, failure, print};
-use crate::output::text::{field, read};
+use crate::output::text::field;
 use crate::resources::holders::Awaited;
+use crate::resources::values::read;
 
 type AnyTopic = DistributedTopic<Any>;
 

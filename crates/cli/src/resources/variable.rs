@@ -5,7 +5,8 @@ use atomix::{DistributedIdGenerator, DistributedLong, DistributedValue};
 
 use crate::args::{Ids, Long, NumberAt, ResourceQuery, Value, ValueAt};
 use crate::exit::{Result, ensure, print, say};
-use crate::output::text::{change_line, print_values, read};
+use crate::output::text::change_line;
+use crate::resources::values::{print_values, read};
 
 type AnyValue = DistributedValue<Any>;
 

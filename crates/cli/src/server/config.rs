@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::path::Path;
-use std::sync::Once;
 
 use atomix::host::System;
 use atomix::{Host, Limit};
@@ -14,8 +13,8 @@ use serde_json::json;
 
 use crate::args::{Config, Serve};
 use crate::exit::{Result, note, print_report};
-use crate::output::stderr;
 use crate::output::table::Table;
+use crate::output::warnings::{tell, warn_of_variables};
 use crate::server::{logging, systemd};
 
 /// Reads and checks the settings of `atomix serve`.
@@ -85,19 +84,6 @@ pub(crate) fn unconfigured(program: impl AsRef<OsStr>) -> tokio::process::Comman
     }
     command.env_remove(systemd::SOCKET);
     command
-}
-
-/// Writes warnings about variables that look like settings and have no effect. Only the first call does so.
-pub(crate) fn warn_of_variables(reader: Reader) {
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| tell(variables::warnings(reader)));
-}
-
-fn tell(warnings: Vec<String>) {
-    for warning in warnings {
-        stderr::tell(format_args!("warning: {warning}"));
-    }
-    stderr::flush();
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use tracing::{error, info, warn};
 
 use crate::etcd::Gateway;
 use crate::exit::{Result, failure};
-use crate::process::signals;
 use crate::server::logging::Log;
+use crate::signals;
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::reload";

@@ -8,11 +8,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::etcd;
 use crate::exit::Result;
-use crate::process::signals;
 use crate::server::logging::Log;
 use crate::server::reload::{Hangups, Reloader};
 use crate::server::storages::Storages;
 use crate::server::systemd;
+use crate::signals;
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::serve";

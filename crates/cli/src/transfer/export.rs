@@ -30,7 +30,7 @@ const OF_SESSIONS: [&str; 8] =
     ["lock", "std/lock", "std/election", "std/barrier", "std/group", "std/topic", "std/bus", "std/ids"];
 /// Version of the states that this program reads.
 const STATE_VERSION: u16 = 1;
-/// Most resources that one message names.
+/// Maximum number of resources that one message names.
 const NAMED: usize = 5;
 const OUTPUT_BYTES: usize = 64 << 10;
 

@@ -3,6 +3,7 @@
 mod arguments;
 mod escaping;
 mod habits;
+mod modules;
 mod options;
 mod server_lists;
 mod stderr;

@@ -6,11 +6,11 @@ use atomix::{DistributedLong, MemberKind};
 use rustix::process::Signal;
 
 use crate::client::session;
+use crate::cluster::until;
 use crate::demo::stage::{Stage, WAIT, milliseconds};
 use crate::demo::tasks::{Log, Tasks};
 use crate::demo::writer::{Outcome, longest_pause, record, split};
 use crate::exit::Result;
-use crate::process::cluster::until;
 
 /// Acknowledgements between two steps.
 const STRETCH: usize = 10;

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use atomix::Atomix;
 use rustix::process::Signal;
 
+use crate::cluster::until;
 use crate::demo::fenced_store::{FencedStore, Write};
 use crate::demo::holder::{self, Event};
 use crate::demo::process::Process;
 use crate::demo::stage::{Stage, WAIT, milliseconds};
 use crate::exit::{Result, bail, ensure};
-use crate::process::cluster::until;
 
 /// Session timeout of the holders.
 const SESSION: Duration = Duration::from_secs(1);
@@ -130,7 +130,7 @@ impl<'a> Holders<'a> {
         let token = new.token;
         let after = milliseconds(new.since - begin);
         let fate = if signal == Signal::KILL { "killed" } else { "stopped" };
-        self.stage.step(&format!("the holder was {fate}; the next one has token {token}, and has written"));
+        self.stage.step(&format!("the holder was fate; the next one has token {token}, and has written"));
         let sessions = format!("session timeout {}", milliseconds(SESSION));
         let measured = format!("{token} after {}; {after} after the signal; {sessions}", old.token);
         self.stage.check("the next holder has a greater token", &measured, token > old.token);

@@ -6,11 +6,11 @@ use std::time::Instant;
 use atomix::{DistributedMap, MapChange, MapStream};
 
 use crate::client::session;
+use crate::cluster::in_time;
 use crate::demo::stage::{Stage, WAIT, milliseconds};
 use crate::demo::tasks::{Log, Tasks};
 use crate::demo::writer::{Outcome, longest_pause, record, split};
 use crate::exit::Result;
-use crate::process::cluster::in_time;
 
 /// The map.
 const WATCHED: &str = "/demo/watched";

@@ -16,7 +16,7 @@ use super::{check, not_written, refused};
 use crate::args::Backup;
 use crate::client::session;
 use crate::exit::{Result, bail, failure, note, say};
-use crate::process::signals;
+use crate::signals;
 
 /// The names of the files, with the time in UTC. Files with other names are never removed.
 const NAME: &str = "atomix-%Y-%m-%dT%H-%M-%SZ.backup";
@@ -121,7 +121,7 @@ fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
             Err(error) => {
                 let path = path.display();
                 return Err(failure!(
-                    "the backup is complete, but {path} can't be removed: {error}; check its permissions"
+                    "the backup is complete, but {path} can't be removed: error; check its permissions"
                 ));
             }
         }

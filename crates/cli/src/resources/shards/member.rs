@@ -17,9 +17,9 @@ use super::{AnyShards, layout_of};
 use crate::args::ShardRun;
 use crate::client::session;
 use crate::exit::{Exit, Result, bail, note};
-use crate::output::text::typed;
-use crate::process::job::{self, Ending, Interrupt, Job};
-use crate::process::signals::Signals;
+use crate::job::{self, Ending, Interrupt, Job};
+use crate::resources::values::typed;
+use crate::signals::Signals;
 
 /// Filter for the log lines about lost shards, failed commands and a name that is in use.
 const WARNINGS: &str = "atomix_coordination::shards=warn";

@@ -7,11 +7,11 @@ use atomix_http::json::ShardStatus;
 use super::AnyShards;
 use crate::args::{ResourceQuery, StatusQuery};
 use crate::exit::{Result, bail, say};
+use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::{name, or_unreadable, shown};
-use crate::resources::tasks::forms::rough;
 
-/// Most shards without an owner that the text names.
+/// Maximum number of shards without an owner that the text names.
 const NAMED: usize = 10;
 
 pub(super) async fn run(StatusQuery { look: ResourceQuery { at, json }, long }: StatusQuery) -> Result {

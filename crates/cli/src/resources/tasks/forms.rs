@@ -1,6 +1,6 @@
 //! How tasks and times are printed.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use atomix::collections::queue::{AttemptError, TaskInfo, TaskState};
 use atomix::resource::encoding::Any;
@@ -10,6 +10,7 @@ use atomix_http::json::{TaskFacts, reason};
 use jiff::Timestamp;
 use serde_json::json;
 
+use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::{escape, field, name, shown};
 
@@ -18,29 +19,6 @@ pub(super) type Task = TaskInfo<Any>;
 /// Heads of the columns of [`row`].
 pub(super) const HEADS: [&str; 9] =
     ["id", "state", "age", "attempts", "due", "priority", "key", "task", "last error"];
-
-/// Units of durations with their milliseconds, from the greatest down.
-const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-
-/// Formats a duration as a flag takes it: `90s`.
-pub(crate) fn exact(time: Duration) -> String {
-    let time = milliseconds(time);
-    let unit = UNITS.into_iter().find(|(_, unit)| time >= *unit && time.is_multiple_of(*unit));
-    let (name, unit) = unit.unwrap_or(("s", 1_000));
-    format!("{}{name}", time / unit)
-}
-
-/// Formats a duration in at most two units: `1m30s`.
-pub(crate) fn rough(time: Duration) -> String {
-    let time = milliseconds(time);
-    match UNITS[UNITS.iter().position(|(_, unit)| time >= *unit).unwrap_or(UNITS.len())..] {
-        [(name, unit), (next, part), _, ..] if time % unit >= part => {
-            format!("{}{name}{}{next}", time / unit, time % unit / part)
-        }
-        [(name, unit), ..] => format!("{}{name}", time / unit),
-        [] => "0s".into(),
-    }
-}
 
 /// Formats a time as in RFC 3339, in UTC.
 pub(super) fn utc(time: SystemTime) -> String {
@@ -145,25 +123,4 @@ pub(super) fn as_json(task: &Task) -> String {
     // commands.
     let value = task.task.as_ref().map_or("null".into(), |value| field(value, true));
     format!(r#"{{"id":{},"task":{value},{}"#, task.id, &name(&details.to_string())[1..])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_have_an_exact_and_a_rough_form() {
-        for (time, expected) in [
-            (0, ["0s", "0s"]),
-            (250, ["250ms", "250ms"]),
-            (1_500, ["1500ms", "1s"]),
-            (90_000, ["90s", "1m30s"]),
-            (3_600_000, ["1h", "1h"]),
-            (3_659_000, ["3659s", "1h"]),
-            (90_000_000, ["25h", "1d1h"]),
-        ] {
-            let time = Duration::from_millis(time);
-            assert_eq!([exact(time), rough(time)], expected);
-        }
-    }
 }

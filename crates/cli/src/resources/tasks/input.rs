@@ -8,7 +8,7 @@ use atomix::host::files::{self, Need};
 
 use crate::exit::{Result, bail, failure};
 
-/// Most bytes of a file. It is read whole, so that a fault in a late line is found before the first task is
+/// Maximum bytes of a file. It is read whole, so that a fault in a late line is found before the first task is
 /// added.
 const FILE_BYTES: u64 = 256 << 20;
 

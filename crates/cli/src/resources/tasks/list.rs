@@ -9,12 +9,13 @@ use super::forms::{self, HEADS, Task};
 use super::{AnyTasks, manage, schedule, settings};
 use crate::args::{ChosenTask, ListedState, ResourceQuery, TaskList};
 use crate::exit::{Result, note, say};
+use crate::output::durations;
 use crate::output::table::Table;
 use crate::output::text::field;
 
 /// Default number of tasks of each state in a table.
 const LIMIT: u64 = 100;
-/// Most rows that wait in memory. A longer list is printed as several tables.
+/// Maximum number of rows that wait in memory. A longer list is printed as several tables.
 const TABLE_ROWS: usize = 1_000;
 /// Shortest wait of a task that the text of `status` mentions.
 const NOTABLE_WAIT: Duration = Duration::from_secs(60);
@@ -175,7 +176,7 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
         say!("the queue is paused: workers get no task until `atomix tasks resume`");
     }
     if longest_wait >= NOTABLE_WAIT {
-        say!("the oldest task has been due for {}", forms::rough(longest_wait));
+        say!("the oldest task has been due for {}", durations::rough(longest_wait));
     }
     if unreadable > 0 {
         say!(

@@ -6,14 +6,16 @@ use atomix::collections::queue::{Missed, Schedule, ScheduleInfo};
 use serde_json::{Value, json};
 
 use super::AnyTasks;
-use super::forms::{rough, utc};
+use super::forms::utc;
 use crate::args::{At, MissedTicks, ResourceQuery, TaskSchedule};
 use crate::client::session;
 use crate::exit::{Result, ensure, failure, say};
+use crate::output::durations::rough;
 use crate::output::stderr;
 use crate::output::table::{Table, or_dash};
-use crate::output::text::{excerpt, name, read};
-use crate::process::signals::{INTERRUPTS, Signals};
+use crate::output::text::{excerpt, name};
+use crate::resources::values::read;
+use crate::signals::{INTERRUPTS, Signals};
 
 /// Runs `atomix tasks schedule`.
 pub(super) async fn run(args: &TaskSchedule) -> Result {
@@ -39,7 +41,7 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
             }
             let next = schedule.next_after(SystemTime::now()).map_or("never".into(), with_distance);
             stderr::tell(format_args!(
-                "running the schedule `{name_shown}` of {path}, {times}; next tick: {next}"
+                "running the schedule `{name_shown}` of {path}, times; next tick: {next}"
             ));
             match tasks.schedule(name, schedule, &task).await? {}
         };

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::AnyTasks;
-use super::forms::{exact, milliseconds};
+use super::forms::milliseconds;
 use crate::args::{ResourceQuery, TaskSettings};
 use crate::exit::{Result, bail, note, say};
+use crate::output::durations::exact;
 
 /// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to
 /// read them.

@@ -11,13 +11,13 @@ use super::{AnyTasks, input, settings};
 use crate::args::{Submission, Submit, ValueAt};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note, say, try_write};
-use crate::output::text::{read, typed};
 use crate::resources::holders::announced;
+use crate::resources::values::{read, typed};
 
-/// Most bytes of the lines that are submitted together. They fit into one command, so the queue adds all of
+/// Maximum bytes of the lines that are submitted together. They fit into one command, so the queue adds all of
 /// them or none.
 const BATCH_BYTES: usize = COMMAND_BYTES / 8;
-/// Most bytes of a command beside its task and key.
+/// Maximum bytes of a command beside its task and key.
 const COMMAND_OVERHEAD: usize = 64;
 /// Bytes that a header counts beside its name and its value.
 const HEADER_OVERHEAD: usize = 16;

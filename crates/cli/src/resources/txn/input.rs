@@ -8,8 +8,9 @@ use serde_json::error::Category;
 use atomix::json::{restore_integers, too_long_integer};
 
 use crate::exit::{Result, bail, failure};
-use crate::output::text::{JSON_BYTES, excerpt};
+use crate::output::text::excerpt;
 use crate::resources::tasks::input as text_file;
+use crate::resources::values::JSON_BYTES;
 
 /// Reads JSON from the argument, a file or standard input.
 pub(super) fn read(argument: Option<&str>, file: Option<&Path>) -> Result<Any> {
@@ -35,7 +36,7 @@ pub(super) fn parse(text: &str) -> Result<Any> {
         );
     }
     let mut json = serde_json::from_str(text)
-        .map_err(|error| failure!(Usage, "the transaction is not JSON: {error}; {}", remedy(text, &error)))?;
+        .map_err(|error| failure!(Usage, "the transaction is not JSON: error; {}", remedy(text, &error)))?;
     // The parser would round such a number.
     if let Some(integer) = too_long_integer(text) {
         let line = 1 + text[..integer.as_ptr().addr() - text.as_ptr().addr()].matches('\n').count();

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use atomix::{Atomix, Error, NotDone, ResourceError, Right, TransactionError};
 use atomix_http::transactions::{Handles, Place, Plan, Report, attempt};
 
-use super::tasks::forms::exact;
 use crate::args::Txn;
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
+use crate::output::durations::exact;
 
 /// Exit code if a condition does not hold. [`Exit`] is released, and can't get a variant.
 const UNMET: u8 = 10;

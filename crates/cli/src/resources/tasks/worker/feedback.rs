@@ -17,7 +17,7 @@ use crate::output::stderr;
 
 /// Time between two looks at the file of a [`Progress`].
 const POLL: Duration = Duration::from_millis(100);
-/// Most bytes that are kept of standard error. With the exit code, they fit into the error of a task.
+/// Maximum bytes that are kept of standard error. With the exit code, they fit into the error of a task.
 const TAIL_BYTES: usize = 900;
 /// Pause while the reader of standard error is behind.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(2);

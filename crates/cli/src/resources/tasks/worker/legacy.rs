@@ -7,9 +7,9 @@ use atomix::resource::encoding::Any;
 use super::attempt::{Attempts, misfit, variables};
 use crate::args::{Handler, WaitLimit};
 use crate::exit::{Result, bail};
+use crate::job::{self, Job};
 use crate::output::text::shown;
-use crate::process::job::{self, Job};
-use crate::process::signals::Signals;
+use crate::signals::Signals;
 
 /// Returns whether the command line has no flag that needs later servers.
 pub(super) fn suffices(handler: &Handler) -> bool {
@@ -38,7 +38,7 @@ pub(super) async fn run(
     if let Some(misfit) = misfit(&text, None) {
         task.fail().await?;
         let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix queue pop`";
-        bail!("the first task of {path} {misfit}; {advice}");
+        bail!("the first task of {path} misfit; {advice}");
     }
     let environment = variables(text, task.attempts(), None, None);
     job::hold(task, &Job::new(attempts.at, &attempts.handler.job, attempts.grace, environment), signals).await

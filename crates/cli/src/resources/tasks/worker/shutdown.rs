@@ -7,9 +7,9 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::job::Interrupt;
 use crate::output::stderr;
-use crate::process::job::Interrupt;
-use crate::process::signals::Signals;
+use crate::signals::Signals;
 
 /// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
 /// its group.

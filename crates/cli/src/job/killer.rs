@@ -24,7 +24,7 @@ const RECENT: i32 = 256;
 const RECENT_EVERY: usize = 8;
 /// Number of ids that are searched above an ended process, where its children probably are.
 const OFFSPRING: i32 = 16;
-/// Most ended children that one round waits for.
+/// Maximum number of ended children that one round waits for.
 const REAPED: usize = 1_024;
 /// Shortest time between two rounds when all ids were searched. It doubles while no child ends.
 const MIN_PAUSE: Duration = Duration::from_millis(1);

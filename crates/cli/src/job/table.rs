@@ -6,6 +6,8 @@ use std::{fs, str};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open, pidfd_send_signal};
 
+use crate::signals::own_status;
+
 /// A process in `/proc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
@@ -73,13 +75,6 @@ pub(super) fn all() -> Option<Vec<Process>> {
     let pids: Vec<Pid> =
         entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)).collect();
     Some(pids.into_iter().filter_map(Process::read).collect())
-}
-
-/// Returns a field of `/proc/self/status`.
-pub(crate) fn own_status(field: &str) -> Option<String> {
-    let status = fs::read("/proc/self/status").ok()?;
-    let status = String::from_utf8_lossy(&status);
-    status.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().into()))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use rustix::process::{
 use super::table::{self, Process};
 use super::{children, siblings};
 
-/// Most searches for processes that started while others were stopped.
+/// Maximum number of searches for processes that started while others were stopped.
 const STOP_ROUNDS: usize = 16;
 /// Without `/proc`, a signal other than SIGKILL reaches orphans among this many of the oldest ids, and of the
 /// newest ones.

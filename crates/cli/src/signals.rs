@@ -11,7 +11,6 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::exit::{Failure, Result, bail, failure};
-use crate::process::job::own_status;
 
 /// Signals that interrupt a command.
 pub(crate) const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HUP];
@@ -30,6 +29,13 @@ pub async fn interrupted() -> io::Result<()> {
 /// Runs a future until a signal arrives. The signal drops the future, and becomes a failure.
 pub(crate) async fn unless_interrupted<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     Signals::to(INTERRUPTS)?.interrupt(future).await
+}
+
+/// Returns a field of `/proc/self/status`. `None` on a system without it.
+pub(crate) fn own_status(field: &str) -> Option<String> {
+    let status = std::fs::read("/proc/self/status").ok()?;
+    let status = String::from_utf8_lossy(&status);
+    status.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().into()))
 }
 
 /// Signals that this process listens for.

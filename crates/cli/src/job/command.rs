@@ -18,7 +18,7 @@ use super::killer::Killer;
 use super::link::{Link, Order, Report};
 use super::siblings::Sibling;
 use crate::output::stderr;
-use crate::process::signals;
+use crate::signals;
 
 /// The running program, even if an upgrade has replaced its file.
 const OWN_PROGRAM: &str = "/proc/self/exe";

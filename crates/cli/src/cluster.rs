@@ -18,13 +18,12 @@ use rustix::process::{Signal, kill_process};
 use tokio::process::{Child, Command};
 
 use crate::client::credentials;
+use crate::client::session::POLL;
 use crate::exit::{Failure, Result, ensure, failure, try_write};
 use crate::operations::status;
-use crate::process::signals;
 use crate::server::config;
+use crate::signals;
 
-/// Time between two checks of an awaited condition.
-pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// Longest wait for the status of a server.
 const STATUS: Duration = Duration::from_millis(500);
 /// Ports of servers lie between this one and the first ephemeral port. A client that connects from an

@@ -25,9 +25,9 @@ use super::killer::Killer;
 use super::link::{Link, Order, Report};
 use super::terminal;
 use crate::exit::{Result, bail, failure};
-use crate::process::signals::Signals;
+use crate::signals::Signals;
 
-/// Most ended children between two looks at the link and the deadline. A command may leave orphans faster
+/// Maximum number of ended children between two looks at the link and the deadline. A command may leave orphans faster
 /// than this process waits.
 const REAPED: usize = 64;
 /// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock

@@ -15,17 +15,12 @@ pub(crate) async fn watch(
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Returns nothing, as on Linux without `/proc`.
-pub(crate) fn own_status(_field: &str) -> Option<String> {
-    None
-}
-
 pub(crate) mod supervisor {
     use std::ffi::OsString;
 
     use crate::exit::{Exit, Result};
 
     pub(crate) async fn run(_command: &[OsString]) -> Result<u8> {
-        crate::process::job::ensure_supported().map(|()| Exit::Ok as u8)
+        crate::job::ensure_supported().map(|()| Exit::Ok as u8)
     }
 }

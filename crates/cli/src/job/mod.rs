@@ -46,23 +46,23 @@ use std::time::Duration;
 use atomix::{Atomix, Loss, SessionEnd};
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) use self::absent::{own_status, supervisor, watch};
+pub(crate) use self::absent::{supervisor, watch};
 pub(crate) use self::description::{Ending, Environment, Interrupt, Job, Status};
 pub(crate) use self::grant::Grant;
 #[cfg(target_os = "linux")]
-pub(crate) use self::{table::own_status, watch::run as watch};
+pub(crate) use self::watch::run as watch;
 use crate::args::{self, At};
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::output::stderr;
-use crate::process::signals::Signals;
+use crate::signals::Signals;
 
 /// Default grace period, or this part of the session timeout if that is less.
 const GRACE: Duration = Duration::from_secs(1);
 const GRACE_PART: u32 = 5;
 /// A client contacts the cluster once in each third of the session timeout. A healthy session would run into
 /// a longer grace period.
-const LONGEST_GRACE_PART: u32 = 3;
+const MAX_GRACE_PART: u32 = 3;
 
 /// Fails on systems that can't make sure that all processes of a command end before its grant passes on.
 pub(crate) fn ensure_supported() -> Result {
@@ -133,7 +133,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     if let Err(error) = grant.give_back(result == Ok(0)).await {
         // The exit code of the command stays.
         stderr::tell(format_args!(
-            "can't give back {path}: {error}; the cluster does so when the session ends"
+            "can't give back {path}: error; the cluster does so when the session ends"
         ));
     }
     result
@@ -153,12 +153,12 @@ fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
 /// Returns the failure for an error of [`watch()`].
 pub(crate) fn unsupervised(error: &io::Error) -> Failure {
     let advice = "is a limit of processes or open files reached?";
-    failure!("can't start a process to supervise the command: {error}; {advice}")
+    failure!("can't start a process to supervise the command: error; {advice}")
 }
 
 /// Returns the grace period. Fails if it is too long for the session timeout.
 pub(crate) fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
-    let longest = session_timeout / LONGEST_GRACE_PART;
+    let longest = session_timeout / MAX_GRACE_PART;
     if wanted.is_some_and(|grace| grace > longest) {
         let advice = format!("choose at most {} ms, or a longer --session-timeout", longest.as_millis());
         bail!(Usage, "--grace is longer than a third of --session-timeout: {advice}");

@@ -10,7 +10,7 @@ use crate::args::At;
 use crate::client::session;
 use crate::exit::{Result, bail, try_write};
 use crate::output::stderr;
-use crate::process::signals;
+use crate::signals;
 
 impl At {
     /// Opens a resource, and prints its events until a signal arrives, their reader is gone, or `next` fails.
@@ -34,7 +34,7 @@ impl At {
                     bail!("{path} was deleted; {again} to wait for a new one")
                 }
                 Err(end) => {
-                    bail!("{doing} {path} has ended: {end}; events may be missing from here on: {again}")
+                    bail!("{doing} {path} has ended: end; events may be missing from here on: {again}")
                 }
             };
             tokio::select! {

@@ -12,7 +12,7 @@ use super::deadline::{Deadline, now};
 use super::link::{Order, Report};
 use super::{Ending, Interrupt, Job, Status, terminal};
 use crate::output::stderr;
-use crate::process::signals::Signals;
+use crate::signals::Signals;
 
 /// Shortest time between two checks of the grant.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -113,7 +113,7 @@ impl Watch<'_> {
                 let held = &self.job.at.path;
                 let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
                 stderr::tell(format_args!(
-                    "the command has ended, but it started processes that still run: {names}; {held} stays held until they end. \
+                    "the command has ended, but it started processes that still run: names; {held} stays held until they end. \
                      {signal} ends them, and with --command-only they continue"
                 ));
             }

@@ -1,0 +1,170 @@
+//! Keys and values as users type them, or send them in files.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use atomix::host::files::{self, Need};
+use atomix::json::{repeated_key, restore_integers, too_long_integer};
+use atomix::resource::encoding::Any;
+use atomix::resource::limits;
+
+use crate::exit::{Result, bail, failure, print};
+use crate::output::text::{excerpt, shown};
+
+/// Argument that stands for standard input.
+const STANDARD_INPUT: &str = "-";
+
+/// Maximum bytes of JSON that are read. Indented JSON is much longer than its encoded value.
+pub(crate) const JSON_BYTES: usize = 16 * limits::COMMAND_BYTES;
+
+/// Parses a key or value from the command line: text, or JSON.
+pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
+    if !is_json {
+        return Ok(Any::Text(text.into()));
+    }
+    if let Some(integer) = too_long_integer(text).map(excerpt) {
+        bail!(Usage, "the integer {integer} has more than 128 bits: use text, as in '\"{integer}\"'");
+    }
+    let no_json = |error| {
+        failure!(Usage, "`{}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'", excerpt(text))
+    };
+    let mut value = serde_json::from_str(text).map_err(no_json)?;
+    restore_integers(&mut value, text);
+    match repeated_key(&value).map(excerpt) {
+        Some(key) => bail!(Usage, "the JSON has the key \"{key}\" twice: remove one"),
+        None => Ok(value),
+    }
+}
+
+/// Refuses a new key or element of implicit type, if the collection has what it spells in JSON.
+pub(crate) async fn refuse_twin<F>(
+    path: &str,
+    key: &Any,
+    is_json: bool,
+    contains: impl Fn(&Any) -> F,
+) -> Result
+where
+    F: Future<Output = std::result::Result<bool, atomix::MapError>>,
+{
+    if !is_json && let Some(twin) = atomix_http::json::twin_in(key, contains).await? {
+        let (key, twin) = (excerpt(&key.to_string()), excerpt(&twin.to_string()));
+        bail!(
+            "not done: {path} has {twin}, and this would add the text {key} beside it: add --json; \
+            if you mean the text, write '{key}' with --json"
+        );
+    }
+    Ok(())
+}
+
+/// Reads a value from the argument, a file or standard input.
+pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Result<Any> {
+    let (bytes, source) = match (argument, file) {
+        (Some(text), None) if text != STANDARD_INPUT => return typed(text, is_json),
+        (None, Some(file)) if file != Path::new(STANDARD_INPUT) => {
+            let explained = |error| io::Error::other(files::explained(&error, file, Need::Read));
+            (File::open(file).and_then(read_start).map_err(explained), file.to_string_lossy())
+        }
+        _ => (read_start(io::stdin()), "standard input".into()),
+    };
+    let bytes = bytes.map_err(|error| failure!("can't read {source}: {error}"))?;
+    if bytes.len() > if is_json { JSON_BYTES } else { limits::COMMAND_BYTES } {
+        bail!(
+            "not done: {source} is too large; a command may have 1 MiB, including its key, value or message: send less at once"
+        );
+    }
+    match String::from_utf8(bytes) {
+        Ok(text) => typed(&text, is_json),
+        Err(_) if is_json => Err(failure!(Usage, "the value is not JSON: it is not text")),
+        Err(error) => Ok(Any::Bytes(error.into_bytes().into())),
+    }
+}
+
+/// Reads one byte more than any value may have, so that an endless source is refused too.
+fn read_start(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(JSON_BYTES as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
+}
+
+/// Prints values, one a line. Returns whether there were any.
+pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
+    for value in values {
+        print(shown(value, is_json));
+    }
+    !values.is_empty()
+}
+
+/// Returns the content of a value that is text or bytes.
+pub(crate) fn raw(value: &Any) -> Result<&[u8]> {
+    match value {
+        Any::Text(text) => Ok(text.as_bytes()),
+        Any::Bytes(bytes) => Ok(bytes),
+        _ => Err(failure!("the value is neither text nor bytes: leave out --raw")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exit::Exit;
+
+    #[test]
+    fn a_typed_value_is_stored_as_it_is() {
+        for (text, is_json, expected) in [
+            ("5", false, Any::Text("5".into())),
+            ("5", true, Any::Unsigned(5)),
+            ("\"5\"", true, Any::Text("5".into())),
+            ("-5", true, Any::Negative(-5)),
+            ("0.5", true, Any::F64(0.5)),
+            ("[null,true]", true, Any::List(vec![Any::Null, Any::Bool(true)])),
+            ("\"99999999999999999999\"", true, Any::Text("99999999999999999999".into())),
+            ("99999999999999999999.5", true, Any::F64(99_999_999_999_999_999_999.5)),
+            ("18446744073709551615", true, Any::Unsigned(u64::MAX.into())),
+            ("-9223372036854775808", true, Any::Negative(i64::MIN.into())),
+            ("340282366920938463463374607431768211455", true, Any::Unsigned(u128::MAX)),
+            (
+                r#"[true,"1",2,-0,1e20,-9223372036854775809]"#,
+                true,
+                Any::List(vec![
+                    Any::Bool(true),
+                    Any::Text("1".into()),
+                    Any::Unsigned(2),
+                    Any::F64(-0.0),
+                    Any::F64(1e20),
+                    Any::Negative(i128::from(i64::MIN) - 1),
+                ]),
+            ),
+        ] {
+            let value = typed(text, is_json).unwrap();
+            assert_eq!(value, expected, "{text}");
+            assert_eq!(typed(&shown(&value, is_json), is_json).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_is_read_whole_or_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (is_json, maximum) in [(false, limits::COMMAND_BYTES), (true, JSON_BYTES)] {
+            let read = |length: usize| {
+                std::fs::write(&file, format!("{}7", " ".repeat(length - 1))).unwrap();
+                read(None, Some(file.path()), is_json)
+            };
+            assert!(shown(&read(maximum).unwrap(), is_json).ends_with('7'));
+            assert!(read(maximum + 1).is_err_and(|failure| failure.message.contains("too large")));
+        }
+    }
+
+    #[test]
+    fn malformed_json_is_refused_with_advice() {
+        for (text, words) in [
+            ("Ada", "needs quotes"),
+            ("", "needs quotes"),
+            ("{\"a\": 340282366920938463463374607431768211456}", "more than 128 bits"),
+            ("-170141183460469231731687303715884105729", "more than 128 bits"),
+            ("[{\"x\":1,\"y\":3,\"x\":2}]", "the key \"x\" twice"),
+        ] {
+            let failure = typed(text, true).unwrap_err();
+            assert!(failure.exit == Exit::Usage && failure.message.contains(words), "{failure}");
+        }
+    }
+}
