@@ -2,11 +2,11 @@
 
 use clap::{Args, ValueEnum};
 
-/// Commands that print nothing of their own, or only a number. Their output is JSON already.
+/// Commands that print nothing of their own, only a number, or always JSON.
 const WITHOUT_TEXT: &str = "set add, set remove, set contains, value clear, long get, long set, long add, \
     lock run, election run, shards run, shards remove, group join, group remove, semaphore run, semaphore set, barrier wait, \
     latch count-down, latch wait, tasks run, tasks work, tasks schedule, tasks cancel, tasks revive, \
-    tasks discard, tasks pause, tasks resume, tasks forget-schedule";
+    tasks discard, tasks pause, tasks resume, tasks forget-schedule, delete, export";
 
 /// A position in the help behind the other options.
 const LAST: usize = 100;
@@ -58,6 +58,13 @@ pub(super) fn with_option(mut command: clap::Command, path: &str) -> clap::Comma
     command.mut_args(|arg| {
         if is_json_for_output(&arg) { arg.default_value_if("output", "json", "true") } else { arg }
     })
+}
+
+/// Returns the command line on which `map put` takes `-o` and `--output` as its value, as in versions before 0.1.3.
+pub(crate) fn as_released() -> clap::Command {
+    let without =
+        |put: clap::Command| put.mut_arg("output", |output| output.short(None).long("unused-output"));
+    super::command_line().mut_subcommand("map", |map| map.mut_subcommand("put", without))
 }
 
 fn is_json_for_output(arg: &clap::Arg) -> bool {
