@@ -68,7 +68,7 @@ async fn each_problem_has_its_error_and_all_other_work_goes_on() {
 
     let bus = open_bus(&client).await;
     let _idle = bus.consumer::<(), ()>("idle").await.expect("registered");
-    let producer = others.bus.producer("idle").within(Duration::from_secs(1)).with_buffer(10_000);
+    let producer = others.bus.producer("idle").with_timeout(Duration::from_secs(1)).with_buffer(10_000);
     let mut asked: JoinSet<Result<(), BusError>> = JoinSet::new();
     for _ in 0..100 {
         asked.spawn(producer.send(&()));

@@ -59,7 +59,8 @@ async fn serve(name: &str, servers: &str) {
         for peer in peers.all().iter().filter(|peer| peer.id() != name) {
             number += 1;
             println!("asked {number}");
-            let request = bus.producer(peer.id()).within(LIMIT).send::<_, u64>(&(name.to_owned(), number));
+            let request =
+                bus.producer(peer.id()).with_timeout(LIMIT).send::<_, u64>(&(name.to_owned(), number));
             asked.spawn(tell_end(number, peer.id().to_owned(), request));
         }
         sleep(PAUSE).await;

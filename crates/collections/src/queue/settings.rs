@@ -80,6 +80,7 @@ impl Timing {
 impl QueueSettings {
     /// An item that was handed out this many times, and returned each time, is put aside as dead.
     #[must_use]
+    #[doc(alias("retries", "max_attempts"))]
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.limits.attempts = Some(attempts.max(1));
         self
@@ -90,6 +91,7 @@ impl QueueSettings {
     /// A worker goes on until another one gets the task, or until the task is dead. Its result counts until
     /// then. A handler that makes progress can [extend](super::Attempt::extend) its time.
     #[must_use]
+    #[doc(alias("visibility_timeout", "ack_timeout"))]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.limits.patience_ms = Some(milliseconds(patience));
         self
@@ -114,6 +116,7 @@ impl QueueSettings {
     /// When an attempt has lasted this long, it fails, and its handler is cancelled. A handler can't extend
     /// this time.
     #[must_use]
+    #[doc(alias = "timeout")]
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.timing.time_limit_ms = Some(milliseconds(limit));
         self

@@ -59,8 +59,10 @@ pub use self::op::{Departure, Inspection, MemberStatus, Presence, ShardsRefusal}
 pub use self::state::Shards;
 
 /// Most shards at one path.
+#[doc(alias = "MAX_SHARDS")]
 pub const MOST_SHARDS: u32 = 16_384;
 /// Most members at one path, including those whose grace period runs. Each may have a standby.
+#[doc(alias = "MAX_MEMBERS")]
 pub const MOST_MEMBERS: usize = 1_024;
 /// Longest name of a shard or a member, in bytes.
 pub const NAME_BYTES: usize = 256;

@@ -18,6 +18,7 @@ use crate::fencing::FencingToken;
 /// The pseudo kind of transactions.
 pub(crate) const LEVEL: &str = atomix_session::TRANSACTIONS;
 /// Most reads, conditions and effects of one transaction.
+#[doc(alias = "MAX_PARTS")]
 pub const MOST_PARTS: usize = 4_096;
 /// Most bytes that the servers read for the reads and conditions of one transaction.
 pub const READ_BYTES: usize = 16 << 20;

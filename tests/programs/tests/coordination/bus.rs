@@ -166,7 +166,7 @@ async fn ask(
     name: &str,
 ) -> Result<Vec<u64>, BusError> {
     let limit = client.millis(100..3_000);
-    let producer = bus.producer(name).within(limit);
+    let producer = bus.producer(name).with_timeout(limit);
     let end = Instant::now() + limit;
     let messages = (0..client.burst()).map(|_| model.ledger.draw(client));
     let calls: Vec<_> = messages.map(|message| (message.number, producer.send(&message))).collect();

@@ -31,7 +31,7 @@ fn serve(world: &mut World) {
 async fn connect(process: Process) -> Result<Producer> {
     let bus = process.atomix().await?.bus("/bus").await?;
     bus.open("alice:9000").await?;
-    let producer = bus.producer("count").within(3 * SECOND);
+    let producer = bus.producer("count").with_timeout(3 * SECOND);
     producer.send::<_, usize>(&String::new()).await?;
     Ok(producer)
 }

@@ -28,7 +28,7 @@ async fn two_consumers() -> Result<(Cluster, [Consumer<u32, u32>; 2], Producer)>
     let cluster = atomix_sim::cluster(1).await?;
     let one = open(&cluster, "one").await?.1.consumer("price").await?;
     let other = open(&cluster, "other").await?.1.consumer("price").await?;
-    let producer = open(&cluster, "caller").await?.1.producer("price").within(500 * MS);
+    let producer = open(&cluster, "caller").await?.1.producer("price").with_timeout(500 * MS);
     Ok((cluster, [one, other], producer))
 }
 
@@ -144,7 +144,7 @@ fn a_paused_process_takes_few_requests_with_it() {
             let bus = process.atomix().await?.bus("/bus").await?;
             bus.open("caller:9000").await?;
             loop {
-                let failed = failures(&bus.producer("price").within(500 * MS), 100).await;
+                let failed = failures(&bus.producer("price").with_timeout(500 * MS), 100).await;
                 counts.lock().unwrap().push(failed);
                 sleep(200 * MS).await;
             }
@@ -165,7 +165,7 @@ async fn requests_that_no_caller_waits_for_give_way() -> Result {
         let seen = serve(bus.consumer("price").await?, SECOND);
         let (client, caller) = open(&cluster, "caller").await?;
         let limit = if ending == "timed out" { 30 * MS } else { Duration::MAX };
-        let producer = caller.producer("price").within(limit);
+        let producer = caller.producer("price").with_timeout(limit);
         let mut calls: JoinSet<_> = (0..2_000).map(|number| producer.send::<_, u32>(&number)).collect();
         sleep(50 * MS).await;
         match ending {
@@ -175,7 +175,11 @@ async fn requests_that_no_caller_waits_for_give_way() -> Result {
         }
         sleep(50 * MS).await;
         let wanted = if ending == "caller gone" { &bus } else { &caller };
-        assert_eq!(wanted.producer("price").within(3 * SECOND).send(&9_999).await, Ok(9_999), "{ending}");
+        assert_eq!(
+            wanted.producer("price").with_timeout(3 * SECOND).send(&9_999).await,
+            Ok(9_999),
+            "{ending}"
+        );
         sleep(5 * SECOND).await;
         assert_eq!(
             *seen.lock().unwrap(),
@@ -211,13 +215,13 @@ async fn one_way_requests_take_effect_in_order_after_their_time_and_their_client
     let (_, bus) = open(&cluster, "one").await?;
     let seen = serve(bus.consumer("price").await?, 20 * MS);
     let (client, caller) = open(&cluster, "caller").await?;
-    let producer = caller.producer("price").within(SECOND);
+    let producer = caller.producer("price").with_timeout(SECOND);
     (0..100).for_each(|number| drop(producer.send::<_, u32>(&number)));
     assert_eq!(caller.producer("price").send(&100).await, Ok(100));
     (101..200).for_each(|number| drop(producer.send::<_, u32>(&number)));
     client.close().await?;
     sleep(100 * MS).await;
-    assert_eq!(bus.producer("price").within(100 * MS).send(&999).await, Ok(999), "clients take turns");
+    assert_eq!(bus.producer("price").with_timeout(100 * MS).send(&999).await, Ok(999), "clients take turns");
     sleep(5 * SECOND).await;
     assert!(seen.lock().unwrap().iter().copied().filter(|number| *number != 999).eq(0..200));
     Ok(())

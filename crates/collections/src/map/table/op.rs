@@ -16,6 +16,7 @@ use super::span::Span;
 pub const KEY_BYTES: usize = 256 << 10;
 
 /// Most watches of one map.
+#[doc(alias = "MAX_WATCHES")]
 pub const MOST_WATCHES: usize = 10_000;
 
 operations! {

@@ -15,6 +15,7 @@ use crate::queue::op::{Item, QueueRecord, Span};
 use crate::queue::settings::Timing;
 
 type Read<T> = Result<T, RestoreError>;
+type Items = Box<dyn Iterator<Item = Read<(Index, Item)>>>;
 
 /// A queue in a snapshot.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ pub struct StoredQueue<I> {
 
 /// The tasks of one state. A snapshot has their parts in three lists.
 struct Tasks {
-    items: Peekable<Box<dyn Iterator<Item = Read<(Index, Item)>>>>,
+    items: Peekable<Items>,
     details: StoredList<Details>,
     additions: Peekable<StoredList<(Index, Additions)>>,
     is_dead: bool,
@@ -43,7 +44,7 @@ impl Tasks {
         queue: &Stored,
         is_dead: bool,
     ) -> Self {
-        let items: Box<dyn Iterator<Item = _>> = Box::new(items);
+        let items: Items = Box::new(items);
         Tasks {
             items: items.peekable(),
             details: queue.no_list(),

@@ -37,9 +37,16 @@ impl Producer {
 
     /// Sets how long a request may take, its wait for room included. The default is 10 seconds.
     #[must_use]
-    pub fn within(mut self, limit: Duration) -> Self {
-        self.timeout = limit;
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
+    }
+
+    /// Sets how long a request may take.
+    #[must_use]
+    #[deprecated(since = "0.1.3", note = "use `with_timeout`; elsewhere, `within` takes a transaction")]
+    pub fn within(self, limit: Duration) -> Self {
+        self.with_timeout(limit)
     }
 
     /// Sets the bytes of unfinished requests beyond which this producer's calls end as [`BusError::Busy`].

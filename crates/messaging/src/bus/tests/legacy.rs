@@ -80,7 +80,7 @@ async fn a_stuck_legacy_consumer_takes_one_request_with_it() {
     let one = world.open("one").await;
     let two = world.open("two").await;
     answer(&one, "one").await;
-    let producer = two.producer("greet").within(500 * MS);
+    let producer = two.producer("greet").with_timeout(500 * MS);
     let calls: JoinSet<_> = (0..3_000).map(|_| producer.send::<_, String>("hello")).collect();
     let errors: Vec<_> = calls.join_all().await.into_iter().filter_map(Result::err).collect();
     assert_eq!(errors, [BusError::TimedOut]);

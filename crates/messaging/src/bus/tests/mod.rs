@@ -186,7 +186,7 @@ async fn a_request_without_an_answer_ends_with_the_reason() {
     assert!(matches!(producer.send::<_, String>(&"x".repeat(3 << 20)).await, Err(BusError::TooLarge(_))));
 
     // The consumer takes no requests, so the last one never leaves its producer.
-    let quick = producer.clone().within(Duration::from_secs(1));
+    let quick = producer.clone().with_timeout(Duration::from_secs(1));
     let large = "x".repeat(1 << 20);
     let mut ends: Vec<_> = (0..6).map(|_| tokio::spawn(quick.send::<_, String>(&large))).collect();
     let last = ends.pop().unwrap().await.unwrap();
@@ -302,7 +302,7 @@ async fn a_request_may_have_no_limit() {
     let world = World::new();
     let (one, two) = (world.open("one").await, world.open("two").await);
     answer(&one, "one").await;
-    let asked = two.producer("greet").within(Duration::MAX).send::<_, String>("hello").await;
+    let asked = two.producer("greet").with_timeout(Duration::MAX).send::<_, String>("hello").await;
     assert_eq!(asked.unwrap(), "hello from one");
 }
 
@@ -374,7 +374,7 @@ async fn a_client_that_falls_silent_costs_others_few_requests() {
         let (one, two) = (world.open("one").await, world.open("two").await);
         answer(&one, "one").await;
         let _place = silent_place(&world, greetings).await;
-        let producer = two.producer("greet").within(Duration::from_millis(700));
+        let producer = two.producer("greet").with_timeout(Duration::from_millis(700));
         let mut answered = 0;
         for _ in 0..40 {
             answered += u32::from(producer.send::<_, String>("hello").await.is_ok());

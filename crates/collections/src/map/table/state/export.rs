@@ -9,13 +9,16 @@ use bytes::Bytes;
 use super::publishing::Watches;
 use crate::map::table::op::Entry;
 
-/// Returns each key with its value and its deadline, in the order of the keys.
+/// A key, its value and its deadline.
+type StoredEntry = (Bytes, Bytes, Option<ClusterTime>);
+
+/// Returns the entries in the order of their keys.
 ///
 /// # Errors
 /// If the bytes hold no table.
 pub fn stored_entries(
     mut table: Stored,
-) -> Result<impl Iterator<Item = Result<(Bytes, Bytes, Option<ClusterTime>), RestoreError>>, RestoreError> {
+) -> Result<impl Iterator<Item = Result<StoredEntry, RestoreError>>, RestoreError> {
     let mut entries = table.list::<(Bytes, Entry)>()?;
     table.read::<(Watches, Fences)>()?;
     let mut deadlines = table.list::<(Bytes, ClusterTime)>()?.peekable();
