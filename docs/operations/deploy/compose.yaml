@@ -14,7 +14,7 @@ x-settings: &settings
   ATOMIX_SEEDS: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
   ATOMIX_DATA_DIR: "/var/lib/atomix"
   # A third of mem_limit.
-  ATOMIX_MAX_STATE_BYTES: "1GiB"
+  ATOMIX_MAX_STATE_MEMORY: "1GiB"
   ATOMIX_ADMIN: "0.0.0.0:9701"
   # An upgrade can be undone for a day, or until `atomix upgrade finish`.
   ATOMIX_HOLD_UPGRADES: "24h"

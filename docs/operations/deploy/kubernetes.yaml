@@ -73,7 +73,7 @@ spec:
             - name: ATOMIX_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             # A third of the memory limit.
-            - { name: ATOMIX_MAX_STATE_BYTES, value: "1Gi" }
+            - { name: ATOMIX_MAX_STATE_MEMORY, value: "1Gi" }
             - { name: ATOMIX_DATA_DIR, value: "/var/lib/atomix/data" }
             - { name: ATOMIX_ADMIN, value: "0.0.0.0:9701" }
             # A rollout can be undone for a day, or until `atomix upgrade finish`.
