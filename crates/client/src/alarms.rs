@@ -62,7 +62,7 @@ impl Alarms {
         if let Some(thread) = &table.thread {
             return thread.wake_by_ref();
         }
-        let ringer = Ringer { host: self.host.clone(), table: self.table.clone() };
+        let ringer = AlarmThread { host: self.host.clone(), table: self.table.clone() };
         match self.host.spawn("atomix-alarms", Box::new(ringer)) {
             Ok(thread) => table.thread = Some(thread),
             Err(error) => {
@@ -108,12 +108,12 @@ impl Drop for Alarm<'_> {
 }
 
 /// The work of the thread.
-struct Ringer {
+struct AlarmThread {
     host: Arc<dyn Host>,
     table: Arc<Mutex<Table>>,
 }
 
-impl Blocking for Ringer {
+impl Blocking for AlarmThread {
     fn step(&mut self) -> Step {
         let now = self.host.now();
         let mut table = self.table.lock();
@@ -174,7 +174,7 @@ mod tests {
         let host: Arc<dyn Host> = Arc::new(System);
         let (first, second) = (Alarms::of(&host), Alarms::of(&host));
         assert!(Arc::ptr_eq(&first, &second));
-        let mut ringer = Ringer { host, table: first.table.clone() };
+        let mut ringer = AlarmThread { host, table: first.table.clone() };
         drop(first);
         assert_eq!(ringer.step(), Step::Wait(None));
         drop(second);

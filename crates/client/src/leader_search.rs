@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const HANDSHAKE: Duration = Duration::from_secs(2);
 /// Denials after which the search ends. A follower may not have applied a new rule yet.
 const DENIALS: usize = 8;
-/// Most repetitions of a request that the leader refuses only until its next commits.
+/// Maximum number of repetitions of a request that the leader refuses only until its next commits.
 const REPETITIONS: usize = 10;
 
 /// A request that only the leader answers.

@@ -143,7 +143,8 @@ impl WithRelays {
         let connection = self.inner.connect(address).await?;
         self.relayed.lock().remove(address);
         if self.servers.iter().any(|server| server.as_str() == address) {
-            let receiver = Noting { inner: connection.receiver, clusters: Some(self.clusters.clone()) };
+            let receiver =
+                ClusterRecorder { inner: connection.receiver, clusters: Some(self.clusters.clone()) };
             return Ok(Connection { receiver: Box::new(receiver), ..connection });
         }
         if self.clusters.lock().is_empty() {
@@ -173,13 +174,13 @@ impl WithRelays {
 }
 
 /// Notes the cluster in the first frame of a connection.
-struct Noting {
+struct ClusterRecorder {
     inner: Box<dyn FrameReceiver>,
     clusters: Option<Arc<Mutex<BTreeSet<ClusterId>>>>,
 }
 
 #[async_trait]
-impl FrameReceiver for Noting {
+impl FrameReceiver for ClusterRecorder {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         let before = frames.len();
         let goes_on = self.inner.receive(frames).await?;

@@ -18,7 +18,7 @@ use tokio::task::yield_now;
 use crate::spans::Spans;
 
 /// Longest time for which a `Drop` blocks its thread.
-const LONGEST_FLUSH: Duration = Duration::from_millis(500);
+const MAX_FLUSH: Duration = Duration::from_millis(500);
 
 /// A session whose driver runs on a tokio runtime.
 pub(crate) struct RunningSession {
@@ -43,7 +43,7 @@ impl RunningSession {
             drop(done);
         });
         // After the time limit, the session's timeout frees what it holds.
-        let _ = is_done.recv_timeout(LONGEST_FLUSH);
+        let _ = is_done.recv_timeout(MAX_FLUSH);
     }
 }
 

@@ -12,7 +12,7 @@ use crate::leader::comparison;
 use crate::node::Node;
 use crate::output::Notice;
 
-/// Most hashes kept for one server. The oldest ones go first.
+/// Maximum number of hashes kept for one server. The oldest ones go first.
 const KEPT: usize = 16_384;
 /// Time between two reports of a follower, and between two comparisons of a leader.
 pub(crate) const DIGEST_INTERVAL: Duration = Duration::from_millis(100);

@@ -11,10 +11,10 @@ use crate::node::membership::{DiskFailure, Membership};
 use crate::output::{Notice, StopReason};
 use crate::storage::Taken;
 
-/// Most descriptions of damage in one notice. The status has them all.
+/// Maximum number of descriptions of damage in one notice. The status has them all.
 const NAMED: usize = 3;
 
-/// Most bytes of a full disk's reserve for new sessions and their first commands. Other commands get half as
+/// Maximum bytes of a full disk's reserve for new sessions and their first commands. Other commands get half as
 /// much again.
 const FOR_NEWCOMERS: u64 = 4 << 20;
 /// New sessions also get at most this share of the log size that makes a snapshot due.

@@ -40,16 +40,16 @@ pub struct Options {
     pub session_timeouts: (Duration, Duration),
     /// Longest session timeout of a client that may only read.
     pub reader_session_timeout: Duration,
-    /// Most open sessions. It must be equal on all servers, because it decides the effect of log entries. So
+    /// Maximum number of open sessions. It must be equal on all servers, because it decides the effect of log entries. So
     /// users can't set it.
     pub sessions: usize,
-    /// Most commands of one session in flight, with the reserve. It must be equal on all servers too.
+    /// Maximum number of commands of one session in flight, with the reserve. It must be equal on all servers too.
     pub window: u64,
-    /// Most unacknowledged events of a session. A session with more is given up.
+    /// Maximum number of unacknowledged events of a session. A session with more is given up.
     pub outbox_events: u64,
-    /// Most bytes of these events.
+    /// Maximum bytes of these events.
     pub outbox_bytes: u64,
-    /// Most bytes of one command or query.
+    /// Maximum bytes of one command or query.
     pub command_bytes: usize,
     /// Listed addresses that stand for several servers.
     pub shared_addresses: Vec<Address>,

@@ -58,7 +58,7 @@ pub enum Output {
         from: Index,
         /// Last index.
         through: Index,
-        /// Most bytes of entries.
+        /// Maximum bytes of entries.
         bytes: u64,
     },
     /// Write this state as a snapshot, on any thread. The description lacks size and checksum. Report
@@ -91,7 +91,7 @@ pub enum Output {
         meta: SnapshotMeta,
         /// Where to begin.
         offset: u64,
-        /// Most bytes.
+        /// Maximum bytes.
         bytes: usize,
     },
     /// Read a chunk of a published snapshot for a client; report `BackupRead`.
@@ -102,7 +102,7 @@ pub enum Output {
         last: EntryId,
         /// Where to begin.
         offset: u64,
-        /// Most bytes.
+        /// Maximum bytes.
         bytes: usize,
     },
     /// Write a chunk of a received snapshot. This ends the writing of an own one. A chunk at offset zero

@@ -21,7 +21,7 @@ use crate::output::Output;
 
 /// Bytes after which a page ends.
 const PAGE_BYTES: usize = 1 << 20;
-/// Most bytes of a row beside its texts.
+/// Maximum bytes of a row beside its texts.
 const ROW_BYTES: usize = 100;
 /// Resources after which a page ends, so that other requests need not wait long.
 const PAGE_RESOURCES: usize = 4_096;

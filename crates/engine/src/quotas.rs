@@ -13,11 +13,11 @@ use bytes::Bytes;
 use crate::node::Node;
 use crate::{access, sizes};
 
-/// Most memory that a byte of a command becomes. A task of a batch has a few bytes, and takes hundreds.
+/// Maximum memory that a byte of a command becomes. A task of a batch has a few bytes, and takes hundreds.
 const MEMORY_PER_BYTE: u64 = 128;
-/// Most memory of the items of one batch, transaction or layout of shards, whose number is limited.
+/// Maximum memory of the items of one batch, transaction or layout of shards, whose number is limited.
 const MEMORY_PER_COMMAND: u64 = 2 << 20;
-/// Most memory that a byte becomes beside that, as in a short header of a task.
+/// Maximum memory that a byte becomes beside that, as in a short header of a task.
 const MEMORY_PER_FURTHER_BYTE: u64 = 32;
 /// Memory that a byte of a command counts, until its resource is measured.
 const MEMORY_PER_UNMEASURED_BYTE: u64 = 8;

@@ -20,7 +20,7 @@ use crate::output::{Notice, Output};
 /// follower that waits for this snapshot.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest pause between the starts of two repairs in a row.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// Passes of the scrub without damage that end a row of repairs. The first one follows a repair at once, and
 /// says little about the disk.
 const CLEAN_PASSES: u32 = 2;
@@ -28,7 +28,7 @@ const CLEAN_PASSES: u32 = 2;
 const UNRELIABLE: u32 = 3;
 /// Pause between two attempts to hand over the leadership. Commands wait during each.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(30);
-/// Most descriptions of damage in the status.
+/// Maximum number of descriptions of damage in the status.
 const DESCRIPTIONS: usize = 8;
 
 /// What a server was reading when it met damage.
@@ -177,7 +177,7 @@ impl Repair {
     /// Counts one more repair in a row, and returns the pause that must follow its start. The pause begins at
     /// `unit` and doubles, so a disk that damages all it gets is not kept busy.
     pub(crate) fn back_off(&mut self, unit: Duration) -> Duration {
-        let pause = unit.saturating_mul(2u32.saturating_pow(self.in_a_row)).min(LONGEST_PAUSE);
+        let pause = unit.saturating_mul(2u32.saturating_pow(self.in_a_row)).min(MAX_PAUSE);
         self.in_a_row = self.in_a_row.saturating_add(1);
         pause
     }

@@ -11,21 +11,21 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Most bytes of a request's body: 4 MiB. The cluster takes 1 MiB of it, after encoding.
+    /// Maximum bytes of a request's body: 4 MiB. The cluster takes 1 MiB of it, after encoding.
     pub body_bytes: usize,
-    /// Most bytes of all bodies that arrive, or that wait for the cluster: 256 MiB.
+    /// Maximum bytes of all bodies that arrive, or that wait for the cluster: 256 MiB.
     pub arriving_bytes: usize,
     /// Longest time in which a body must arrive: 30 s.
     pub body_time: Duration,
     /// Longest wait for one answer of the cluster: 10 s. A write is then *unknown*, if it was sent. A request
     /// may first need answers for its session and its resource.
     pub operation_time: Duration,
-    /// Most callers with different tokens or certificates: 1,024. Each has a session in the cluster.
+    /// Maximum number of callers with different tokens or certificates: 1,024. Each has a session in the cluster.
     pub callers: usize,
-    /// Most sessions of callers that this gateway has opened: 1,024, and half of that for one token or
+    /// Maximum number of sessions of callers that this gateway has opened: 1,024, and half of that for one token or
     /// certificate. Each is a session in the cluster.
     pub sessions: usize,
-    /// Most grants that one session holds or waits for: 1,024.
+    /// Maximum number of grants that one session holds or waits for: 1,024.
     pub session_grants: usize,
     /// Shortest time to live of a session: 500 ms.
     pub shortest_ttl: Duration,
@@ -33,9 +33,9 @@ pub struct Limits {
     pub longest_ttl: Duration,
     /// Longest time for which one request waits for a grant: 30 s.
     pub wait_time: Duration,
-    /// Most open streams of events: 8,192.
+    /// Maximum number of open streams of events: 8,192.
     pub streams: usize,
-    /// Most bytes of events that all streams keep for slow readers: 32 MiB. The newest event of each
+    /// Maximum bytes of events that all streams keep for slow readers: 32 MiB. The newest event of each
     /// subscription stays beyond that. At twice the limit, new subscriptions are refused.
     pub event_bytes: usize,
 }

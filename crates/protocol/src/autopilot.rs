@@ -15,7 +15,7 @@ use crate::{codec, limits};
 
 /// Longest name of a zone in bytes.
 pub const ZONE_BYTES: usize = 128;
-/// Most addresses that a server takes from its seeds, and most that it remembers of other empty servers.
+/// Maximum number of addresses that a server takes from its seeds, and most that it remembers of other empty servers.
 pub const SEEDS: usize = 256;
 
 /// What a server is about to do.

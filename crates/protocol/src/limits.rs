@@ -3,14 +3,14 @@
 
 use core::time::Duration;
 
-/// Most voters of a cluster.
+/// Maximum number of voters of a cluster.
 pub const VOTERS: usize = 7;
-/// Most members, of any kind. Each costs every other member two links and a record in every configuration.
+/// Maximum number of members, of any kind. Each costs every other member two links and a record in every configuration.
 pub const MEMBERS: usize = 64;
 /// Longest address in bytes. A host name has at most 253. With this bound, a configuration of all members
 /// fits in a frame.
 pub const ADDRESS_BYTES: usize = 512;
-/// Most kinds of resources that one server may announce to others.
+/// Maximum number of kinds of resources that one server may announce to others.
 pub const KINDS: usize = 1_024;
 /// Interval between heartbeats of a leader.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -44,25 +44,25 @@ pub const COMMAND_BYTES_MAX: usize = 1_664 << 10;
 pub const COMMAND_BYTES_MIN: usize = COMMAND_BYTES;
 /// Longest reply to a command or query in bytes, unless the transport has longer frames.
 pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
-/// Most levels of options, lists, maps and variants in postcard that a client sends or reads.
+/// Maximum number of levels of options, lists, maps and variants in postcard that a client sends or reads.
 pub const NESTING: usize = 20_000;
-/// Most items without bytes, such as `()`, in the lists and maps of postcard that a client sends or reads.
+/// Maximum number of items without bytes, such as `()`, in the lists and maps of postcard that a client sends or reads.
 pub const EMPTY_ITEMS: u64 = 1 << 22;
 /// Longest key in bytes.
 pub const KEY_BYTES: usize = 64 << 10;
 /// Longest path in bytes.
 pub const PATH_BYTES: usize = 512;
-/// Most bytes of entries in one AppendEntries. A single larger entry is sent alone.
+/// Maximum bytes of entries in one AppendEntries. A single larger entry is sent alone.
 pub const APPEND_BYTES: u64 = 1 << 20;
-/// Most AppendEntries in flight to one follower.
+/// Maximum number of AppendEntries in flight to one follower.
 pub const APPENDS_IN_FLIGHT: usize = 64;
-/// Most entry bytes in flight to one follower.
+/// Maximum entry bytes in flight to one follower.
 pub const APPEND_BYTES_IN_FLIGHT: u64 = 8 << 20;
 /// Size of an InstallSnapshot chunk in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
-/// Most snapshot bytes in flight to one follower.
+/// Maximum snapshot bytes in flight to one follower.
 pub const SNAPSHOT_BYTES_IN_FLIGHT: u64 = 2 << 20;
-/// Most commands in flight per session.
+/// Maximum number of commands in flight per session.
 pub const COMMANDS_IN_FLIGHT: u64 = 1_024;
 /// Additional commands in flight, reserved for releases and cancels that are sent from `Drop`.
 pub const COMMANDS_RESERVED: u64 = 64;
@@ -71,18 +71,18 @@ pub const COMMANDS_RESERVED: u64 = 64;
 pub const REQUEST_BYTES_IN_FLIGHT: usize = 4 << 20;
 /// Pause between two comparisons of all members' copies of the resources.
 pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
-/// Most bytes of calls that wait at a client for their turn. Beyond it, calls end as *not done*.
+/// Maximum bytes of calls that wait at a client for their turn. Beyond it, calls end as *not done*.
 pub const WAITING_BYTES: usize = 1 << 30;
 /// Bytes that a waiting call counts beside its body.
 pub const WAITING_CALL_BYTES: usize = 256;
 /// A server holds back answers and large replies while a client has not confirmed this many bytes of them.
 pub const RESULT_BYTES_IN_FLIGHT: u64 = 8 << 20;
-/// Most unacknowledged events of a session. Beyond it, the session ends. A server adds most of
+/// Maximum number of unacknowledged events of a session. Beyond it, the session ends. A server adds most of
 /// [`ROOM_EVENTS`].
 pub const OUTBOX_EVENTS: u64 = 10_000;
-/// Most bytes of unacknowledged events of a session. A server adds most of [`ROOM_BYTES`].
+/// Maximum bytes of unacknowledged events of a session. A server adds most of [`ROOM_BYTES`].
 pub const OUTBOX_BYTES: u64 = 16 << 20;
-/// Most bytes of events that one entry publishes to one session. They travel in one frame. Equal bodies count
+/// Maximum bytes of events that one entry publishes to one session. They travel in one frame. Equal bodies count
 /// once.
 pub const EVENT_BYTES: usize = 3 << 20;
 /// With this many unacknowledged events, a session gets no more events that clients may miss. The value is
@@ -91,7 +91,7 @@ pub const EVENT_BYTES: usize = 3 << 20;
 pub const OPTIONAL_EVENTS: u64 = OUTBOX_EVENTS / 2;
 /// The same threshold in bytes.
 pub const OPTIONAL_EVENTS_BYTES: u64 = OUTBOX_BYTES / 2;
-/// Most bytes of events that a client may miss in one entry. The other half of the frame is for the events
+/// Maximum bytes of events that a client may miss in one entry. The other half of the frame is for the events
 /// that it must get.
 pub const OPTIONAL_ENTRY_BYTES: u64 = EVENT_BYTES as u64 / 2;
 /// Takes the place of [`OPTIONAL_EVENTS`] once all servers have the level `(event room)`. Writes in flight
@@ -108,14 +108,14 @@ pub const ROOM_FRAME_BYTES: usize = FRAME_BYTES - (64 << 10);
 /// Capacity for a short queue between a handle and the program. The streams of handles have
 /// [`STREAM_EVENTS`].
 pub const HANDLE_QUEUE: usize = 1_024;
-/// Most events that wait in a stream for the program. The next event ends the stream as lagged.
+/// Maximum number of events that wait in a stream for the program. The next event ends the stream as lagged.
 pub const STREAM_EVENTS: usize = 65_536;
-/// Most bytes of encoded events that wait in a stream for the program. An event that exceeds it ends the
+/// Maximum bytes of encoded events that wait in a stream for the program. An event that exceeds it ends the
 /// stream as lagged.
 pub const STREAM_BYTES: usize = 64 << 20;
-/// Most requests that wait for one lock.
+/// Maximum number of requests that wait for one lock.
 pub const LOCK_WAITERS: usize = 10_000;
-/// Most open sessions.
+/// Maximum number of open sessions.
 pub const SESSIONS: usize = 65_536;
 /// Bytes of log that consensus keeps in memory.
 pub const LOG_MEMORY_BYTES: u64 = 64 << 20;

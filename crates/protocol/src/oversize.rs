@@ -10,7 +10,7 @@ use crate::codec;
 /// not decode.
 const TOO_LARGE: u8 = 6;
 
-/// Most bytes of a frame beside the body of its reply or answer.
+/// Maximum bytes of a frame beside the body of its reply or answer.
 pub const HEADER_BYTES: usize = 40;
 
 /// Name of the level from which a large or deep result of a program's own resource fails alone. Below that

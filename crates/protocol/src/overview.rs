@@ -18,7 +18,7 @@ use crate::ids::{Index, ResourceId, SessionId};
 use crate::introduction::{Extension, Introduction, quoted};
 use crate::tags::{LIST_PARTICIPANTS, LIST_SESSIONS};
 
-/// Most participants that [`Selection::Awaited`] lists before the caller's own request.
+/// Maximum number of participants that [`Selection::Awaited`] lists before the caller's own request.
 pub const MOST_AWAITED: usize = 10;
 
 /// The client of a session. Only [`ClientInfo::reported`] comes from the client itself.

@@ -25,7 +25,7 @@ use crate::handshake::{Hello, OPERATORS, Role};
 use crate::ids::{Address, GroupId};
 use crate::kinds::{RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST, RELAYED_CLIENT};
 
-/// Most relays between a client and its server. A reserve member does not know the leader, so a second relay
+/// Maximum number of relays between a client and its server. A reserve member does not know the leader, so a second relay
 /// follows it.
 pub const MOST_RELAYS: u8 = 2;
 

@@ -150,7 +150,7 @@ pub struct Counters {
     pub read_rounds: u64,
     /// Linearizable reads answered. Divided by `read_rounds`: reads per round.
     pub reads_confirmed: u64,
-    /// Most AppendEntries that were ever in flight to one follower.
+    /// Maximum number of AppendEntries that were ever in flight to one follower.
     pub largest_in_flight: u64,
     /// Commands applied.
     pub commands_applied: u64,

@@ -19,7 +19,7 @@ const VOTES: u32 = 2;
 /// Limit on that wait, in multiples of the time for the write before. One slow write makes no slow disk.
 const EARLIER_WRITES: u32 = 4;
 /// Limit on that wait, in multiples of the longest election timeout. The disks may have recovered meanwhile.
-const LONGEST_WAIT: u32 = 20;
+const MAX_WAIT: u32 = 20;
 
 /// How a server waits for the election of its term.
 #[derive(Debug, Default)]
@@ -65,6 +65,6 @@ impl Server {
         let longest = self.config.election_timeout.1;
         let wait = (took * VOTES).min(self.last_write * EARLIER_WRITES);
         // The random election timeouts go on meanwhile, and keep the servers apart afterwards.
-        self.leader_view.patience.until = now + wait.clamp(took.min(longest), longest * LONGEST_WAIT);
+        self.leader_view.patience.until = now + wait.clamp(took.min(longest), longest * MAX_WAIT);
     }
 }

@@ -8,7 +8,7 @@ use atomix_protocol::Index;
 use atomix_session::StateMachine;
 use tokio::sync::{mpsc, oneshot};
 
-/// Most reads that one turn takes from the queue.
+/// Maximum number of reads that one turn takes from the queue.
 const PER_TURN: usize = 256;
 /// Fewest waiting reads at which the server searches for abandoned ones.
 const SWEEP_AT_LEAST: usize = 64;

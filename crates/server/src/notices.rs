@@ -13,7 +13,7 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LocalTime, ServerId};
 use tracing::{debug, error, info, warn};
 
-/// Most lines about refused clients in one period. A client without rights must not fill the disk with them.
+/// Maximum number of lines about refused clients in one period. A client without rights must not fill the disk with them.
 const DENIALS: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(10);
 const FIRST_REMINDER: Duration = Duration::from_secs(5);

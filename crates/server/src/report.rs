@@ -20,7 +20,7 @@ use crate::worker::no_thread;
 /// code of the loop runs.
 pub(crate) struct Report {
     latest: Arc<Mutex<Latest>>,
-    outlet: Outlet,
+    outlet: ChannelWriter,
     remark: Remark,
 }
 
@@ -62,7 +62,7 @@ struct Latest {
 }
 
 /// Who writes to the channels. A write waits while the program borrows a status.
-enum Outlet {
+enum ChannelWriter {
     /// The loop itself. It shares a runtime with the program anyway.
     Direct(Channels),
     /// A thread, which can wait without harm. It ends after the last message.
@@ -95,9 +95,9 @@ impl Report {
                 let (wake, woken) = bounded(1);
                 let work = move || woken.iter().for_each(|()| channels.pass_on());
                 host.spawn_thread("atomix-status", Box::new(work)).map_err(no_thread)?;
-                Outlet::Thread(wake)
+                ChannelWriter::Thread(wake)
             }
-            None => Outlet::Direct(channels),
+            None => ChannelWriter::Direct(channels),
         };
         let remark = Remark::default();
         let report = Report { latest: latest.clone(), outlet, remark: remark.clone() };
@@ -136,9 +136,9 @@ impl Report {
     fn change(&self, change: impl FnOnce(&mut Latest)) {
         change(&mut self.latest.lock());
         match &self.outlet {
-            Outlet::Direct(channels) => channels.pass_on(),
+            ChannelWriter::Direct(channels) => channels.pass_on(),
             // If a message waits already, the thread sees this change too.
-            Outlet::Thread(wake) => _ = wake.try_send(()),
+            ChannelWriter::Thread(wake) => _ = wake.try_send(()),
         }
     }
 }

@@ -17,8 +17,8 @@ use tracing::{Level, Span, span_enabled, trace, trace_span};
 
 /// Clients use the same target.
 const TARGET: &str = "atomix::command";
-/// Most open spans. Further commands get none.
-const MOST_SPANS: usize = 16_384;
+/// Maximum number of open spans. Further commands get none.
+const MAX_SPANS: usize = 16_384;
 const ALL: RangeInclusive<Sequence> = Sequence(0)..=Sequence(u64::MAX);
 
 pub(crate) struct Spans {
@@ -71,7 +71,7 @@ impl Spans {
     }
 
     fn received(&mut self, link: LinkId, frame: &Bytes) {
-        if frame.first() != Some(&self.command_kind) || self.open.len() >= MOST_SPANS {
+        if frame.first() != Some(&self.command_kind) || self.open.len() >= MAX_SPANS {
             return;
         }
         let Ok(Frame::Request(ClientRequest::Command(payload))) = Frame::decode(frame) else { return };
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn spans_are_limited_and_end_with_their_link() {
         let mut spans = Spans::new();
-        for number in 0..MOST_SPANS as u64 + 10 {
+        for number in 0..MAX_SPANS as u64 + 10 {
             let session = SessionId(number);
             let sequence = Sequence(number);
             let header = CommandHeader {
@@ -168,7 +168,7 @@ mod tests {
             spans.received(LinkId(number % 2), &Frame::Request(command).encode(GroupId::DEFAULT));
         }
         spans.on_inputs(&[Input::Closed(LinkId(0))]);
-        assert_eq!((spans.open.len(), spans.links.len()), (MOST_SPANS / 2, MOST_SPANS / 2));
+        assert_eq!((spans.open.len(), spans.links.len()), (MAX_SPANS / 2, MAX_SPANS / 2));
         spans.on_outputs(&[Output::Close(LinkId(1))]);
         assert_eq!((spans.open.len(), spans.links.len()), (0, 0));
     }

@@ -17,7 +17,7 @@ use crate::health::{Health, PROBES};
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::admin";
 
-/// Most connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
+/// Maximum number of connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
 const CONNECTIONS: usize = 64;
 /// Longest time in which a caller takes no byte of a response.
 const WRITE_TIME: Duration = Duration::from_secs(10);

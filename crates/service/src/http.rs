@@ -26,7 +26,7 @@ use crate::health::{Health, PROBES};
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::http";
 
-/// Most threads for requests. They get half of the processors.
+/// Maximum number of threads for requests. They get half of the processors.
 const THREADS: usize = 8;
 
 /// The files of a certificate for HTTPS, and of its key.

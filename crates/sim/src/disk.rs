@@ -12,7 +12,7 @@ use rand::RngExt;
 use crate::shared::Random;
 
 const SECTOR: usize = 512;
-/// Most unsynced writes of a file. Older ones become durable, as an operating system writes back in time.
+/// Maximum number of unsynced writes of a file. Older ones become durable, as an operating system writes back in time.
 const WRITE_BACK: usize = 16;
 
 /// A change that the disk is about to make.

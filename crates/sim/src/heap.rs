@@ -4,7 +4,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// Most machines with a count.
+/// Maximum number of machines with a count.
 const MACHINES: usize = 1_024;
 /// Owner of blocks that no count includes.
 const NO_MACHINE: usize = usize::MAX;

@@ -18,10 +18,10 @@ use crate::snapshot::{self, Published, SnapshotList, data_at};
 use crate::window::{ReadFile, Window};
 use crate::{Disk, names};
 
-/// Most bytes of one read.
+/// Maximum bytes of one read.
 const READ_BYTES: u64 = 1 << 20;
 /// Fewest bytes of one read of records. A long record would otherwise need very many reads.
-const LEAST_WINDOW: u64 = 64 << 10;
+const MIN_WINDOW: u64 = 64 << 10;
 
 /// The files of a storage, and the rest of the present pass over them.
 pub(crate) struct Scrub {
@@ -197,7 +197,7 @@ fn verify_segment(
         let until = extent.end.min(*offset + bytes);
         let mut read = |_, offset, buffer: &mut [u8]| read(offset, buffer);
         let mut window =
-            Window::new(&mut read, extent.number, (extent.end - *offset).min(bytes.max(LEAST_WINDOW)));
+            Window::new(&mut read, extent.number, (extent.end - *offset).min(bytes.max(MIN_WINDOW)));
         loop {
             let record = window.record(*offset, *seed)?.filter(|record| record.header.chain == *chain);
             let record = record.ok_or_else(|| damaged(*offset, "a record does not verify"))?;

@@ -11,7 +11,7 @@ use redb::{
     TableError, TransactionError, WriteTransaction,
 };
 
-use crate::directory::Home;
+use crate::directory::DatabaseDirectory;
 use crate::medium::{Fault, Medium};
 use crate::tables::{
     FORMAT, FORMAT_VERSION, LOG, MARKED_VERSION, META, PIECES, SNAPSHOTS, put_version, unseal,
@@ -49,7 +49,7 @@ impl From<StorageError> for Problem {
 /// The database of one server, which all its threads share.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    home: Box<dyn Home>,
+    home: Box<dyn DatabaseDirectory>,
     cache_bytes: usize,
     /// `None` before recovery, and while the database can't be opened again. The write lock is taken only to
     /// open it; transactions share the read lock.
@@ -67,7 +67,7 @@ struct Open {
 }
 
 impl Shared {
-    pub(crate) fn new(home: Box<dyn Home>, cache_bytes: usize) -> Self {
+    pub(crate) fn new(home: Box<dyn DatabaseDirectory>, cache_bytes: usize) -> Self {
         Shared {
             home,
             cache_bytes,

@@ -27,11 +27,11 @@ const RESERVE: &str = "reserve";
 pub(crate) type Format<'a> = &'a mut dyn FnMut(Box<dyn StorageBackend>) -> Result<(), StorageError>;
 
 /// The place of the database.
-pub(crate) trait Home: fmt::Debug + Send + Sync {
+pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
     /// Opens the file of the database. A new file appears only after it is completely formatted.
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError>;
 
-    /// Gives the closed database another name, so that [`Home::file`] creates a new one.
+    /// Gives the closed database another name, so that [`DatabaseDirectory::file`] creates a new one.
     fn set_aside(&self) -> Result<(), StorageError>;
 
     /// Returns whether `bytes` can be written. Called while the disk is full, because a failed write would
@@ -161,7 +161,7 @@ fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
 }
 
-impl Home for Directory {
+impl DatabaseDirectory for Directory {
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError> {
         let path = self.path.join(DATABASE);
         if !path.try_exists().map_err(failed("look for", DATABASE))? {

@@ -12,7 +12,7 @@ use redb::{ReadableTable, Table, WriteTransaction};
 
 use crate::RedbOptions;
 use crate::database::{Problem, Shared};
-use crate::directory::{Directory, Home};
+use crate::directory::{DatabaseDirectory, Directory};
 use crate::reader::RedbReader;
 use crate::recovery::{self, Found};
 use crate::snapshot::{self, RedbSnapshotWriter, SnapshotList};
@@ -63,7 +63,7 @@ impl RedbStorage {
         Ok(RedbStorage { may_be_a_copy, ..RedbStorage::over(Box::new(directory), options.cache_bytes) })
     }
 
-    pub(crate) fn over(home: Box<dyn Home>, cache_bytes: usize) -> RedbStorage {
+    pub(crate) fn over(home: Box<dyn DatabaseDirectory>, cache_bytes: usize) -> RedbStorage {
         let shared = Arc::new(Shared::new(home, cache_bytes));
         RedbStorage {
             shared,

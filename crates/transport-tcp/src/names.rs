@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long an unused result stays valid. After that the name may point to another address.
 const FRESH: Duration = Duration::from_secs(30);
-/// Most names that are remembered.
+/// Maximum number of names that are remembered.
 const NAMES: usize = 1_000;
 
 type Answer = Result<Vec<SocketAddr>, String>;

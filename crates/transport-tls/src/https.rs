@@ -49,7 +49,7 @@ const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 pub struct Https {
     cluster: Option<TlsTransport>,
     provider: Arc<CryptoProvider>,
-    separate: Option<Arc<Mutex<Separate>>>,
+    separate: Option<Arc<Mutex<OwnCertificate>>>,
     client_ca: Option<Arc<ClientCa>>,
     /// The client as which a caller without a certificate counts.
     default_client: Option<Arc<str>>,
@@ -89,7 +89,7 @@ impl Https {
             Some(cluster) => cluster.store.current().verifier.provider.clone(),
             None => Provider::of_process().checked()?,
         };
-        let separate = Separate::open([certificate.into(), key.into()], &provider)?;
+        let separate = OwnCertificate::open([certificate.into(), key.into()], &provider)?;
         let separate = Some(Arc::new(Mutex::new(separate)));
         Ok(Https { cluster: cluster.cloned(), provider, separate, client_ca: None, default_client: None })
     }
@@ -142,7 +142,7 @@ impl Https {
             let problem = "HTTPS shows the cluster's certificate. To show another one, restart";
             return Err(TlsError::Invalid(problem.into()));
         };
-        let new = Separate::open([certificate.into(), key.into()], &self.provider)?;
+        let new = OwnCertificate::open([certificate.into(), key.into()], &self.provider)?;
         new.publish_expiry();
         *separate.lock() = new;
         Ok(())
@@ -217,7 +217,7 @@ impl fmt::Debug for Https {
 }
 
 /// A certificate that is not the cluster's, with its key.
-struct Separate {
+struct OwnCertificate {
     paths: [PathBuf; 2],
     in_use: [Pem; 2],
     key: Arc<SingleCertAndKey>,
@@ -225,7 +225,7 @@ struct Separate {
     warned: Option<TlsError>,
 }
 
-impl Separate {
+impl OwnCertificate {
     fn open(paths: [PathBuf; 2], provider: &CryptoProvider) -> Result<Self, TlsError> {
         let in_use = read(&paths)?;
         let [certificate, key] = &in_use;
@@ -235,13 +235,13 @@ impl Separate {
         if expires_at.is_some_and(|end| end < SystemTime::now()) {
             warn!("the {} has expired, so callers will refuse it: replace it", certificate.file);
         }
-        Ok(Separate { paths, in_use, key: Arc::new(pair.into()), expires_at, warned: None })
+        Ok(OwnCertificate { paths, in_use, key: Arc::new(pair.into()), expires_at, warned: None })
     }
 
     /// Takes changed files. A renewal writes two files, so they may not match for a moment.
     fn refresh(&mut self, provider: &CryptoProvider) -> Arc<SingleCertAndKey> {
         if !read(&self.paths).is_ok_and(|contents| contents == self.in_use) {
-            match Separate::open(self.paths.clone(), provider) {
+            match OwnCertificate::open(self.paths.clone(), provider) {
                 Ok(new) => {
                     *self = new;
                     info!("new connections use the changed certificate for HTTPS");

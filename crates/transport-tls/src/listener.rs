@@ -23,10 +23,10 @@ use crate::handshake::{FIRST_FRAME_STALL, HANDSHAKE_TIME, Handshake, LATER_FRAME
 use crate::transport::TlsTransport;
 use crate::workers::Workers;
 
-/// Most handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
+/// Maximum number of handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
 /// listener.
 pub(crate) const HANDSHAKES: usize = 256;
-/// Most stalled handshakes of one host.
+/// Maximum number of stalled handshakes of one host.
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
 /// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the
 /// listener full.

@@ -20,7 +20,7 @@ use tokio::time::{Instant, Sleep, sleep};
 pub(crate) const FRAME_BYTES: usize = 4 << 20;
 /// Longest wait for the rest of an outer frame.
 const FRAME_TIME: Duration = Duration::from_secs(30);
-/// Most plain text in one TLS record.
+/// Maximum plain text in one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 const HEADER_BYTES: usize = 4;
 

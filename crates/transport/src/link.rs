@@ -17,9 +17,9 @@ use tokio::time::timeout;
 use crate::inbox::{Inbox, Report};
 use crate::{FrameReceiver, FrameSender, TransportError};
 
-/// Most frames in one event of a link that is not preferred.
+/// Maximum number of frames in one event of a link that is not preferred.
 const EVENT_FRAMES: usize = 256;
-/// Most frames for which a link keeps room after a write.
+/// Maximum number of frames for which a link keeps room after a write.
 const SPARE_FRAMES: usize = 128;
 /// Longest write under a limit of waiting bytes.
 const STALL: Duration = Duration::from_secs(60);

@@ -46,9 +46,9 @@ pub struct LinkLimits {
     pub connect_timeout: Duration,
     /// How long a closed link may still take to deliver its last frames.
     pub linger: Duration,
-    /// Most bytes that wait because the other end does not read. A link with more is closed.
+    /// Maximum bytes that wait because the other end does not read. A link with more is closed.
     pub queued_bytes: usize,
-    /// Most links. Further incoming connections are dropped.
+    /// Maximum number of links. Further incoming connections are dropped.
     pub links: usize,
 }
 

@@ -60,7 +60,7 @@ struct Flat {
     others: BTreeMap<String, Vec<u8>>,
 }
 
-/// Most bytes of printed text for each byte of an input.
+/// Maximum bytes of printed text for each byte of an input.
 const PRINTED: usize = 128;
 
 pub(crate) fn run_value(input: &[u8]) -> bool {

@@ -14,7 +14,7 @@ mod operations;
 mod scenes;
 mod snapshots;
 
-/// Most characters in the text of an error. A shortened reason has 700, and the escape of a control character
+/// Maximum number of characters in the text of an error. A shortened reason has 700, and the escape of a control character
 /// takes six.
 const ERROR_CHARACTERS: usize = 5_000;
 

@@ -14,7 +14,7 @@ use fuzz_targets::{TARGETS, Target};
 use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Most bytes of address space. A huge allocation then fails at once, even if the decoder never touches it.
+/// Maximum bytes of address space. A huge allocation then fails at once, even if the decoder never touches it.
 const ADDRESS_SPACE: u64 = 2 << 30;
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {

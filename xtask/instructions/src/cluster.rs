@@ -29,7 +29,7 @@ const NOT_COUNTED: &[&str] = &[
     "<atomix_session::server::table::snapshot::Source as *>::write_to",
 ];
 const POLL: Duration = Duration::from_millis(100);
-const MOST_POLLS: usize = 1_200;
+const MAX_POLLS: usize = 1_200;
 
 /// The flags of a member. `atomix serve` has them too.
 #[derive(clap::Args)]
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     fn wait_until(&self, goal: &str, is_reached: impl Fn(&[Status]) -> bool) -> Result<Vec<Status>> {
-        for _ in 0..MOST_POLLS {
+        for _ in 0..MAX_POLLS {
             let statuses =
                 self.addresses.iter().map(|address| self.runtime.block_on(cluster_status(address)));
             match statuses.collect::<Result<Vec<_>, _>>() {

@@ -26,7 +26,7 @@ const DECIDERS: [&str; 10] = [
 ];
 /// Roots of the crates that decide without an operating system.
 const WITHOUT_STD: [&str; 2] = ["crates/protocol/src/lib.rs", "crates/raft/src/lib.rs"];
-/// Most lines of a file, without its tests and comments. The first pattern that matches counts.
+/// Maximum number of lines of a file, without its tests and comments. The first pattern that matches counts.
 const LENGTHS: [(&str, usize); 2] = [("crates/raft/src/*", 350), ("*", 500)];
 /// Files that hold only tests, by their paths below `src`. They may have any length.
 const TESTS: [&str; 2] = ["*/tests.rs", "*/tests/*"];

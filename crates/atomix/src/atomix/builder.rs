@@ -9,7 +9,7 @@ use atomix_protocol::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
 use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
-use crate::guests::Ways;
+use crate::guests::GuestRoutes;
 use crate::overview::Introduction;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
@@ -224,7 +224,7 @@ impl AtomixBuilder {
         check_command_bytes(self.options.command_bytes)?;
         self.options.servers = servers;
         let (transport, renewal) = self.credentials.renewable()?;
-        Ok(Atomix::lazy(self.options, transport, Ways::of(&renewal)))
+        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal)))
     }
 
     pub(crate) fn with_options(options: ClientOptions) -> Self {

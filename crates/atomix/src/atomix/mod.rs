@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 pub use self::builder::AtomixBuilder;
 #[cfg(unix)]
 pub(crate) use self::builder::check_command_bytes;
-use crate::guests::Ways;
+use crate::guests::GuestRoutes;
 use crate::{Credentials, DistributedPermissions, Error, IntoAddresses, join};
 
 /// A client of a cluster: it opens resources, and keeps their session alive.
@@ -50,7 +50,7 @@ pub struct Atomix {
 struct Inner {
     options: ClientOptions,
     transport: Arc<dyn Transport>,
-    ways: Ways,
+    ways: GuestRoutes,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,
 }
@@ -82,7 +82,7 @@ impl Atomix {
     }
 
     /// Returns a client that connects when it is first used.
-    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, ways: Ways) -> Self {
+    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, ways: GuestRoutes) -> Self {
         let states = watch::Sender::new(ClientState::Suspended);
         Atomix { inner: Arc::new(Inner { options, transport, ways, client: OnceCell::new(), states }) }
     }
@@ -102,7 +102,7 @@ impl Atomix {
         (&self.inner.options, self.inner.transport.clone())
     }
 
-    pub(crate) fn ways(&self) -> &Ways {
+    pub(crate) fn ways(&self) -> &GuestRoutes {
         &self.inner.ways
     }
 

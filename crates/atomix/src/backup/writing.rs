@@ -18,7 +18,7 @@ use super::format;
 use super::locked_file::LockedFile;
 use crate::{Address, Atomix, ClusterId, Consistency, Error, Index, ResourceError};
 
-/// Most parts of a snapshot that wait for the disk.
+/// Maximum number of parts of a snapshot that wait for the disk.
 const WAITING: usize = 4;
 /// Longest search for the leader after a backup.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);

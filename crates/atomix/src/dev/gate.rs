@@ -198,16 +198,16 @@ impl Transport for ServerSide {
 }
 
 impl ServerSide {
-    fn door(&self) -> Door {
-        Door(self.state.subscribe())
+    fn door(&self) -> FrameFilter {
+        FrameFilter(self.state.subscribe())
     }
 }
 
 /// Lets frames pass while the server is healthy.
 #[derive(Clone)]
-struct Door(watch::Receiver<State>);
+struct FrameFilter(watch::Receiver<State>);
 
-impl Door {
+impl FrameFilter {
     /// Waits until frames may pass. Fails if the server was killed.
     async fn opened(&mut self) -> Result<(), TransportError> {
         let is_decided = |state: &State| matches!(state.condition, Condition::Healthy | Condition::Killed);
@@ -234,7 +234,7 @@ impl Door {
 /// A thread, a listener or a half of a connection, behind the gate.
 struct BehindGate<T: ?Sized> {
     inner: Box<T>,
-    door: Door,
+    door: FrameFilter,
     /// Dropped after `inner`.
     _user: Option<watch::Receiver<()>>,
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::gaps::{Cause, Gaps};
 use super::{Doctor, ServerReport, servers};
-use crate::guests::Ways;
+use crate::guests::GuestRoutes;
 use crate::overview::{Participant, SessionSummary};
 use crate::{Address, Atomix, Error, MemberKind, ResourceSize, Status};
 
@@ -54,7 +54,7 @@ impl Evidence {
         options.cluster = evidence.newest().and_then(|status| status.cluster);
         options.connect_timeout = doctor.timeout;
         options.operation_timeout = Some(doctor.timeout);
-        let atomix = Atomix::lazy(options, doctor.transport.clone(), Ways::default());
+        let atomix = Atomix::lazy(options, doctor.transport.clone(), GuestRoutes::default());
         if let Err(error) = evidence.ask_session(&atomix).await {
             evidence.gaps.note("resources, clients", error.into());
         }

@@ -11,7 +11,7 @@ const QUOTAS: [[&str; 4]; 2] = [
     ["max-state-bytes", "state_quota_bytes", "state_bytes", "the state has"],
     ["max-state-memory", "state_memory_quota_bytes", "state_memory_bytes", "the memory of the state is"],
 ];
-/// Most findings of one kind. One cause often hits many resources, and would bury the other findings.
+/// Maximum number of findings of one kind. One cause often hits many resources, and would bury the other findings.
 const MOST: usize = 5;
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {

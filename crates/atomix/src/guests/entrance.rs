@@ -5,7 +5,7 @@ use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, Transport
 use tokio::sync::mpsc;
 
 #[cfg(all(unix, feature = "tls"))]
-pub(super) use self::listening::with_door;
+pub(super) use self::listening::with_acceptor;
 use crate::Address;
 
 /// The address that operators see for such a connection.
@@ -13,19 +13,22 @@ const REMOTE: &str = "gateway";
 
 /// Hands connections to the listener of a server.
 #[derive(Clone)]
-#[cfg_attr(not(all(unix, feature = "tls")), allow(dead_code, reason = "only a server with TLS has a door"))]
-pub(crate) struct Door(mpsc::Sender<Connection>);
+#[cfg_attr(
+    not(all(unix, feature = "tls")),
+    allow(dead_code, reason = "only a server with TLS has a acceptor")
+)]
+pub(crate) struct LocalAcceptor(mpsc::Sender<Connection>);
 
 /// The transport of a guest with a certificate. It reaches only the own server, so its client asks that one
 /// for a relay.
-pub(super) struct Vouched {
+pub(super) struct AuthenticatedTransport {
     pub(super) name: String,
     pub(super) server: Address,
-    pub(super) door: Door,
+    pub(super) acceptor: LocalAcceptor,
 }
 
 #[async_trait]
-impl Transport for Vouched {
+impl Transport for AuthenticatedTransport {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let unreachable =
             |reason: &str| TransportError::Unreachable { address: address.into(), reason: reason.into() };
@@ -37,7 +40,7 @@ impl Transport for Vouched {
         let near = network.connect(address).await?;
         let far = listener.accept().await?;
         let far = Connection { peer: Some(self.name.clone()), remote: REMOTE.into(), ..far };
-        self.door.0.send(far).await.map_err(|_| unreachable("the server has stopped"))?;
+        self.acceptor.0.send(far).await.map_err(|_| unreachable("the server has stopped"))?;
         Ok(near)
     }
 
@@ -64,18 +67,18 @@ mod listening {
     const BACKLOG: usize = 128;
 
     /// Returns a transport whose first listener also takes the connections of the door.
-    pub(in crate::guests) fn with_door(inner: Arc<dyn Transport>) -> (Arc<dyn Transport>, Door) {
+    pub(in crate::guests) fn with_acceptor(inner: Arc<dyn Transport>) -> (Arc<dyn Transport>, LocalAcceptor) {
         let (sender, guests) = mpsc::channel(BACKLOG);
-        (Arc::new(WithDoor { inner, guests: Mutex::new(Some(guests)) }), Door(sender))
+        (Arc::new(WithLocalAcceptor { inner, guests: Mutex::new(Some(guests)) }), LocalAcceptor(sender))
     }
 
-    struct WithDoor {
+    struct WithLocalAcceptor {
         inner: Arc<dyn Transport>,
         guests: Mutex<Option<mpsc::Receiver<Connection>>>,
     }
 
     #[async_trait]
-    impl Transport for WithDoor {
+    impl Transport for WithLocalAcceptor {
         async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
             self.inner.connect(address).await
         }
@@ -83,7 +86,7 @@ mod listening {
         async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
             let inner = self.inner.listen(address).await?;
             Ok(match self.guests.lock().take() {
-                Some(guests) => Box::new(DoorListener { inner, guests }),
+                Some(guests) => Box::new(LocalListener { inner, guests }),
                 None => inner,
             })
         }
@@ -109,13 +112,13 @@ mod listening {
         }
     }
 
-    struct DoorListener {
+    struct LocalListener {
         inner: Box<dyn Listener>,
         guests: mpsc::Receiver<Connection>,
     }
 
     #[async_trait]
-    impl Listener for DoorListener {
+    impl Listener for LocalListener {
         /// The listener of TLS reads from a channel, so it loses no connection when a guest comes first.
         async fn accept(&mut self) -> Result<Connection, TransportError> {
             tokio::select! {

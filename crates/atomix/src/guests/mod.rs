@@ -32,7 +32,7 @@ use std::sync::Arc;
 use atomix_client::{ClientOptions, with_token};
 use atomix_transport::Transport;
 
-use self::entrance::{Door, Vouched};
+use self::entrance::{AuthenticatedTransport, LocalAcceptor};
 #[doc(hidden)]
 pub use self::pool::{OnDemand, Pool, PoolError};
 use self::unproven::Unproven;
@@ -69,17 +69,17 @@ impl Guest {
 
 /// The ways to the cluster that a client offers to guests, beside its own transport.
 #[derive(Clone, Default)]
-pub(crate) struct Ways {
+pub(crate) struct GuestRoutes {
     #[cfg(feature = "tls")]
     tls: Option<crate::tls::TlsTransport>,
     /// The server in this process, with its address. Only a member may vouch for a certificate.
-    pub(crate) entrance: Option<(Address, Door)>,
+    pub(crate) entrance: Option<(Address, LocalAcceptor)>,
 }
 
-impl Ways {
+impl GuestRoutes {
     #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS adds a way"))]
     pub(crate) fn of(renewal: &Renewal) -> Self {
-        Ways {
+        GuestRoutes {
             #[cfg(feature = "tls")]
             tls: renewal.tls.clone(),
             entrance: None,
@@ -88,11 +88,14 @@ impl Ways {
 
     /// Returns the transport for a server. With TLS, its listener also takes the connections of a door.
     #[cfg(unix)]
-    pub(crate) fn with_door(&self, transport: Arc<dyn Transport>) -> (Arc<dyn Transport>, Option<Door>) {
+    pub(crate) fn with_acceptor(
+        &self,
+        transport: Arc<dyn Transport>,
+    ) -> (Arc<dyn Transport>, Option<LocalAcceptor>) {
         #[cfg(feature = "tls")]
         if self.tls.is_some() {
-            let (transport, door) = entrance::with_door(transport);
-            return (transport, Some(door));
+            let (transport, acceptor) = entrance::with_acceptor(transport);
+            return (transport, Some(acceptor));
         }
         (transport, None)
     }
@@ -106,7 +109,7 @@ pub struct Reception {
     options: ClientOptions,
     /// A transport that proves no name.
     bare: Arc<dyn Transport>,
-    ways: Ways,
+    ways: GuestRoutes,
 }
 
 impl Reception {
@@ -143,8 +146,12 @@ impl Reception {
         match (guest, &self.ways.entrance) {
             (Guest::Anonymous, _) => Ok(self.bare.clone()),
             (Guest::Token(token), _) => Ok(with_token(self.bare.clone(), token.clone())),
-            (Guest::Certificate(name), Some((server, door))) => {
-                let vouched = Vouched { name: name.clone(), server: server.clone(), door: door.clone() };
+            (Guest::Certificate(name), Some((server, acceptor))) => {
+                let vouched = AuthenticatedTransport {
+                    name: name.clone(),
+                    server: server.clone(),
+                    acceptor: acceptor.clone(),
+                };
                 Ok(Arc::new(vouched))
             }
             (Guest::Certificate(_), None) => Err(Error::Settings(

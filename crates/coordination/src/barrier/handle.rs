@@ -9,7 +9,7 @@ use atomix_resource::{
 };
 
 use super::op::{Arrive, Inspect, Inspection};
-use super::state::{Barrier, MOST_PARTIES};
+use super::state::{Barrier, MAX_PARTIES};
 use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::guard::wait_limit::{WaitLimit, attempt};
@@ -109,13 +109,11 @@ impl ResourceHandle for DistributedBarrier {
         parties: &Option<u32>,
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        let is_possible = parties.is_none_or(|parties| (1..=MOST_PARTIES).contains(&parties));
+        let is_possible = parties.is_none_or(|parties| (1..=MAX_PARTIES).contains(&parties));
         let opening = if is_possible {
             Ok(open_configured(session, path, parties, sharing, Inspect {}, |found| found.parties))
         } else {
-            Err(ResourceError::BadConfiguration(format!(
-                "{path} (a barrier has 1 to {MOST_PARTIES} parties)"
-            )))
+            Err(ResourceError::BadConfiguration(format!("{path} (a barrier has 1 to {MAX_PARTIES} parties)")))
         };
         let parties = parties.map(u64::from);
         async move { Ok(Self(Contender::configured(&opening?.await?, parties))) }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Arrive, BarrierOperations, Inspect, Inspection, Leave};
 
-/// Most parties of a barrier: one entry of the log lets them all pass.
-pub(super) const MOST_PARTIES: u32 = 1_024;
+/// Maximum number of parties of a barrier: one entry of the log lets them all pass.
+pub(super) const MAX_PARTIES: u32 = 1_024;
 
 /// Number of waiting parties that may pass now.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ impl Resource for Barrier {
 
     fn create(parties: Option<u32>) -> Result<Self, BadConfiguration> {
         let parties =
-            parties.filter(|parties| (1..=MOST_PARTIES).contains(parties)).ok_or(BadConfiguration)?;
+            parties.filter(|parties| (1..=MAX_PARTIES).contains(parties)).ok_or(BadConfiguration)?;
         Ok(Barrier { parties, arrived: Grants::new(Passages(0)) })
     }
 

@@ -6,7 +6,7 @@ use atomix_resource::{Bytes, Caller, InstanceId, Sequence, SessionId, Slice, ord
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Most candidates of an ended session whose data one log entry removes.
+/// Maximum number of candidates of an ended session whose data one log entry removes.
 const PER_SLICE: usize = 1_024;
 
 /// The data of each candidate that has some.

@@ -58,15 +58,15 @@ pub use self::layout::{Layout, ShardId};
 pub use self::op::{Departure, Inspection, MemberStatus, Presence, ShardsRefusal};
 pub use self::state::Shards;
 
-/// Most shards at one path.
+/// Maximum number of shards at one path.
 #[doc(alias = "MAX_SHARDS")]
 pub const MOST_SHARDS: u32 = 16_384;
-/// Most members at one path, including those whose grace period runs. Each may have a standby.
+/// Maximum number of members at one path, including those whose grace period runs. Each may have a standby.
 #[doc(alias = "MAX_MEMBERS")]
 pub const MOST_MEMBERS: usize = 1_024;
 /// Longest name of a shard or a member, in bytes.
 pub const NAME_BYTES: usize = 256;
-/// Most bytes of the names of all shards together. One event can name all of them.
+/// Maximum bytes of the names of all shards together. One event can name all of them.
 pub const LAYOUT_BYTES: usize = 512 << 10;
 /// Longest encoded data of a member, in bytes. One reply has the data of all members.
 pub const DATA_BYTES: usize = 2 << 10;

@@ -13,9 +13,9 @@ use crate::node::links::Links;
 
 /// A turn lasts for this much time of its calls. That keeps the cost of the order away from cheap calls.
 const TURN: Duration = Duration::from_micros(500);
-/// Most time that one turn counts for. The log carries the writes of all clients, which must not wait long
+/// Maximum time that one turn counts for. The log carries the writes of all clients, which must not wait long
 /// because one of them was slow.
-const MOST_CHARGED: Duration = Duration::from_millis(20);
+const MAX_CHARGED: Duration = Duration::from_millis(20);
 /// The log gets this many times as much time as all queries together.
 const LOG_WEIGHT: u32 = 3;
 
@@ -87,7 +87,7 @@ impl Turns {
             Source::Link(_) => 1,
         };
         if let Some(share) = self.share(links, source) {
-            *share = Share { used: share.used + time.min(MOST_CHARGED) / weight, is_active: false };
+            *share = Share { used: share.used + time.min(MAX_CHARGED) / weight, is_active: false };
         }
     }
 

@@ -14,7 +14,7 @@ pub(crate) const SLOW: Duration = Duration::from_secs(1);
 /// Interval between two looks at a call. It is half of the least time for which a client waits for a response.
 const LOOK: Duration = Duration::from_millis(100);
 /// In a longer pause between two looks, the whole process stood still, and the call is not to blame.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Number of slow calls that are kept, each of another resource or operation.
 const KEPT: usize = 16;
 
@@ -90,7 +90,7 @@ impl CallWatch {
 /// Looks at the call that runs. Returns `true` once, when it has begun to hang.
 pub(crate) fn look(node: &mut Node, caller: impl Fn() -> Caller) -> bool {
     let watch = &mut node.call_watch;
-    watch.running += node.now.since(watch.looked).min(LONGEST_PAUSE);
+    watch.running += node.now.since(watch.looked).min(MAX_PAUSE);
     watch.looked = node.now;
     let running = watch.running;
     if running >= SLOW && watch.slow.is_none() {

@@ -23,7 +23,7 @@ use crate::origin::Proof;
 use crate::output::Output;
 use crate::{access, limits};
 
-/// Most calls to one member at once. Until its handshake, a call counts for this server's connections there.
+/// Maximum number of calls to one member at once. Until its handshake, a call counts for this server's connections there.
 /// With TLS it also shares threads with this server's own dials.
 const CALLS: usize = 32;
 /// How long frames still pass after the relay or its destination has left the cluster. The operator who has

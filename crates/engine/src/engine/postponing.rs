@@ -19,12 +19,12 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
-/// Most frames that wait. They are rare: those of operators, of joining servers, and of comparisons.
-const MOST_FRAMES: usize = 1_024;
-/// Most bytes of these frames.
+/// Maximum number of frames that wait. They are rare: those of operators, of joining servers, and of comparisons.
+const MAX_FRAMES: usize = 1_024;
+/// Maximum bytes of these frames.
 const MOST_BYTES: usize = 16 << 20;
-/// Most attempts to attach that are remembered.
-const MOST_ATTEMPTS: usize = 1 << 17;
+/// Maximum number of attempts to attach that are remembered.
+const MAX_ATTEMPTS: usize = 1 << 17;
 
 /// What waits for the end of the present call.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Postponed {
 
     /// Notes that a client wants to attach its session. It may give up that link before the call returns.
     pub(super) fn note_attempt(&mut self, attach: &Attach) {
-        if self.attempts.len() < MOST_ATTEMPTS {
+        if self.attempts.len() < MAX_ATTEMPTS {
             self.attempts.insert((attach.session, attach.key.0));
         }
     }
@@ -119,7 +119,7 @@ impl Engine {
     /// repeat what matters. Any other link is closed.
     pub(super) fn postpone_frame(&mut self, id: LinkId, frame: &Bytes) {
         let postponed = &mut self.postponed;
-        if postponed.frames < MOST_FRAMES && postponed.bytes + frame.len() <= MOST_BYTES {
+        if postponed.frames < MAX_FRAMES && postponed.bytes + frame.len() <= MOST_BYTES {
             postponed.frames += 1;
             postponed.bytes += frame.len();
             postponed.push(Input::Frames(id, vec![frame.clone()]));

@@ -18,7 +18,7 @@ use crate::node::membership::Membership;
 
 /// Time after which a server forgets one with a higher address that has stopped asking.
 const ASKER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most missing servers that a notice names.
+/// Maximum number of missing servers that a notice names.
 const SHOWN: usize = 8;
 
 /// Why an empty server forms no cluster.

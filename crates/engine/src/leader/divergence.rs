@@ -10,7 +10,7 @@ use crate::digests::{DigestMap, bound};
 
 /// How long a leader waits for the hashes of the other voters before it decides without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most differences with one follower that a leader looks at in one comparison.
+/// Maximum number of differences with one follower that a leader looks at in one comparison.
 const LOOKS: usize = 1_000;
 /// How often copies of one resource are replaced within [`SPAN`]. After that the resource stops.
 const REPLACEMENTS: usize = 3;

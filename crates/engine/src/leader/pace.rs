@@ -5,9 +5,9 @@
 
 use atomix_protocol::limits;
 
-/// Most entries at once. With 8 deadlines each, they remove as many keys as one session can have writes in
+/// Maximum number of entries at once. With 8 deadlines each, they remove as many keys as one session can have writes in
 /// flight.
-const MOST_ENTRIES: u32 = 128;
+const MAX_ENTRIES: u32 = 128;
 /// Unacknowledged bytes in an outbox from which the pace falls. Acknowledged ones that are not logged yet may
 /// take half of the room.
 const CROWDED_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 8;
@@ -34,7 +34,7 @@ impl Pace {
             (true, false) => self.entries * 2,
             (true, true) => self.entries / 2,
         };
-        *self = Pace { entries: entries.clamp(1, MOST_ENTRIES), is_crowded: false };
+        *self = Pace { entries: entries.clamp(1, MAX_ENTRIES), is_crowded: false };
         self.entries
     }
 }

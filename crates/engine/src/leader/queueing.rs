@@ -31,7 +31,7 @@ const IDLE: Duration = Duration::from_secs(1);
 const LARGE_BYTES: usize = 4 << 10;
 /// Weight of the earlier measurements, against one for the latest.
 const SMOOTHING: u128 = 3;
-/// Most memory of the waiting commands of all sessions.
+/// Maximum memory of the waiting commands of all sessions.
 const QUEUED_BYTES: usize = 128 << 20;
 /// Memory that a waiting command takes beside its own bytes.
 const COMMAND_OVERHEAD: usize = 160;

@@ -11,7 +11,7 @@ use super::{Members, OperatorRequest};
 use crate::audit;
 use crate::node::Node;
 
-/// Most waiting requests of operators on one link.
+/// Maximum number of waiting requests of operators on one link.
 const WAITING: usize = 16;
 /// Longest wait of a server that is to be shut down for the next leader: a multiple of the longest election
 /// timeout.

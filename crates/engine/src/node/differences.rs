@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use atomix_protocol::comparison::Difference;
 use atomix_protocol::{LocalTime, ServerId};
 
-/// Most differences that a server remembers. The oldest ones go first.
+/// Maximum number of differences that a server remembers. The oldest ones go first.
 const MAX_KEPT: usize = 32;
 
 /// Each member and path at most once, with the time at which the difference was last found.

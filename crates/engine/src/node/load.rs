@@ -20,7 +20,7 @@ use super::traffic::Traffic;
 const ROUND: Duration = Duration::from_secs(1);
 /// Number of samples in a round after which the distance between two samples doubles.
 const SAMPLES_PER_DISTANCE: u32 = 16;
-/// Most clients, and most resources, in a report.
+/// Maximum number of clients, and most resources, in a report.
 const REPORTED: usize = 16;
 
 #[derive(Debug, Default)]

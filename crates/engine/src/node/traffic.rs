@@ -11,7 +11,7 @@ use super::links::ClientLink;
 const PERIOD: Duration = Duration::from_secs(5);
 /// Shortest time over which a rate is taken. Otherwise the first request of a client would seem a flood.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// Least time between two reports of a link that only reads.
+/// Minimum time between two reports of a link that only reads.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The requests on one link.

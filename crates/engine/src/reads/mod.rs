@@ -20,10 +20,10 @@ use crate::limits;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 
-/// Most waiting reads of one link.
+/// Maximum number of waiting reads of one link.
 const READS: usize = 4_096;
 
-/// Most memory that the waiting queries of all links take together.
+/// Maximum memory that the waiting queries of all links take together.
 const READ_BYTES: usize = 64 << 20;
 
 /// A follower answers from its own state while the last heartbeat is at most this many heartbeat intervals

@@ -17,7 +17,7 @@ use crate::output::Output;
 
 /// Maximum number of a follower's requests without a reply. Further reads gather for the next one, so the
 /// leader's cost does not grow with the follower's load.
-const MOST_REQUESTS: usize = 2;
+const MAX_REQUESTS: usize = 2;
 
 /// Returns the link on which this server can ask for a read index, if it can be expected to reach that index.
 pub(super) fn link_to_leader(node: &Node) -> Option<LinkId> {
@@ -62,7 +62,7 @@ impl Reads {
     }
 
     fn ask_leader(&mut self, node: &mut Node) {
-        if self.waiting.open.is_empty() || self.waiting.rounds.len() >= MOST_REQUESTS {
+        if self.waiting.open.is_empty() || self.waiting.rounds.len() >= MAX_REQUESTS {
             return;
         }
         let round = Round {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 /// Memory that a waiting query takes beside its own bytes.
 const READ_OVERHEAD: usize = 256;
-/// Least time between two searches for reads whose deadline has passed. Each looks at all reads.
+/// Minimum time between two searches for reads whose deadline has passed. Each looks at all reads.
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);
 
 /// A query of a client. If its answer comes after the end of the lease that allowed it, the driver gives it

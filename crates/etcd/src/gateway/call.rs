@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::callers::Caller;
-use super::room::Outlet;
+use super::room::ReplyWriter;
 use super::{Result, Shared, refusals};
 use crate::wire::messages::Header;
 
@@ -26,7 +26,7 @@ pub(super) struct Call(Arc<Parts>);
 pub(super) struct Parts {
     pub(super) shared: Arc<Shared>,
     pub(super) caller: Arc<Caller>,
-    pub(super) outlet: Outlet,
+    pub(super) outlet: ReplyWriter,
     /// Whether the caller would rather use another server than one without a leader.
     needs_leader: bool,
     _place: OwnedSemaphorePermit,
@@ -46,7 +46,7 @@ impl Call {
             return Err(refusals::no_leader());
         }
         let place = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
-        let outlet = Outlet::new(shared.room.clone());
+        let outlet = ReplyWriter::new(shared.room.clone());
         Ok(Call(Arc::new(Parts { shared, caller, outlet, needs_leader, _place: place })))
     }
 

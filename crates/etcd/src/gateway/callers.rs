@@ -22,7 +22,7 @@ use crate::store::Store;
 use crate::store::op::Barrier;
 use crate::{COMMAND_BYTES, PATH};
 
-/// Most callers with different certificates or logins. Each has two sessions.
+/// Maximum number of callers with different certificates or logins. Each has two sessions.
 const CALLERS: usize = 1_024;
 /// Time for which the verdict about a caller's right to read counts.
 const VERDICT: Duration = Duration::from_secs(1);

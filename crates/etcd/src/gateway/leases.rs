@@ -11,7 +11,7 @@ use crate::wire::messages::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-/// Most keep-alives of one stream that are in flight. A client sends those of all its leases on one stream.
+/// Maximum number of keep-alives of one stream that are in flight. A client sends those of all its leases on one stream.
 const KEEP_ALIVES: usize = 256;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseResponse> {

@@ -34,16 +34,16 @@ use self::callers::Callers;
 pub(crate) use self::callers::StoreHandle;
 use self::cluster::Cluster;
 use self::local::Local;
-use self::room::Room;
+use self::room::ReplyBudget;
 use self::upkeep::Gauges;
 use self::watch::Hub;
 use crate::QUOTA;
 
-/// Most calls and streams at a time.
+/// Maximum number of calls and streams at a time.
 const CALLS: usize = 65_536;
-/// Most bytes of requests that are arriving, or that wait for their answer.
+/// Maximum bytes of requests that are arriving, or that wait for their answer.
 const REQUEST_ROOM: usize = 256 << 20;
-/// Most long reads at a time. Each takes a thread.
+/// Maximum number of long reads at a time. Each takes a thread.
 const SCANS: usize = 2;
 
 type Result<T> = std::result::Result<T, tonic::Status>;
@@ -56,7 +56,7 @@ struct Shared {
     callers: Callers,
     hub: Hub,
     /// Memory for large replies.
-    room: Arc<Room>,
+    room: Arc<ReplyBudget>,
     calls: Arc<Semaphore>,
     request_room: Arc<Semaphore>,
     scans: Arc<Semaphore>,
@@ -229,7 +229,7 @@ impl GatewayBuilder {
             callers: Callers::new(self.reception, self.own, local.clone()),
             local,
             hub: Hub::default(),
-            room: Arc::new(Room::new(self.reply_bytes)),
+            room: Arc::new(ReplyBudget::new(self.reply_bytes)),
             calls: Arc::new(Semaphore::new(CALLS)),
             request_room: Arc::new(Semaphore::new(REQUEST_ROOM)),
             scans: Arc::new(Semaphore::new(SCANS)),

@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 
 use crate::PATH;
 use crate::store::op::Refusal;
-use crate::store::{MANY_KEYS, MOST_KEYS};
+use crate::store::{MANY_KEYS, MAX_KEYS};
 
 /// Returns one of etcd's own errors.
 pub(super) fn known(code: Code, text: &str) -> Status {
@@ -59,7 +59,7 @@ pub(super) fn servers_lack_the_store() -> Status {
 }
 
 pub(super) fn too_many_keys_for_earlier_servers() -> Status {
-    let limit = format!("until an upgrade is final, a write or a lease may have {MOST_KEYS} keys");
+    let limit = format!("until an upgrade is final, a write or a lease may have {MAX_KEYS} keys");
     own(Code::ResourceExhausted, format!("{limit}, so nothing was done: use fewer, or finish the upgrade"))
 }
 

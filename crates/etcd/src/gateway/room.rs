@@ -13,7 +13,7 @@ use super::{Result, refusals};
 
 /// Longest reply that needs no room. The limit of calls bounds the memory of those.
 pub(super) const SMALL: usize = 8 << 10;
-/// Most bytes of a large reply that a connection gets at a time.
+/// Maximum bytes of a large reply that a connection gets at a time.
 const PART: usize = 32 << 10;
 /// Time without progress after which a reply loses its room, if another one needs it.
 const STALL: Duration = Duration::from_secs(5);
@@ -25,26 +25,30 @@ pub(super) fn size_of(entries: usize, bytes: usize) -> usize {
     entries * ENTRY_OVERHEAD + bytes + bytes / 3
 }
 
-pub(super) struct Room {
+pub(super) struct ReplyBudget {
     /// Counts KiB.
     free: Arc<Semaphore>,
     pub(super) bytes: usize,
     /// The replies that have had room.
-    parcels: Mutex<Vec<Weak<Mutex<Parcel>>>>,
+    parcels: Mutex<Vec<Weak<Mutex<PendingReply>>>>,
 }
 
 /// A large reply on its way.
-struct Parcel {
+struct PendingReply {
     rest: Bytes,
     /// `None` after the reply has lost its room.
     permit: Option<OwnedSemaphorePermit>,
     moved: Instant,
 }
 
-impl Room {
+impl ReplyBudget {
     pub(super) fn new(bytes: usize) -> Self {
         let bytes = bytes.min(u32::MAX as usize);
-        Room { free: Arc::new(Semaphore::new(bytes.div_ceil(1_024))), bytes, parcels: Mutex::default() }
+        ReplyBudget {
+            free: Arc::new(Semaphore::new(bytes.div_ceil(1_024))),
+            bytes,
+            parcels: Mutex::default(),
+        }
     }
 
     fn evict_stalled(&self) {
@@ -60,14 +64,14 @@ impl Room {
 }
 
 /// The way of one call's replies, one after the other.
-pub(super) struct Outlet {
-    room: Arc<Room>,
-    parcel: Mutex<Option<Arc<Mutex<Parcel>>>>,
+pub(super) struct ReplyWriter {
+    room: Arc<ReplyBudget>,
+    parcel: Mutex<Option<Arc<Mutex<PendingReply>>>>,
 }
 
-impl Outlet {
-    pub(super) fn new(room: Arc<Room>) -> Self {
-        Outlet { room, parcel: Mutex::default() }
+impl ReplyWriter {
+    pub(super) fn new(room: Arc<ReplyBudget>) -> Self {
+        ReplyWriter { room, parcel: Mutex::default() }
     }
 
     /// Waits for room for the next reply, unless that is small or has its room.
@@ -93,8 +97,11 @@ impl Outlet {
             permit = self.room.free.clone().acquire_many_owned(bytes.div_ceil(1_024) as u32) => permit,
             never = evicting => never,
         };
-        let parcel =
-            Arc::new(Mutex::new(Parcel { rest: Bytes::new(), permit: permit.ok(), moved: Instant::now() }));
+        let parcel = Arc::new(Mutex::new(PendingReply {
+            rest: Bytes::new(),
+            permit: permit.ok(),
+            moved: Instant::now(),
+        }));
         let mut parcels = self.room.parcels.lock();
         if parcels.len() == parcels.capacity() {
             parcels.retain(|parcel| parcel.strong_count() > 0);
@@ -104,7 +111,7 @@ impl Outlet {
         Ok(())
     }
 
-    /// Takes an encoded reply. Returns it if it is small. Otherwise [`Outlet::next`] has its parts.
+    /// Takes an encoded reply. Returns it if it is small. Otherwise [`ReplyWriter::next`] has its parts.
     pub(super) fn load(&self, reply: Bytes) -> Option<Bytes> {
         let Some(parcel) = &*self.parcel.lock() else { return Some(reply) };
         let mut parcel = parcel.lock();
@@ -137,8 +144,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_that_is_not_read_gives_way() {
-        let room = Arc::new(Room::new(4 * PART));
-        let [stalled, reading] = [(); 2].map(|()| Outlet::new(room.clone()));
+        let room = Arc::new(ReplyBudget::new(4 * PART));
+        let [stalled, reading] = [(); 2].map(|()| ReplyWriter::new(room.clone()));
         let reply = Bytes::from(vec![7; 3 * PART]);
         stalled.reserve(reply.len()).await.unwrap();
         assert_eq!(stalled.load(reply.clone()), None);

@@ -25,7 +25,7 @@ const WATCHES: &str = "atomix_etcd_watches";
 const ROUND: Duration = Duration::from_secs(1);
 /// Pause after a write from which no further one is expected.
 const QUIET: Duration = Duration::from_millis(1);
-/// Most compactions within one retention time.
+/// Maximum number of compactions within one retention time.
 const COMPACTIONS: u32 = 10;
 
 /// Tells `atomix doctor` about the quota, through the server.

@@ -21,14 +21,14 @@ use crate::wire::client::Client;
 use crate::wire::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest};
 use crate::{PATH, QUOTA};
 
-/// Most keys in a page of the source. The first page is small, and the pages then grow while their values
+/// Maximum number of keys in a page of the source. The first page is small, and the pages then grow while their values
 /// are.
 const PAGE_KEYS: usize = 8_192;
 const PAGE_BYTES: usize = 16 << 20;
 /// Longest page that the import accepts. A page is longer than planned if its values are larger than those
 /// before.
-const LONGEST_PAGE: usize = 2 * PAGE_BYTES;
-/// Most keys and most bytes in one command, unless it has a single key.
+const MAX_PAGE: usize = 2 * PAGE_BYTES;
+/// Maximum number of keys and most bytes in one command, unless it has a single key.
 const BATCH_KEYS: usize = 2_000;
 const BATCH_BYTES: usize = 512 << 10;
 /// Longest wait for the connection to the source, and for each of its answers.

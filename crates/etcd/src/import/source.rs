@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::{CONNECT_TIME, ImportError, LONGEST_PAGE};
+use super::{CONNECT_TIME, ImportError, MAX_PAGE};
 use crate::store::txn::NO_LEASE;
 use crate::wire::client::{Client, is_too_long};
 use crate::wire::messages::{
@@ -31,7 +31,7 @@ pub(super) async fn read_page(
     source: &Client,
     mut request: RangeRequest,
 ) -> Result<RangeResponse, ImportError> {
-    let bounded = source.clone().reply_bytes(LONGEST_PAGE);
+    let bounded = source.clone().reply_bytes(MAX_PAGE);
     while request.limit > 1 {
         match bounded.call(RANGE, request.clone()).await {
             Err(error) if is_too_long(&error) => request.limit = (request.limit / 4).max(1),

@@ -11,7 +11,7 @@ use super::{BATCH_BYTES, BATCH_KEYS, ImportError};
 use crate::PATH;
 use crate::store::op::{self, Refusal};
 use crate::store::txn::{Entry, NO_LEASE, Record};
-use crate::store::{MANY_KEYS, MOST_KEYS, Store};
+use crate::store::{MANY_KEYS, MAX_KEYS, Store};
 use crate::wire::messages::KeyValue;
 
 /// The key space during an import.
@@ -89,7 +89,7 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
             format!("a lease has more than {MANY_KEYS} keys: spread them over several")
         }
         Err(ResourceError::NotUnderstood { .. }) => {
-            format!("a lease has more than {MOST_KEYS} keys: finish the upgrade of the cluster first")
+            format!("a lease has more than {MAX_KEYS} keys: finish the upgrade of the cluster first")
         }
         Ok((_, Err(refusal))) => format!("the source has sent what no etcd has: {refusal:?}"),
         Err(ResourceError::NotDone(NotDone::TooLarge)) => {

@@ -5,11 +5,11 @@ use bytes::Bytes;
 use super::op::Refusal;
 use super::txn::{Span, Step, Txn};
 
-/// Most conditions, and most steps of a branch. A nested block gets what its parent leaves.
+/// Maximum number of conditions, and most steps of a branch. A nested block gets what its parent leaves.
 const BLOCK_STEPS: usize = 128;
-/// Most conditions and steps of all blocks together.
+/// Maximum number of conditions and steps of all blocks together.
 const ALL_STEPS: usize = 8_192;
-/// Most blocks inside each other.
+/// Maximum number of blocks inside each other.
 const DEPTH: usize = 32;
 
 /// The keys that some steps may put, and the spans that they may delete. Each has the number of its step.

@@ -11,7 +11,7 @@ use super::txn::{
     Condition, Detail, NO_LEASE, Operand, Page, Put, Read, Record, Relation, Span, Step, Txn, weight,
 };
 
-/// Most keys that the reads of one command visit, and most bytes of their results. Further reads are
+/// Maximum number of keys that the reads of one command visit, and most bytes of their results. Further reads are
 /// deferred.
 const REPLY_KEYS: usize = 1_000;
 const REPLY_BYTES: usize = 256 << 10;

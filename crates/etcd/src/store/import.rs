@@ -5,7 +5,7 @@ use atomix::resource::{Apply, CommandContext};
 use super::op::{BeginImport, FinishImport, Import, ImportMany, Refusal};
 use super::state::Store;
 use super::txn::NO_LEASE;
-use super::{MANY_KEYS, MOST_KEYS};
+use super::{MANY_KEYS, MAX_KEYS};
 
 /// Greatest revision of a source. Counting on from it never overflows.
 const FAR: i64 = i64::MAX / 2;
@@ -29,7 +29,7 @@ impl Apply<BeginImport> for Store {
 
 impl Apply<Import> for Store {
     fn apply(&mut self, cx: &mut CommandContext<'_>, batch: Import) -> Result<(), Refusal> {
-        self.add_imported(cx, batch, MOST_KEYS)
+        self.add_imported(cx, batch, MAX_KEYS)
     }
 }
 
@@ -52,7 +52,7 @@ impl Store {
         let Import { import, leases, entries, quota } = batch;
         self.check_import(import)?;
         self.check_room(quota)?;
-        if leases.len() + entries.len() > MOST_KEYS {
+        if leases.len() + entries.len() > MAX_KEYS {
             return Err(Refusal::TooManyKeys);
         }
         for (id, seconds) in leases {

@@ -28,8 +28,8 @@ pub(crate) use self::state::Store;
 /// The path of the resource. Rules give rights to etcd's clients at this path.
 pub const PATH: &str = "/.atomix/etcd";
 
-/// Most keys that one command compares, puts and deletes. A lease has at most so many. Each further KiB
+/// Maximum number of keys that one command compares, puts and deletes. A lease has at most so many. Each further KiB
 /// that a key or a compared value has counts as another key.
 pub(crate) const MANY_KEYS: usize = 1_000_000;
 /// That limit in the commands that servers of 0.1.2 have too.
-pub(crate) const MOST_KEYS: usize = 25_000;
+pub(crate) const MAX_KEYS: usize = 25_000;

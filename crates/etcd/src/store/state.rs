@@ -15,11 +15,11 @@ use super::leases::Lease;
 use super::op::{
     Announce, Barrier, Compact, Done, Refusal, Remove, RemoveMany, StoreOperations, Write, WriteMany,
 };
-use super::{MANY_KEYS, MOST_KEYS};
+use super::{MANY_KEYS, MAX_KEYS};
 
 /// Time for which compacted changes stay. Deferred reads and the watches of a lagging server still need them.
 const GRACE: Duration = Duration::from_secs(5);
-/// Most changes that one entry of the log removes.
+/// Maximum number of changes that one entry of the log removes.
 const PRUNED_PER_ENTRY: usize = 1_000;
 /// About the memory of an entry or a lease beside its key and value, and the same in a snapshot.
 const MEMORY_OVERHEAD: usize = 384;
@@ -28,7 +28,7 @@ const SNAPSHOT_OVERHEAD: usize = 16;
 /// microseconds since 2020. So this allows for 50,000 writes a second, and revisions have at most 14 digits until
 /// 2083. Lua writes no longer number exactly.
 const INDEXES_PER_REVISION: u64 = 20;
-/// Most recorded gateways, and their longest URL.
+/// Maximum number of recorded gateways, and their longest URL.
 const GATEWAYS: usize = 256;
 const URL_BYTES: usize = 1_024;
 
@@ -183,7 +183,7 @@ impl Store {
 
 impl Apply<Write> for Store {
     fn apply(&mut self, _: &mut CommandContext<'_>, Write { txn, quota }: Write) -> Result<Done, Refusal> {
-        self.write(&txn, quota, MOST_KEYS)
+        self.write(&txn, quota, MAX_KEYS)
     }
 }
 
@@ -199,7 +199,7 @@ impl Apply<WriteMany> for Store {
 
 impl Apply<Remove> for Store {
     fn apply(&mut self, _: &mut CommandContext<'_>, Remove { txn }: Remove) -> Result<Done, Refusal> {
-        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX, MOST_KEYS) }
+        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX, MAX_KEYS) }
     }
 }
 

@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::op::*;
 use super::txn::*;
-use super::{Budget, MANY_KEYS, MOST_KEYS, PATH, Position, Store};
+use super::{Budget, MANY_KEYS, MAX_KEYS, PATH, Position, Store};
 use crate::gateway::StoreHandle;
 use crate::register;
 
@@ -65,7 +65,7 @@ fn each_kept_revision_reads_as_in_a_model_also_after_a_snapshot() {
                     .map(|_| random_step(&mut |bound| random.random_range(0..bound)))
                     .collect(),
             );
-            if store.write(&txn, NO_QUOTA, MOST_KEYS).is_ok() {
+            if store.write(&txn, NO_QUOTA, MAX_KEYS).is_ok() {
                 let (mut next, modified) = (model[model.len() - 1].clone(), model.len() as i64);
                 for step in txn.steps() {
                     if let Step::Put(Put { key, value: Some(value), .. }) = step {
@@ -103,7 +103,7 @@ fn each_combination_of_options_reads_as_in_a_model() {
     let mut below = |bound: u64| random.random_range(0..bound);
     let mut store = Store::default();
     for _ in 0..2_000 {
-        store.write(&Txn::of(random_step(&mut below)), NO_QUOTA, MOST_KEYS).unwrap();
+        store.write(&Txn::of(random_step(&mut below)), NO_QUOTA, MAX_KEYS).unwrap();
         let now = store.revision;
         let mut revisions = || (now - below(30) as i64, now - below(4) as i64);
         let (created, modified) = (revisions(), revisions());
@@ -141,8 +141,8 @@ fn each_combination_of_options_reads_as_in_a_model() {
 fn golden_bytes() {
     let mut store = Store::default();
     let txn = steps(vec![put("a", "1", NO_LEASE), delete(Span::Between("b".into(), "c".into()))]);
-    let done = store.write(&txn, NO_QUOTA, MOST_KEYS).unwrap();
-    store.write(&steps(vec![delete(Span::Key("a".into()))]), NO_QUOTA, MOST_KEYS).unwrap();
+    let done = store.write(&txn, NO_QUOTA, MAX_KEYS).unwrap();
+    store.write(&steps(vec![delete(Span::Key("a".into()))]), NO_QUOTA, MAX_KEYS).unwrap();
     assert_eq!(
         postcard::to_allocvec(&Write { txn, quota: 7 }).unwrap(),
         [1, 0, 2, 1, 1, b'a', 1, 1, b'1', 1, 0, 0, 2, 1, 1, b'b', 1, b'c', 1, 0, 7]
@@ -164,7 +164,7 @@ fn a_transaction_without_a_tree_is_refused() {
         (vec![Block::default(); 2], Refusal::Malformed),
         (chain, Refusal::TooManySteps),
     ] {
-        assert_eq!(Store::default().write(&Txn { blocks }, NO_QUOTA, MOST_KEYS), Err(refusal));
+        assert_eq!(Store::default().write(&Txn { blocks }, NO_QUOTA, MAX_KEYS), Err(refusal));
     }
 }
 
@@ -184,21 +184,21 @@ fn only_branches_that_exclude_each_other_may_write_one_key() {
 fn a_large_write_is_refused_whole_and_a_large_result_is_deferred() {
     let mut store = Store::default();
     let key = |number: usize| Bytes::from(format!("{number:06}"));
-    for number in 0..=MOST_KEYS {
+    for number in 0..=MAX_KEYS {
         store.keys.adopt(Record { key: key(number), version: 1, ..Record::default() }.into());
     }
-    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA, MOST_KEYS), Err(Refusal::TooManyKeys));
-    assert_eq!((store.revision, store.keys.len()), (1, MOST_KEYS + 1));
+    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA, MAX_KEYS), Err(Refusal::TooManyKeys));
+    assert_eq!((store.revision, store.keys.len()), (1, MAX_KEYS + 1));
     let mut emptied = store.clone();
     emptied.write(&steps(vec![delete(all())]), NO_QUOTA, MANY_KEYS).unwrap();
     assert_eq!((emptied.revision, emptied.keys.len()), (2, 0));
 
     let read = || Step::Read(Read::of(all(), Detail::Count));
     let done = store
-        .write(&steps(vec![read(), delete(Span::Between(key(0), key(2_000))), read()]), NO_QUOTA, MOST_KEYS)
+        .write(&steps(vec![read(), delete(Span::Between(key(0), key(2_000))), read()]), NO_QUOTA, MAX_KEYS)
         .unwrap();
     assert!(done.outputs.iter().all(|(_, output)| matches!(output, Output::Deferred(..))));
-    store.write(&steps(vec![put(key(0), "later", 0)]), NO_QUOTA, MOST_KEYS).unwrap();
+    store.write(&steps(vec![put(key(0), "later", 0)]), NO_QUOTA, MAX_KEYS).unwrap();
     let pages = store.finish(done, Budget(usize::MAX)).unwrap().pages;
     let seen =
         Vec::from_iter(pages.iter().map(|(revision, page)| (*revision, page.count, page.entries.len())));
@@ -210,22 +210,22 @@ fn long_keys_and_compared_values_count_as_many_keys() {
     let mut store = Store::default();
     let long = Bytes::from(vec![b'a'; 1 << 20]);
     for number in 1..=30 {
-        store.write(&steps(vec![put(long.slice(number..), long.clone(), 0)]), NO_QUOTA, MOST_KEYS).unwrap();
+        store.write(&steps(vec![put(long.slice(number..), long.clone(), 0)]), NO_QUOTA, MAX_KEYS).unwrap();
         store
-            .write(&steps(vec![put(vec![b'b', number as u8], long.clone(), 0)]), NO_QUOTA, MOST_KEYS)
+            .write(&steps(vec![put(vec![b'b', number as u8], long.clone(), 0)]), NO_QUOTA, MAX_KEYS)
             .unwrap();
     }
-    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA, MOST_KEYS), Err(Refusal::TooManyKeys));
+    assert_eq!(store.write(&steps(vec![delete(all())]), NO_QUOTA, MAX_KEYS), Err(Refusal::TooManyKeys));
     let span = Span::From("b".into());
     let conditions =
         vec![Condition { span: span.clone(), relation: Relation::Equal, operand: Operand::Value(long) }];
     assert_eq!(
-        store.write(&Txn { blocks: vec![Block { conditions, ..Block::default() }] }, NO_QUOTA, MOST_KEYS),
+        store.write(&Txn { blocks: vec![Block { conditions, ..Block::default() }] }, NO_QUOTA, MAX_KEYS),
         Err(Refusal::TooManyKeys)
     );
     let sorted = Step::Read(Read { sort_by: Field::Value, ..Read::of(span, Detail::Count) });
     assert!(matches!(
-        store.write(&steps(vec![sorted]), NO_QUOTA, MOST_KEYS).unwrap().outputs[..],
+        store.write(&steps(vec![sorted]), NO_QUOTA, MAX_KEYS).unwrap().outputs[..],
         [(_, Output::Deferred(..))]
     ));
 }

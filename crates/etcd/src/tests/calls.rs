@@ -31,7 +31,7 @@ async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
 
 #[tokio::test]
 async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     let mut watching = etcd.watch(0).await.unwrap();
     watching.next().await;
     let mut calls = Vec::new();
@@ -118,7 +118,7 @@ async fn a_caller_that_gives_up_at_the_head_of_the_queue_does_not_hold() {
 
 #[tokio::test]
 async fn an_observer_gets_each_proclaimed_value() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     etcd.grant(1).await;
     let request = CampaignRequest { name: "e".into(), lease: 1, value: "first".into() };
     let CampaignResponse { leader, .. } =
@@ -140,7 +140,7 @@ async fn an_observer_gets_each_proclaimed_value() {
 
 #[tokio::test]
 async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
-    let (_cluster, [Door { gateway, .. }]) = start().await;
+    let (_cluster, [TestGateway { gateway, .. }]) = start().await;
     let padded = |length: usize| format!("{{}}{}", " ".repeat(length - 2));
     for (path, header, body, status, words) in [
         (
@@ -189,7 +189,7 @@ async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
 async fn a_request_may_be_as_large_as_in_etcd() {
     let cluster = Cluster::dev(1).registry(register).configure(|_, server| server.command_bytes(1_664 << 10));
     let cluster = cluster.await.unwrap();
-    let Door { etcd, gateway: _gateway } = Door::at(cluster.replica(0).unwrap());
+    let TestGateway { etcd, gateway: _gateway } = TestGateway::at(cluster.replica(0).unwrap());
     // The key and the heads of both fields take 7 bytes.
     let largest = (1_536 << 10) - 7;
     etcd.put("a", vec![0; largest]).await;

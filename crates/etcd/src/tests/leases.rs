@@ -1,7 +1,7 @@
 //! Leases through a change of leader, and with many keys.
 
 use super::*;
-use crate::store::MOST_KEYS;
+use crate::store::MAX_KEYS;
 
 /// Waits until the seconds that lease 7 has left meet a condition.
 async fn wait_for(etcd: &Etcd, holds: fn(i64) -> bool) {
@@ -38,16 +38,16 @@ async fn a_restart_of_the_whole_cluster_gives_a_lease_time_for_its_renewal() {
     drop(door);
     cluster.kill(0).await.unwrap();
     cluster.restart(0).await.unwrap();
-    wait_for(&Door::at(cluster.replica(0).unwrap()).etcd, |left| left > 10).await;
+    wait_for(&TestGateway::at(cluster.replica(0).unwrap()).etcd, |left| left > 10).await;
 }
 
 #[tokio::test]
 async fn a_lease_and_a_deletion_may_have_more_keys_than_earlier_servers_allow() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     etcd.grant(7).await;
     // Each KiB of a key counts as another key.
     let key = |number: usize| format!("{number}{}", "k".repeat(1_000 << 10));
-    let keys = MOST_KEYS / 1_000 + 1;
+    let keys = MAX_KEYS / 1_000 + 1;
     let mut last = 0;
     for number in 0..keys {
         last = etcd.put_with(&key(number), "", 7).await.unwrap();

@@ -26,19 +26,19 @@ use crate::{Gateway, register};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A gateway, and a client of it.
-struct Door {
+struct TestGateway {
     gateway: Gateway,
     etcd: Etcd,
 }
 
-impl Door {
-    fn at(replica: &Replica) -> Door {
-        Door::of(Gateway::builder(replica))
+impl TestGateway {
+    fn at(replica: &Replica) -> TestGateway {
+        TestGateway::of(Gateway::builder(replica))
     }
 
-    fn of(builder: crate::GatewayBuilder) -> Door {
+    fn of(builder: crate::GatewayBuilder) -> TestGateway {
         let gateway = builder.start(listener()).unwrap();
-        Door {
+        TestGateway {
             etcd: Etcd(Client::new(Endpoint::from_shared(gateway.url()).unwrap().connect_lazy())),
             gateway,
         }
@@ -50,9 +50,9 @@ fn listener() -> TcpListener {
 }
 
 /// Starts a cluster with a gateway at each server.
-async fn start<const N: usize>() -> (Cluster, [Door; N]) {
+async fn start<const N: usize>() -> (Cluster, [TestGateway; N]) {
     let cluster = Cluster::dev(N).registry(register).await.unwrap();
-    let doors = std::array::from_fn(|server| Door::at(cluster.replica(server).unwrap()));
+    let doors = std::array::from_fn(|server| TestGateway::at(cluster.replica(server).unwrap()));
     (cluster, doors)
 }
 

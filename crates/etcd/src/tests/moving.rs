@@ -7,11 +7,11 @@ use atomix::Atomix;
 use super::*;
 use crate::{COMMAND_BYTES, Import, ImportError};
 
-async fn server(directory: &Path) -> (Replica, Door) {
+async fn server(directory: &Path) -> (Replica, TestGateway) {
     let builder = Replica::builder("127.0.0.1:0").data_dir(directory).registry(register);
     let replica = builder.command_bytes(COMMAND_BYTES).bootstrap(["127.0.0.1:0"]).await.unwrap();
     replica.ready().await.unwrap();
-    let door = Door::at(&replica);
+    let door = TestGateway::at(&replica);
     (replica, door)
 }
 

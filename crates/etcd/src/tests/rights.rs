@@ -163,7 +163,7 @@ async fn strangers_take_no_connection_from_a_client_with_a_login() {
 async fn without_a_leader_neither_a_login_nor_wrong_tokens_keep_a_client_from_local_reads() {
     let (mut cluster, [door, ..]) = start::<3>().await;
     // This caller is new at its gateway, and has to pass the pool.
-    let other = Door::at(cluster.replica(0).unwrap());
+    let other = TestGateway::at(cluster.replica(0).unwrap());
     door.etcd.put("a", "").await;
     door.etcd.all(false).await.unwrap();
     cluster.isolate(0).unwrap();

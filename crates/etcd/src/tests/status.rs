@@ -8,7 +8,7 @@ use super::*;
 
 const PROBES: [&str; 3] = ["/health", "/health?serializable=true", "/readyz"];
 
-async fn assert_answers(door: &Door, path: &str, status: u16, words: &str) {
+async fn assert_answers(door: &TestGateway, path: &str, status: u16, words: &str) {
     let mut socket = TcpStream::connect(door.gateway.address()).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
@@ -72,7 +72,7 @@ async fn no_session_of_the_gateway_reports_the_process_of_the_server() {
 #[tokio::test]
 async fn a_full_store_is_ready_and_the_doctor_names_its_quota() {
     let cluster = Cluster::dev(1).registry(register).await.unwrap();
-    let door = Door::of(Gateway::builder(cluster.replica(0).unwrap()).quota(1_000));
+    let door = TestGateway::of(Gateway::builder(cluster.replica(0).unwrap()).quota(1_000));
     door.etcd.put("a", vec![0; 2_000]).await;
     assert_answers(&door, "/health", 503, "ALARM NOSPACE").await;
     for path in
@@ -91,7 +91,7 @@ async fn probes_pass_while_calls_find_no_room() {
     let cluster = Cluster::dev(1).registry(register).await.unwrap();
     let mut limits = atomix_http::server::ConnectionLimits::default();
     limits.connections = 2;
-    let door = Door::of(Gateway::builder(cluster.replica(0).unwrap()).limits(limits));
+    let door = TestGateway::of(Gateway::builder(cluster.replica(0).unwrap()).limits(limits));
     door.etcd.put("a", "").await;
 
     let late = Etcd(Client::new(Endpoint::from_shared(door.gateway.url()).unwrap().connect_lazy()));

@@ -10,7 +10,7 @@ fn revisions(response: &WatchResponse) -> Vec<i64> {
 
 #[tokio::test]
 async fn progress_follows_all_events_of_a_watch_that_catches_up() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     for _ in 0..12 {
         etcd.put("a", vec![0; 100_000]).await;
     }
@@ -31,7 +31,7 @@ async fn progress_follows_all_events_of_a_watch_that_catches_up() {
 
 #[tokio::test]
 async fn a_watch_catches_up_across_many_changes_of_other_keys() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     // One search looks at 4,096 changes.
     for _ in 0..42 {
         futures_util::future::join_all((0..100).map(|_| etcd.put("a", ""))).await;
@@ -50,7 +50,7 @@ async fn a_watch_catches_up_across_many_changes_of_other_keys() {
 
 #[tokio::test]
 async fn each_change_in_a_range_wakes_its_watch() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     let request = WatchCreateRequest { key: "b".into(), range_end: "d".into(), ..Default::default() };
     let mut watching = etcd.watch_with(request).await.unwrap();
     assert!(watching.next().await.created);
@@ -71,7 +71,7 @@ async fn each_change_in_a_range_wakes_its_watch() {
 
 #[tokio::test]
 async fn progress_waits_for_the_start_of_a_watch() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     let mut watching = etcd.watch(3).await.unwrap();
     watching.ask_for_progress();
     assert!(watching.next().await.created);
@@ -83,7 +83,7 @@ async fn progress_waits_for_the_start_of_a_watch() {
 
 #[tokio::test]
 async fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     etcd.put("a", "").await;
     let delete = DeleteRangeRequest { key: "a".into(), ..Default::default() };
     etcd.0.call::<DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", delete).await.unwrap();
@@ -100,7 +100,7 @@ async fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
 
 #[tokio::test]
 async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     for key in ["a", "b", "c"] {
         etcd.put(key, vec![0; 700_000]).await;
     }
@@ -128,7 +128,7 @@ async fn a_revision_is_split_only_for_a_watch_that_allows_fragments() {
 
 #[tokio::test]
 async fn a_stop_ends_streams_with_an_error_after_which_clients_move() {
-    let (_cluster, [Door { etcd, gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway }]) = start().await;
     let mut watching = etcd.watch(0).await.unwrap();
     watching.next().await;
     let ((), ended) = tokio::join!(gateway.stop(), watching.try_next());
@@ -137,7 +137,7 @@ async fn a_stop_ends_streams_with_an_error_after_which_clients_move() {
 
 #[tokio::test]
 async fn a_watch_that_resumes_after_any_revision_that_it_has_reported_loses_nothing() {
-    let (_cluster, [Door { etcd, gateway: _gateway }]) = start().await;
+    let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
     // Each deletion has several events in one revision.
     let mut last = 0;
     for round in 0..3 {

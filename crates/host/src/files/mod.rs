@@ -15,7 +15,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Most symbolic links that are followed, as in Linux.
+/// Maximum number of symbolic links that are followed, as in Linux.
 const LINKS: usize = 40;
 /// The file that each data directory has, once a server or a restore has used it.
 const LOCK: &str = "lock";

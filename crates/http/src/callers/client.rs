@@ -17,7 +17,7 @@ use crate::request::idempotency::is_replay;
 
 /// Time without a request after which a handle closes. Opening one costs a write.
 const IDLE: Duration = Duration::from_secs(10);
-/// Most idle handles of a caller. A further one closes the older half.
+/// Maximum number of idle handles of a caller. A further one closes the older half.
 const KEPT: usize = 512;
 
 pub(crate) struct Client {

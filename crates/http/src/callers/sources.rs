@@ -16,9 +16,9 @@ use super::Client;
 
 /// Requests between two sweeps from which on an address is busy.
 const BUSY: u32 = 50;
-/// Most addresses of one caller with a client of their own.
+/// Maximum number of addresses of one caller with a client of their own.
 const OWN_CLIENTS: usize = 8;
-/// Most addresses of one caller whose requests are counted between two sweeps.
+/// Maximum number of addresses of one caller whose requests are counted between two sweeps.
 const COUNTED: usize = 4_096;
 /// Number of sweeps after which an address that is no longer busy returns to the shared client.
 const QUIET_SWEEPS: u32 = 30;

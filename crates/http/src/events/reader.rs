@@ -17,7 +17,7 @@ use super::{Feed, HEARTBEAT};
 use crate::callers::Caller;
 use crate::problem::Problem;
 
-/// Most bytes that a reader copies at once. It holds no event of the ring, however large.
+/// Maximum bytes that a reader copies at once. It holds no event of the ring, however large.
 const CHUNK_BYTES: usize = 8 << 10;
 /// The first line of a stream: a browser connects again after so many milliseconds.
 const RETRY: &str = "retry: 1000\n";

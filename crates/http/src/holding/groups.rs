@@ -12,7 +12,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, Visit};
+use super::visit::{SessionHeader, SessionRequest};
 use super::{Options, Release, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
@@ -71,7 +71,7 @@ impl GroupMembers {
     (status = 200, description = "The session is a member", body = Grant),
 ))]
 async fn join_group(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     _: NoParams,
     Options(Joining { id, data }): Options<Joining>,
@@ -96,7 +96,7 @@ async fn join_group(
 #[utoipa::path(delete, path = "/v1/groups/members/{*path}", tag = "groups", params(At, Release, SessionHeader),
     responses((status = 204, description = "The membership has ended")))]
 async fn leave_group(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {

@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, Visit};
+use super::visit::{SessionHeader, SessionRequest};
 use super::{Release, contend, milliseconds, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -75,7 +75,7 @@ impl Contention {
     (status = 409, description = "Another client has the lock. After a wait, the place stays for up to 2 s"),
 ))]
 async fn acquire_lock(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(params): Params<Acquire>,
 ) -> Result<Json<Grant>, Rejection> {
@@ -86,7 +86,7 @@ async fn acquire_lock(
 #[utoipa::path(delete, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Release, SessionHeader),
     responses((status = 204, description = "The session does not have it any more")))]
 async fn release_lock(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {

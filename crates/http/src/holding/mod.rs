@@ -36,8 +36,8 @@ use utoipa::IntoParams;
 
 use self::grant::{Ending, Grant, Kind, Wanted};
 use self::rejection::Rejection;
+use self::visit::SessionRequest;
 pub(crate) use self::visit::Sessions;
-use self::visit::Visit;
 use crate::gateway::{Routes, Shared};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
@@ -71,7 +71,7 @@ struct Release {
 
 /// Answers a request for a grant that another client may have.
 async fn contend(
-    visit: &Visit,
+    visit: &SessionRequest,
     path: &str,
     wanted: Wanted,
     wait_ms: Option<u64>,
@@ -83,7 +83,7 @@ async fn contend(
 
 /// Answers a request to give a grant back, or to wait for it no more.
 async fn release(
-    visit: &Visit,
+    visit: &SessionRequest,
     kind: Kind,
     path: String,
     grant: Option<u64>,

@@ -9,7 +9,7 @@ use super::refusals;
 use crate::problem::Result;
 
 /// The places of all sessions that have a connection of this gateway: those that open, and bound ones.
-pub(super) struct Places {
+pub(super) struct SessionPermits {
     most: usize,
     taken: Arc<Mutex<Taken>>,
 }
@@ -21,14 +21,14 @@ struct Taken {
 }
 
 /// The place of one session. Dropping it frees the place.
-pub(super) struct Place {
+pub(super) struct SessionPermit {
     taken: Arc<Mutex<Taken>>,
     identity: String,
 }
 
-impl Places {
+impl SessionPermits {
     pub(super) fn new(most: usize) -> Self {
-        Places { most, taken: Arc::default() }
+        SessionPermits { most, taken: Arc::default() }
     }
 
     /// Returns the maximum number of sessions of all callers, and of one. One token or certificate gets half of all,
@@ -38,7 +38,7 @@ impl Places {
         (self.most, (!identity.is_empty()).then_some(self.most.div_ceil(2)))
     }
 
-    pub(super) fn take(&self, identity: String) -> Result<Place> {
+    pub(super) fn take(&self, identity: String) -> Result<SessionPermit> {
         let (most, share) = self.limits(&identity);
         let mut taken = self.taken.lock();
         if let Some(share) = share
@@ -51,11 +51,11 @@ impl Places {
         }
         taken.all += 1;
         *taken.by_identity.entry(identity.clone()).or_default() += 1;
-        Ok(Place { taken: self.taken.clone(), identity })
+        Ok(SessionPermit { taken: self.taken.clone(), identity })
     }
 }
 
-impl Drop for Place {
+impl Drop for SessionPermit {
     fn drop(&mut self) {
         let mut taken = self.taken.lock();
         taken.all -= 1;

@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 use super::grant::{Grant, Kind, Wanted};
 use super::locks::Contention;
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, Visit};
+use super::visit::{SessionHeader, SessionRequest};
 use super::{Release, contend, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -44,7 +44,7 @@ struct Acquire {
     (status = 409, description = "Other clients have the permits, or the semaphore has another number in all"),
 ))]
 async fn acquire_permits(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(params): Params<Acquire>,
 ) -> Result<Json<Grant>, Rejection> {
@@ -57,7 +57,7 @@ async fn acquire_permits(
     params(At, Release, SessionHeader),
     responses((status = 204, description = "The session does not have them any more")))]
 async fn release_permits(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::grant::Renewal;
-use super::visit::{Opened, SessionHeader, Visit};
+use super::visit::{Opened, SessionHeader, SessionRequest};
 use super::{Options, Sessions, milliseconds};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -92,7 +92,7 @@ async fn open_session(
     (status = 410, description = "The session has ended"),
     (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
 ))]
-async fn renew_session(visit: Visit, _: NoParams) -> Result<Json<Renewal>> {
+async fn renew_session(visit: SessionRequest, _: NoParams) -> Result<Json<Renewal>> {
     visit.renew().await.map(Json)
 }
 
@@ -101,7 +101,7 @@ async fn renew_session(visit: Visit, _: NoParams) -> Result<Json<Renewal>> {
     (status = 204, description = "The session has ended"),
     (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
 ))]
-async fn close_session(visit: Result<Visit>, _: NoParams) -> Result<StatusCode> {
+async fn close_session(visit: Result<SessionRequest>, _: NoParams) -> Result<StatusCode> {
     match async { visit?.close().await }.await {
         Err(problem) if problem.code != Code::SessionEnded => Err(problem),
         _ => Ok(StatusCode::NO_CONTENT),

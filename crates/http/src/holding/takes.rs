@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Ending, Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, Visit};
+use super::visit::{SessionHeader, SessionRequest};
 use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
@@ -83,7 +83,7 @@ struct TaskFailure {
     retry_after_ms: Option<u64>,
 }
 
-async fn take(visit: &Visit, path: &str, wanted: Wanted, wait: Wait) -> Result<Response, Rejection> {
+async fn take(visit: &SessionRequest, path: &str, wanted: Wanted, wait: Wait) -> Result<Response, Rejection> {
     Ok(match visit.acquire(path, wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
         Some(grant) => Json(grant).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
@@ -92,7 +92,7 @@ async fn take(visit: &Visit, path: &str, wanted: Wanted, wait: Wait) -> Result<R
 
 /// Answers a request that ends an item or a task.
 async fn report(
-    visit: Result<Visit>,
+    visit: Result<SessionRequest>,
     kind: Kind,
     path: &str,
     InHand { grant }: InHand,
@@ -112,7 +112,7 @@ async fn report(
     (status = 204, description = "There was no item in time"),
 ))]
 async fn take_item(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(wait): Params<Wait>,
     key: TakeKey,
@@ -126,7 +126,7 @@ async fn take_item(
     (status = 409, description = "The session has lost the item"),
 ))]
 async fn finish_item(
-    visit: Result<Visit>,
+    visit: Result<SessionRequest>,
     At(path): At,
     Params(params): Params<InHand>,
 ) -> Result<StatusCode, Rejection> {
@@ -137,7 +137,7 @@ async fn finish_item(
 #[utoipa::path(post, path = "/v1/queues/fail/{*path}", tag = "queues", params(At, InHand, SessionHeader),
     responses((status = 204, description = "The session does not have the item any more")))]
 async fn fail_item(
-    visit: Result<Visit>,
+    visit: Result<SessionRequest>,
     At(path): At,
     Params(params): Params<InHand>,
 ) -> Result<StatusCode, Rejection> {
@@ -151,7 +151,7 @@ async fn fail_item(
     (status = 204, description = "No task was due in time"),
 ))]
 async fn take_task(
-    visit: Visit,
+    visit: SessionRequest,
     At(path): At,
     Params(wait): Params<Wait>,
     key: TakeKey,
@@ -165,7 +165,7 @@ async fn take_task(
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn finish_task(
-    visit: Result<Visit>,
+    visit: Result<SessionRequest>,
     At(path): At,
     Params(params): Params<InHand>,
 ) -> Result<StatusCode, Rejection> {
@@ -179,7 +179,7 @@ async fn finish_task(
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn fail_task(
-    visit: Result<Visit>,
+    visit: Result<SessionRequest>,
     At(path): At,
     Params(params): Params<InHand>,
     Options(body): Options<TaskFailure>,
@@ -198,7 +198,7 @@ async fn fail_task(
 #[utoipa::path(post, path = "/v1/tasks/release/{*path}", tag = "tasks", params(At, InHand, SessionHeader),
     responses((status = 204, description = "The session does not have the task any more")))]
 async fn release_task(
-    visit: Result<Visit>,
+    visit: Result<SessionRequest>,
     At(path): At,
     Params(params): Params<InHand>,
 ) -> Result<StatusCode, Rejection> {
@@ -210,6 +210,10 @@ async fn release_task(
     (status = 200, description = "The task, with its new validity", body = Grant),
     (status = 409, description = "The session has lost the task"),
 ))]
-async fn extend_task(visit: Visit, At(path): At, Params(params): Params<Extend>) -> Result<Json<Grant>> {
+async fn extend_task(
+    visit: SessionRequest,
+    At(path): At,
+    Params(params): Params<Extend>,
+) -> Result<Json<Grant>> {
     visit.extend(&path, params.grant, Duration::from_millis(params.by_ms)).await.map(Json)
 }

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use super::grant::{Ending, Grant, Kind, Renewal, Wanted};
-use super::places::{Place, Places};
+use super::places::{SessionPermit, SessionPermits};
 use super::rejection::Rejection;
 use super::{bound, delegated, refusals};
 use crate::Limits;
@@ -39,7 +39,7 @@ const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
 pub(crate) struct Sessions {
     /// A random number of this gateway.
     pub(super) gateway: u64,
-    pub(super) places: Places,
+    pub(super) places: SessionPermits,
     /// The number of the next poll in a delegated session.
     pub(super) next_poll: AtomicU64,
     bound: bound::Table,
@@ -50,7 +50,7 @@ pub(super) struct Connection {
     pub(super) atomix: Atomix,
     pub(super) cluster: Arc<dyn Session>,
     pub(super) ttl: Duration,
-    pub(super) place: Place,
+    pub(super) place: SessionPermit,
 }
 
 /// A session that is promised to its caller.
@@ -67,7 +67,7 @@ pub(super) fn random() -> Result<u64> {
 impl Sessions {
     pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = RandomState::new().hash_one(());
-        let places = Places::new(limits.sessions);
+        let places = SessionPermits::new(limits.sessions);
         Sessions { gateway, places, next_poll: AtomicU64::new(0), bound: bound::Table::new(gateway) }
     }
 
@@ -113,7 +113,7 @@ impl Connection {
     }
 }
 
-/// The description of [`Visit`].
+/// The description of [`SessionRequest`].
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
@@ -124,12 +124,12 @@ pub(super) struct SessionHeader {
 }
 
 /// One request in a session.
-pub(super) enum Visit {
-    Delegated(delegated::Visit),
-    Bound(bound::Visit),
+pub(super) enum SessionRequest {
+    Delegated(delegated::SessionRequest),
+    Bound(bound::SessionRequest),
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Visit {
+impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
@@ -139,9 +139,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Visit {
             return Err(Problem::malformed("send the `session` of `POST /v1/sessions` as `Atomix-Session`"));
         }
         if let Some(visit) = caller.shared.sessions.bound.visit(id, &caller) {
-            return visit.map(Visit::Bound);
+            return visit.map(SessionRequest::Bound);
         }
-        delegated::Visit::of(id, caller).map(Visit::Delegated).ok_or_else(|| {
+        delegated::SessionRequest::of(id, caller).map(SessionRequest::Delegated).ok_or_else(|| {
             let detail = "another server has opened this session before the upgrade was final, or this one before \
                 a restart; its grants stay until their validity ends: use that server, or open a new session";
             Problem::new(Code::SessionElsewhere, detail)
@@ -149,20 +149,20 @@ impl<S: Send + Sync> FromRequestParts<S> for Visit {
     }
 }
 
-impl Visit {
+impl SessionRequest {
     /// Promises the session and all its grants.
     pub(super) async fn renew(&self) -> Result<Renewal> {
         match self {
-            Visit::Delegated(visit) => visit.renew().await,
-            Visit::Bound(visit) => visit.renew().await,
+            SessionRequest::Delegated(visit) => visit.renew().await,
+            SessionRequest::Bound(visit) => visit.renew().await,
         }
     }
 
     /// Ends the session, and gives everything back.
     pub(super) async fn close(&self) -> Result<()> {
         match self {
-            Visit::Delegated(visit) => visit.close().await,
-            Visit::Bound(visit) => visit.close().await,
+            SessionRequest::Delegated(visit) => visit.close().await,
+            SessionRequest::Bound(visit) => visit.close().await,
         }
     }
 
@@ -174,16 +174,16 @@ impl Visit {
         wait_ms: Option<u64>,
     ) -> Result<Option<Grant>> {
         match self {
-            Visit::Delegated(visit) => visit.acquire(path, &wanted, wait_ms).await,
-            Visit::Bound(visit) => visit.acquire(path, wanted, wait_ms).await,
+            SessionRequest::Delegated(visit) => visit.acquire(path, &wanted, wait_ms).await,
+            SessionRequest::Bound(visit) => visit.acquire(path, wanted, wait_ms).await,
         }
     }
 
     /// Ends a request that waits.
     pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
         match self {
-            Visit::Delegated(visit) => visit.withdraw(kind, path).await,
-            Visit::Bound(visit) => visit.withdraw(&bound::Name::new(kind, path.into())),
+            SessionRequest::Delegated(visit) => visit.withdraw(kind, path).await,
+            SessionRequest::Bound(visit) => visit.withdraw(&bound::Name::new(kind, path.into())),
         }
     }
 
@@ -197,17 +197,17 @@ impl Visit {
         ending: Ending,
     ) -> Result<(), Rejection> {
         match (self, ending) {
-            (Visit::Delegated(visit), ending) => visit.end(kind, path, number, &ending).await,
-            (Visit::Bound(visit), Ending::Release) => visit.release(kind, path, number).await,
-            (Visit::Bound(visit), ending) => visit.finish(kind, path, number, ending).await,
+            (SessionRequest::Delegated(visit), ending) => visit.end(kind, path, number, &ending).await,
+            (SessionRequest::Bound(visit), Ending::Release) => visit.release(kind, path, number).await,
+            (SessionRequest::Bound(visit), ending) => visit.finish(kind, path, number, ending).await,
         }
     }
 
     /// Lets the session keep a task beyond the patience of its queue.
     pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
         match self {
-            Visit::Delegated(visit) => visit.extend(path, number, by).await,
-            Visit::Bound(visit) => visit.extend(path, number, by).await,
+            SessionRequest::Delegated(visit) => visit.extend(path, number, by).await,
+            SessionRequest::Bound(visit) => visit.extend(path, number, by).await,
         }
     }
 }

@@ -17,10 +17,10 @@ use crate::gateway::{Routes, Shared};
 use crate::problem::{Problem, Result};
 
 const PAGE_ROWS: usize = 1_000;
-const MOST_PAGE_ROWS: usize = 10_000;
+const MAX_PAGE_ROWS: usize = 10_000;
 
 #[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
-/// Most examinations by the doctor at one time.
+/// Maximum number of examinations by the doctor at one time.
 pub(crate) const EXAMINATIONS: usize = 2;
 
 pub(crate) fn routes(shared: &Shared) -> Routes {
@@ -36,7 +36,7 @@ pub(crate) fn routes(shared: &Shared) -> Routes {
 /// Reads the parameter `limit`.
 fn page_rows(limit: Option<usize>) -> Result<usize> {
     match limit.unwrap_or(PAGE_ROWS) {
-        rows @ 1..=MOST_PAGE_ROWS => Ok(rows),
-        _ => Err(Problem::malformed(format!("`limit` must be from 1 to {MOST_PAGE_ROWS}"))),
+        rows @ 1..=MAX_PAGE_ROWS => Ok(rows),
+        _ => Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_PAGE_ROWS}"))),
     }
 }

@@ -29,7 +29,7 @@ struct List {
     under: Option<String>,
     /// Selects one resource. It excludes `under`.
     at: Option<String>,
-    /// Most rows, 1,000 by default.
+    /// Maximum number of rows, 1,000 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
     /// The `next` of the page before. Rows move between pages when the list changes.

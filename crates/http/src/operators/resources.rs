@@ -15,7 +15,7 @@ use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, NoParams, Params};
 
-/// Most elements in a sample.
+/// Maximum number of elements in a sample.
 const SAMPLE: usize = 100;
 
 pub(super) fn routes() -> Routes {
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Routes {
 struct List {
     /// Selects the resources at this path and below it. The default is `/`.
     under: Option<String>,
-    /// Most resources, 1,000 by default.
+    /// Maximum number of resources, 1,000 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
     /// The `next` of the page before.

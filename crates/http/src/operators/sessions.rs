@@ -26,7 +26,7 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct List {
-    /// Most sessions, 1,000 by default.
+    /// Maximum number of sessions, 1,000 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
     /// The `next` of the page before.

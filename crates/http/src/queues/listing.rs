@@ -47,7 +47,7 @@ enum State {
 struct List {
     #[param(inline)]
     state: State,
-    /// Most tasks of the page: 100 by default. A page of large tasks has fewer.
+    /// Maximum number of tasks of the page: 100 by default. A page of large tasks has fewer.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
     /// The `next` of the page before.

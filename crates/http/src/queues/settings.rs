@@ -37,7 +37,7 @@ struct TaskSettings {
     backoff_first_ms: Option<u64>,
     /// Longest such wait: 300,000 by default.
     backoff_longest_ms: Option<u64>,
-    /// Most tasks, including dead ones.
+    /// Maximum number of tasks, including dead ones.
     capacity: Option<u64>,
     rate_limit: Option<RateLimit>,
 }

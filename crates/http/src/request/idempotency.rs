@@ -22,7 +22,7 @@ use utoipa::IntoParams;
 use utoipa::openapi::RefOr;
 
 use super::conditions::{FENCE, single};
-use super::room::Room;
+use super::room::BodyBudget;
 use super::{At, json};
 use crate::callers::Caller;
 use crate::gateway::{Routes, Shared};
@@ -30,7 +30,7 @@ use crate::problem::{Code, Outcome, PROBLEM_JSON, Problem, Result};
 
 const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
-const LONGEST_KEY: usize = 255;
+const MAX_KEY: usize = 255;
 
 tokio::task_local! {
     static IS_REPLAY: bool;
@@ -102,7 +102,7 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     let key = key_of(&parts)?.to_owned();
     let body = Bytes::from(json::read(body, shared).await?);
     // The body counts once, also if the handler runs twice or reads none.
-    if let Some(room) = parts.extensions.remove::<Arc<Room>>() {
+    if let Some(room) = parts.extensions.remove::<Arc<BodyBudget>>() {
         room.take(&body)?;
     }
     let keyed = keyed_request(&caller, &key, &parts, &body);
@@ -174,11 +174,11 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
 fn key_of(parts: &Parts) -> Result<&str> {
     let text = single(&parts.headers, &KEY)?.unwrap_or_default();
     let key = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
-    if (1..=LONGEST_KEY).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if (1..=MAX_KEY).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(key);
     }
     Err(Problem::malformed(format!(
-        "`Idempotency-Key` has 1 to {LONGEST_KEY} visible ASCII characters: send a UUID, for example"
+        "`Idempotency-Key` has 1 to {MAX_KEY} visible ASCII characters: send a UUID, for example"
     )))
 }
 

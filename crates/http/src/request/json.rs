@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
-use super::room::Room;
+use super::room::BodyBudget;
 use super::whole_number;
 use crate::gateway::Shared;
 pub(crate) use crate::json::Data;
@@ -29,7 +29,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, shared: &Arc<Shared>) -> Result<Self> {
-        let room = request.extensions().get::<Arc<Room>>().cloned();
+        let room = request.extensions().get::<Arc<BodyBudget>>().cloned();
         let bytes = read(request.into_body(), shared).await?;
         room.map(|room| room.take(&bytes)).transpose()?;
         let text = str::from_utf8(&bytes).map_err(|_| Problem::malformed("the body is not UTF-8"))?;

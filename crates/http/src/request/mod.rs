@@ -25,7 +25,7 @@ pub(crate) use self::conditions::{
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params, whole_number};
 pub(crate) use self::refusal::RefusalForm;
-use self::room::Room;
+use self::room::BodyBudget;
 use crate::callers::Caller;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
@@ -47,7 +47,7 @@ pub struct Peer {
 /// Refuses other origins, and callers without any right. Gives each other request its [`Caller`].
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
-    let room = Arc::new(Room::new(shared.clone()));
+    let room = Arc::new(BodyBudget::new(shared.clone()));
     let form = RefusalForm::of(&request);
     let mut response = match with_caller(shared, request).await {
         Ok(mut request) => {

@@ -8,14 +8,14 @@ use atomix::resource::encoding::Any;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
-pub(super) struct Room {
+pub(super) struct BodyBudget {
     shared: Arc<Shared>,
     taken: AtomicUsize,
 }
 
-impl Room {
+impl BodyBudget {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Room { shared, taken: AtomicUsize::new(0) }
+        BodyBudget { shared, taken: AtomicUsize::new(0) }
     }
 
     /// Takes room for the value of this JSON. A list of digits takes many times the bytes of its text.
@@ -31,7 +31,7 @@ impl Room {
     }
 }
 
-impl Drop for Room {
+impl Drop for BodyBudget {
     fn drop(&mut self) {
         self.shared.arriving.add_permits(*self.taken.get_mut());
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::meters::Limit;
-use super::places::{NoRoom, Place};
+use super::places::{ConnectionClass, NoRoom};
 
 /// Longest time in which a caller takes no byte while the server stops.
 const WRITE_TIME_AT_STOP: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ pub(super) struct Activity {
 
 pub(super) struct State {
     pub(super) phase: Phase,
-    place: Place,
+    place: ConnectionClass,
     /// Since when the socket takes no bytes.
     pub(super) blocked: Option<Instant>,
     /// Bytes that a response's body has produced since the buffers were last empty.

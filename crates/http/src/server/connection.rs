@@ -22,7 +22,7 @@ use crate::Peer;
 use crate::problem::{Code, Problem};
 
 /// Smallest buffer that hyper accepts.
-const LEAST_BUFFER: usize = 8 << 10;
+const MIN_BUFFER: usize = 8 << 10;
 /// Longest time for which a jump of the wall clock can hide the end of a certificate.
 const CLOCK_CHECK: Duration = Duration::from_secs(10);
 /// Time before the end of a caller's certificate in which its connection only finishes a request.
@@ -116,7 +116,7 @@ async fn converse(
         // `drive` enforces `head_time` instead. Hyper's timer would also count the time between two requests.
         .header_read_timeout(None)
         .max_header_size(limits.head_bytes)
-        .max_buf_size(limits.head_bytes.max(LEAST_BUFFER))
+        .max_buf_size(limits.head_bytes.max(MIN_BUFFER))
         .serve_connection(TokioIo::new(wire), Service { activity: activity.clone(), peer });
     let end = drive(&mut connection, last_request, activity).await;
     let phase = activity.state().phase;

@@ -13,11 +13,11 @@ use tokio_rustls::server::TlsStream;
 use super::{Context, Https, refusal};
 use crate::problem::Problem;
 
-/// Most handshakes that read files and sign at one time. A handshake that waits for its caller takes no turn.
+/// Maximum number of handshakes that read files and sign at one time. A handshake that waits for its caller takes no turn.
 pub(super) const AT_ONCE: usize = 2;
 /// First byte of a TLS handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// Most bytes of a response that wait for the socket after their encryption.
+/// Maximum bytes of a response that wait for the socket after their encryption.
 const BUFFERED_BYTES: usize = 16 << 10;
 
 /// Returns the encrypted stream. A failure concerns only the caller, which has got an alert or a refusal.

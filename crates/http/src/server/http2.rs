@@ -29,7 +29,7 @@ use crate::Peer;
 
 /// The bytes with which a caller begins HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Most requests of one connection at a time. A caller may also cancel so many at once.
+/// Maximum number of requests of one connection at a time. A caller may also cancel so many at once.
 const STREAMS: u32 = 16_384;
 /// Bytes that a caller may send ahead for one request, and for all requests of its connection.
 const STREAM_WINDOW: u32 = 1 << 20;

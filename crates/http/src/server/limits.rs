@@ -11,18 +11,18 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectionLimits {
-    /// Most open connections: 10,000, and at most [`file_percent`](Self::file_percent) of the open files. A further
+    /// Maximum number of open connections: 10,000, and at most [`file_percent`](Self::file_percent) of the open files. A further
     /// one replaces the connection that has been without a request for longest.
     ///
     /// A sixteenth of them carries only probes, so that other requests can still be refused with a reason.
     pub connections: usize,
     /// Share of the process's limit of open files that connections may take: 25 %.
     pub file_percent: u8,
-    /// Most unfinished TLS handshakes: 1,024. A further one replaces the oldest.
+    /// Maximum number of unfinished TLS handshakes: 1,024. A further one replaces the oldest.
     pub handshakes: usize,
     /// Longest time of a TLS handshake: 10 s.
     pub handshake_time: Duration,
-    /// Most bytes of a request's line and headers: 64 KiB.
+    /// Maximum bytes of a request's line and headers: 64 KiB.
     pub head_bytes: usize,
     /// Longest time in which a request's line and headers must arrive: 10 s.
     pub head_time: Duration,
@@ -31,7 +31,7 @@ pub struct ConnectionLimits {
     pub idle_time: Duration,
     /// Longest time in which a caller takes no byte of a response: 60 s.
     pub write_time: Duration,
-    /// Most streams of one HTTP/2 connection that the server resets for an error of the caller: 4,096. The
+    /// Maximum number of streams of one HTTP/2 connection that the server resets for an error of the caller: 4,096. The
     /// next error closes the connection. Without a limit, a caller that reads nothing could fill the memory
     /// with resets.
     ///

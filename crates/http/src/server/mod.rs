@@ -47,7 +47,7 @@ use tokio::task::JoinHandle;
 
 pub use self::limits::ConnectionLimits;
 use self::meters::Meters;
-use self::places::Places;
+use self::places::ConnectionTable;
 use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
 use crate::{Gateway, request};
@@ -63,7 +63,7 @@ struct Context {
     limits: ConnectionLimits,
     probes: Vec<String>,
     refusal: Option<Refusal>,
-    places: Places,
+    places: ConnectionTable,
     /// Turns for the work of a TLS handshake.
     signing: Arc<Semaphore>,
     meters: Meters,
@@ -219,7 +219,7 @@ impl ServerBuilder {
             router: router.with_state(()),
             https,
             has_http2,
-            places: Places::new(&limits),
+            places: ConnectionTable::new(&limits),
             limits,
             probes,
             refusal,

@@ -10,7 +10,7 @@ use super::ConnectionLimits;
 
 /// What a connection counts as. A number is its position in the order in which connections give way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ConnectionClass {
     Handshake(u64),
     Waiting(u64),
     Request,
@@ -21,7 +21,7 @@ pub(super) enum Place {
 pub(super) struct NoRoom;
 
 /// The places of all connections of a server.
-pub(super) struct Places {
+pub(super) struct ConnectionTable {
     pub(super) most_connections: usize,
     pub(super) most_requests: usize,
     most_handshakes: usize,
@@ -39,11 +39,11 @@ struct Table {
 
 impl Table {
     /// Returns `false` if the connection has had to give way.
-    fn leave(&mut self, place: Place) -> bool {
+    fn leave(&mut self, place: ConnectionClass) -> bool {
         match place {
-            Place::Handshake(position) => self.handshakes.remove(&position).is_some(),
-            Place::Waiting(position) => self.waiting.remove(&position).is_some(),
-            Place::Request => {
+            ConnectionClass::Handshake(position) => self.handshakes.remove(&position).is_some(),
+            ConnectionClass::Waiting(position) => self.waiting.remove(&position).is_some(),
+            ConnectionClass::Request => {
                 self.requests -= 1;
                 true
             }
@@ -60,10 +60,10 @@ fn close_oldest(signals: &mut BTreeMap<u64, Arc<Notify>>) -> bool {
     signals.pop_first().map(|(_, signal)| signal.notify_one()).is_some()
 }
 
-impl Places {
+impl ConnectionTable {
     pub(super) fn new(limits: &ConnectionLimits) -> Self {
         let most_connections = limits.usable_connections();
-        Places {
+        ConnectionTable {
             most_connections,
             most_requests: most_connections - most_connections.div_ceil(16),
             most_handshakes: limits.handshakes.max(1),
@@ -83,28 +83,28 @@ impl Places {
     }
 
     /// Returns the place of a new connection with TLS, and whether another handshake has had to give way.
-    pub(super) fn begin_handshake(&self, signal: &Arc<Notify>) -> (Place, bool) {
+    pub(super) fn begin_handshake(&self, signal: &Arc<Notify>) -> (ConnectionClass, bool) {
         let mut table = self.table.lock();
         let has_replaced =
             table.handshakes.len() >= self.most_handshakes && close_oldest(&mut table.handshakes);
         let position = table.position();
         table.handshakes.insert(position, signal.clone());
-        (Place::Handshake(position), has_replaced)
+        (ConnectionClass::Handshake(position), has_replaced)
     }
 
     /// Returns the place of a connection that waits for a request from now on.
-    pub(super) fn wait(&self, former: Option<Place>, signal: &Arc<Notify>) -> Place {
+    pub(super) fn wait(&self, former: Option<ConnectionClass>, signal: &Arc<Notify>) -> ConnectionClass {
         let mut table = self.table.lock();
         let position = table.position();
         if former.is_none_or(|former| table.leave(former)) {
             table.waiting.insert(position, signal.clone());
         }
-        Place::Waiting(position)
+        ConnectionClass::Waiting(position)
     }
 
     /// Returns the place of a connection with a request. After a refusal, it keeps its former place.
-    pub(super) fn begin_request(&self, former: Place) -> Result<Place, NoRoom> {
-        if former == Place::Request {
+    pub(super) fn begin_request(&self, former: ConnectionClass) -> Result<ConnectionClass, NoRoom> {
+        if former == ConnectionClass::Request {
             return Ok(former);
         }
         let mut table = self.table.lock();
@@ -114,10 +114,10 @@ impl Places {
             return Err(NoRoom);
         }
         table.requests += 1;
-        Ok(Place::Request)
+        Ok(ConnectionClass::Request)
     }
 
-    pub(super) fn leave(&self, place: Place) {
+    pub(super) fn leave(&self, place: ConnectionClass) {
         self.table.lock().leave(place);
     }
 }

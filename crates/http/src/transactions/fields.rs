@@ -9,7 +9,7 @@ use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 use atomix::{Index, Version};
 
-/// Most slips of the finger between a misspelled name and the one that a message proposes.
+/// Maximum number of slips of the finger between a misspelled name and the one that a message proposes.
 const SLIPS: usize = 2;
 
 /// Characters of a text that a message repeats.

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{BusEvent, BusOperations, Leave, Place, PlaceId, Places, Show, Unwatch, Watch};
 
-/// Most bytes of an address and names.
+/// Maximum bytes of an address and names.
 const PLACE_BYTES: usize = 64 << 10;
-/// Most bytes of a page, unless its first place has more.
+/// Maximum bytes of a page, unless its first place has more.
 const PAGE_BYTES: usize = 512 << 10;
-/// Most places of an ended session that one entry of the log removes.
+/// Maximum number of places of an ended session that one entry of the log removes.
 const PER_ENTRY: usize = 128;
 
 /// Where the clients of a bus listen.

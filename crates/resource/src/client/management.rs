@@ -16,7 +16,7 @@ use atomix_session::Session;
 pub use super::sizes::sizes;
 use crate::error::ResourceError;
 use crate::own_writes::footprint::KeysWritten;
-use crate::own_writes::{Enclosing, Place};
+use crate::own_writes::{Enclosing, ResourceInSession};
 use crate::path::{full_path, is_valid_path};
 
 /// Outcome of a deletion.
@@ -49,7 +49,7 @@ pub fn delete(
     let path = &*full_path(path);
     let deletion = is_valid_path(path).then(|| {
         let delete = Envelope::Delete(DeleteResource { path: path.into(), force });
-        let place = Place::new(&**session, session.client().as_ref(), &path.into());
+        let place = ResourceInSession::new(&**session, session.client().as_ref(), &path.into());
         let own_write = Enclosing::running().note(place, KeysWritten::Unknown);
         let completion = session.submit(delete.encode(), &mut |_| ());
         own_write.submitted();

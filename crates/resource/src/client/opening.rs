@@ -17,7 +17,7 @@ use super::instance::{InstanceRef, OpenInstance, RecoveringInstance, ReopenReque
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::path::{full_path, is_valid_path};
-use crate::registry::stopped::is_guarded;
+use crate::registry::stopped::is_user_defined;
 use crate::request::marks::marked_opening;
 use crate::state::operation::Operations;
 use crate::state::resource::{CodecOf, Resource};
@@ -163,7 +163,7 @@ fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing
 /// an earlier kind.
 async fn defer(session: Arc<dyn Session>, request: OpenRequest) -> Result<Arc<OpenInstance>, ResourceError> {
     let unknown = ResourceError::UnknownKind(request.kind);
-    if !is_guarded(request.kind) || !is_offered(&*session, request.kind).await {
+    if !is_user_defined(request.kind) || !is_offered(&*session, request.kind).await {
         return Err(unknown);
     }
     if !is_valid_path(&request.path) {

@@ -12,7 +12,7 @@ use super::wire::{Action, Answer, Command, Key, Shortage, Terms};
 use crate::registry::Registry;
 use crate::revocation::{millis, noticed_instance};
 
-/// Most sessions whose deadlines one entry handles.
+/// Maximum number of sessions whose deadlines one entry handles.
 const SWEEPS_PER_ENTRY: usize = 128;
 
 impl Registry {

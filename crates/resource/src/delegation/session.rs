@@ -16,7 +16,7 @@ use crate::receipts::wire::{Hash, hash};
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
 const REMEMBERED: usize = 1_024;
-/// Most polls of one request. A poll that is displaced gets no event, and learns the result when it resumes.
+/// Maximum number of polls of one request. A poll that is displaced gets no event, and learns the result when it resumes.
 const POLLS: usize = 8;
 
 /// A delegated session. Snapshots contain the fields of this file's types in their order.

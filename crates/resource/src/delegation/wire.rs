@@ -12,7 +12,7 @@ use crate::state::operation::Operation;
 
 /// The sequence with which a resource sees the request of each holding.
 pub const REQUEST: Sequence = Sequence(1);
-/// Most bytes of the key of a take, and of each call that a holding keeps.
+/// Maximum bytes of the key of a take, and of each call that a holding keeps.
 const KEPT_BYTES: usize = 255;
 /// The bit of a [`wake_address`].
 const WAKE: u64 = 1 << 61;

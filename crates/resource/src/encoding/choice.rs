@@ -11,7 +11,7 @@ use super::error::EncodingError;
 use super::{decode_value, deserializer, encode_state, encode_value, serializer, token, value};
 use crate::Operations;
 
-/// Most levels of lists and maps in what a client sends. A reply that contains it stays below the limit of
+/// Maximum number of levels of lists and maps in what a client sends. A reply that contains it stays below the limit of
 /// values.
 const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 

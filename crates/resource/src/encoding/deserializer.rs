@@ -14,10 +14,10 @@ use serde::forward_to_deserialize_any;
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
 use super::stack;
-use super::stack::{MOST_ROOM, Room};
+use super::stack::{MAX_ROOM, StackBudget};
 use super::token::{Input, Integer, Read, Token};
 
-/// Most options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would
+/// Maximum number of options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would
 /// otherwise wrap a token that is not `None` without end. The bytes can hold 255 options, each with some
 /// newtypes.
 const WRAPPERS: u16 = 4_096;
@@ -33,7 +33,7 @@ pub(super) fn decode_request<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: 
 }
 
 fn decode_as<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32, is_request: bool) -> Result<T> {
-    stack::with_room(MOST_ROOM, |room| {
+    stack::with_room(MAX_ROOM, |room| {
         let mut decoder = Decoder::<F> {
             input: Input(bytes),
             peeked: None,
@@ -64,7 +64,7 @@ struct Decoder<'d, F> {
     limit: u32,
     /// Options and newtypes that were begun since a token was read.
     wrappers: u16,
-    room: &'d Room,
+    room: &'d StackBudget,
     /// Whether the value is the key of a map. JSON has only text there, so text is read as a number or bool.
     is_key: bool,
     /// Whether bytes are given as bytes, and not as the list that most types expect.

@@ -9,13 +9,13 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
-use super::stack::{MOST_ROOM, Room};
+use super::stack::{MAX_ROOM, StackBudget};
 use super::token::{Group, Integer, Token, Write};
 use super::{scratch, stack};
 
 /// Encodes a value with at most this many levels of lists and maps, and this many bytes.
 pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, bytes: usize) -> Result<Bytes> {
-    stack::with_room(MOST_ROOM, |room| {
+    stack::with_room(MAX_ROOM, |room| {
         let mut out = scratch::take();
         let limits = Limits { levels, bytes, room };
         value.serialize(Encoder::<F>::new(&mut out, levels, &limits))?;
@@ -28,7 +28,7 @@ pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, by
 struct Limits<'a> {
     levels: u32,
     bytes: usize,
-    room: &'a Room,
+    room: &'a StackBudget,
 }
 
 impl Limits<'_> {

@@ -13,8 +13,8 @@ use self::system::{CAN_SWITCH, Stack};
 const FIRST_ROOM: usize = 128 << 10;
 /// Bytes of a stack beyond its room. They hold the frames between two checks.
 const RESERVE: usize = 4 << 20;
-/// Most bytes of stack for one value. A command of 1 MiB needs less, even in an unoptimized build.
-pub(crate) const MOST_ROOM: usize = 2 << 30;
+/// Maximum bytes of stack for one value. A command of 1 MiB needs less, even in an unoptimized build.
+pub(crate) const MAX_ROOM: usize = 2 << 30;
 /// Sizes of the stack for the code of a program's own resource, in the order in which they are tried.
 const LARGE_SIZES: [usize; 4] = [1 << 30, 256 << 20, 64 << 20, 16 << 20];
 
@@ -28,18 +28,18 @@ thread_local! {
 
 /// The part of a stack that one attempt to encode or decode may use.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct StackBudget {
     floor: usize,
     is_used_up: Cell<bool>,
     /// Whether no larger room is allowed.
     is_largest: bool,
 }
 
-impl Room {
+impl StackBudget {
     #[inline]
     fn below_here(bytes: usize, is_largest: bool) -> Self {
         let floor = if CAN_SWITCH { position().saturating_sub(bytes) } else { 0 };
-        Room { floor, is_used_up: Cell::new(false), is_largest }
+        StackBudget { floor, is_used_up: Cell::new(false), is_largest }
     }
 
     /// Returns whether the attempt that has just ended counts: it had enough room, or can't get more.
@@ -63,8 +63,8 @@ impl Room {
 /// # Panics
 /// If the system has no memory for a stack. An error could give a command another result on this server than
 /// on the others.
-pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> T {
-    let room = Room::below_here(FIRST_ROOM, FIRST_ROOM >= most);
+pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&StackBudget) -> T) -> T {
+    let room = StackBudget::below_here(FIRST_ROOM, FIRST_ROOM >= most);
     if let Some(value) = Some(attempt(&room)).filter(|_| room.is_last_attempt()) {
         return value;
     }
@@ -78,14 +78,14 @@ pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&Room) -> T) -> 
 
 /// The loop of [`with_room`]. It has no type parameter, so that it is compiled once and not for each value.
 #[cold]
-fn repeat_until_it_fits(most: usize, attempt: &mut dyn FnMut(&Room)) {
+fn repeat_until_it_fits(most: usize, attempt: &mut dyn FnMut(&StackBudget)) {
     let mut bytes = FIRST_ROOM;
     let mut is_done = false;
     while !is_done {
         bytes = bytes.saturating_mul(4).min(most);
         let mut stack = Stack::new(bytes + RESERVE).expect("no memory for the stack that a deep value needs");
         run(&mut stack, &mut || {
-            let room = Room::below_here(bytes, bytes >= most);
+            let room = StackBudget::below_here(bytes, bytes >= most);
             attempt(&room);
             is_done = room.is_last_attempt();
         });

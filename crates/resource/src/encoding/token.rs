@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::error::EncodingError;
 
-/// Most levels of lists and maps inside each other.
+/// Maximum number of levels of lists and maps inside each other.
 pub(super) const DEPTH: u32 = 128;
 
 /// One scalar, or the beginning of a list or map.

@@ -58,8 +58,8 @@ pub(crate) use self::registry::{TokenCheck, Tokens};
 use crate::state::context::{CommandContext, Context};
 use crate::state::operation::{Apply, Operation};
 
-/// Most locks whose tokens one resource stores.
-const MOST_LOCKS: usize = 1_024;
+/// Maximum number of locks whose tokens one resource stores.
+const MAX_LOCKS: usize = 1_024;
 
 /// Proof that its bearer was granted a lock. The servers accept the token until the lock has a later holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -221,10 +221,10 @@ impl Fences {
     }
 
     fn make_room(&mut self, cx: &Context<'_>) -> Result<(), FenceRefusal> {
-        if self.greatest.len() >= MOST_LOCKS {
+        if self.greatest.len() >= MAX_LOCKS {
             self.greatest =
                 self.greatest.iter().filter(|(lock, _)| cx.exists(**lock)).map(|(l, t)| (*l, *t)).collect();
         }
-        if self.greatest.len() < MOST_LOCKS { Ok(()) } else { Err(FenceRefusal::TooManyLocks) }
+        if self.greatest.len() < MAX_LOCKS { Ok(()) } else { Err(FenceRefusal::TooManyLocks) }
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{FenceRefusal, FencingToken, wire};
 use crate::registry::Registry;
 use crate::registry::state::State;
-use crate::registry::stopped::{guarded, is_guarded};
+use crate::registry::stopped::{guarded, is_user_defined};
 use crate::state::operation::Reply;
 
 /// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier
@@ -66,7 +66,7 @@ impl State {
         // The announcement can't ask such a resource for its tokens. No program of an earlier version has
         // one, so none can differ.
         let forgets_tokens = || {
-            let slot = self.resources.get(&resource).filter(|slot| is_guarded(slot.kind));
+            let slot = self.resources.get(&resource).filter(|slot| is_user_defined(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
         };
         if self.tokens.is_announced || (forgets_tokens() && cx.level(Feature::Fencing.name()) > 0) {
@@ -101,7 +101,7 @@ impl State {
         }
         // If the program's code panics here, no token counts as held.
         let held = guarded(|| slot.machine.held_tokens()).unwrap_or(Some(Vec::new()));
-        let does_not_tell = held.is_none() && recorded.is_none() && is_guarded(slot.kind);
+        let does_not_tell = held.is_none() && recorded.is_none() && is_user_defined(slot.kind);
         if does_not_tell {
             return None;
         }

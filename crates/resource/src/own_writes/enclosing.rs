@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
 use super::footprint::KeysWritten;
-use super::log::{ClosureLog, OwnWrite, Place};
+use super::log::{ClosureLog, OwnWrite, ResourceInSession};
 
 thread_local! {
     /// The closures that this thread is running.
@@ -62,7 +62,7 @@ impl Enclosing {
     }
 
     /// Adds a write that is about to be submitted to the log of each closure.
-    pub(crate) fn note(&self, place: Place, keys: KeysWritten) -> Arc<OwnWrite> {
+    pub(crate) fn note(&self, place: ResourceInSession, keys: KeysWritten) -> Arc<OwnWrite> {
         let write = OwnWrite::new(place, keys);
         for log in self.logs() {
             log.add_write(write.clone());

@@ -11,7 +11,7 @@ use super::footprint::{Influence, KeysRead, KeysWritten};
 use crate::error::ResourceError;
 use crate::transaction::Part;
 
-/// Most memory for the writes in one log. Beyond it, the closure counts as the possible cause of any
+/// Maximum memory for the writes in one log. Beyond it, the closure counts as the possible cause of any
 /// conflict.
 const WRITE_BYTES: usize = 16 << 20;
 
@@ -35,7 +35,7 @@ impl Moment {
 
 /// A resource, and the session that uses it.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct ResourceInSession {
     cluster: Option<ClusterId>,
     session: SessionId,
     /// Address of the client, if that outlasts its sessions.
@@ -43,24 +43,24 @@ pub(crate) struct Place {
     path: Arc<str>,
 }
 
-impl Place {
+impl ResourceInSession {
     pub(crate) fn new(
         session: &dyn Session,
         client: Option<&Arc<RecoveringSession>>,
         path: &Arc<str>,
     ) -> Self {
         let client = client.map(|client| Arc::as_ptr(client).addr());
-        Place { cluster: session.cluster(), session: session.id(), client, path: path.clone() }
+        ResourceInSession { cluster: session.cluster(), session: session.id(), client, path: path.clone() }
     }
 
-    fn has_other_client(&self, other: &Place) -> bool {
+    fn has_other_client(&self, other: &ResourceInSession) -> bool {
         self.session != other.session && (self.client.is_none() || self.client != other.client)
     }
 }
 
 /// A read whose result the closure has got.
 pub(crate) struct SeenRead {
-    pub(crate) place: Place,
+    pub(crate) place: ResourceInSession,
     /// `None` if the result may depend on anything in the resource.
     pub(crate) keys: Option<KeysRead>,
     /// When the client asked for the result.
@@ -70,7 +70,7 @@ pub(crate) struct SeenRead {
 }
 
 impl SeenRead {
-    fn influence_of(&self, place: &Place, keys: &KeysWritten) -> Influence {
+    fn influence_of(&self, place: &ResourceInSession, keys: &KeysWritten) -> Influence {
         let is_same_resource = place.cluster == self.place.cluster && place.path == self.place.path;
         if is_same_resource { keys.influence_on(self.keys.as_ref()) } else { Influence::None }
     }
@@ -87,7 +87,7 @@ impl fmt::Display for SeenRead {
 
 /// A write that a closure has made outside its transaction.
 pub(crate) struct OwnWrite {
-    place: Place,
+    place: ResourceInSession,
     keys: KeysWritten,
     /// The [`Moment`] by which its session had it.
     submitted_at: AtomicU64,
@@ -99,7 +99,7 @@ pub(crate) struct OwnWrite {
 }
 
 impl OwnWrite {
-    pub(super) fn new(place: Place, keys: KeysWritten) -> Arc<Self> {
+    pub(super) fn new(place: ResourceInSession, keys: KeysWritten) -> Arc<Self> {
         let [submitted_at, answered_at] = [Moment::NEVER.0; 2].map(AtomicU64::new);
         let [is_not_done, is_checked] = [false; 2].map(AtomicBool::new);
         Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done, is_checked })
@@ -223,7 +223,7 @@ impl ClosureLog {
     /// Calls `found` with each read of the running attempt that a write could change.
     pub(crate) fn find_threatened(
         &self,
-        place: &Place,
+        place: &ResourceInSession,
         keys: &KeysWritten,
         mut found: impl FnMut(&SeenRead, Influence),
     ) {

@@ -16,4 +16,4 @@ pub mod footprint;
 mod log;
 
 pub(crate) use self::enclosing::Enclosing;
-pub(crate) use self::log::{ClosureLog, Moment, OwnWrite, Place, SeenRead};
+pub(crate) use self::log::{ClosureLog, Moment, OwnWrite, ResourceInSession, SeenRead};

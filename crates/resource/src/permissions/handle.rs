@@ -13,7 +13,7 @@ use crate::client::handle::{Handle, ResourceHandle, open};
 use crate::error::{CallError, ResourceError};
 
 /// Shortest token in bytes. A shorter one could be guessed.
-const SHORTEST_TOKEN: usize = 16;
+const MIN_TOKEN: usize = 16;
 
 /// Reads and changes the rules and tokens of a cluster.
 ///
@@ -99,7 +99,7 @@ impl DistributedPermissions {
         client: &str,
         token: &AccessToken,
     ) -> impl Future<Output = Result<u64, CallError<PermissionRefusal>>> + Send + use<> {
-        let fits = (SHORTEST_TOKEN..=AccessToken::LONGEST).contains(&token.expose().len());
+        let fits = (MIN_TOKEN..=AccessToken::LONGEST).contains(&token.expose().len());
         let call = if fits {
             Ok(self.handle.command(&AddToken { client: client.into(), hash: hash(token) }))
         } else {

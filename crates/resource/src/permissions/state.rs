@@ -21,7 +21,7 @@ use crate::state::size::StateSize;
 /// The one path at which servers look for the permissions.
 pub const PATH: &str = "/.atomix/permissions";
 
-/// Most rules, and most tokens. So a [`Listing`] fits into one frame.
+/// Maximum number of rules, and most tokens. So a [`Listing`] fits into one frame.
 const MOST: usize = 4_096;
 /// Longest name of a client.
 const NAME_BYTES: usize = 128;

@@ -21,7 +21,7 @@ pub const MOST_BYTES: usize = 128 << 20;
 const RECEIPT_BYTES: usize = 224;
 /// Memory of a receipt beyond [`Receipt::bytes`], which can't change because replicas decide by it.
 const FURTHER_MEMORY: usize = 128;
-/// Most receipts that one command removes.
+/// Maximum number of receipts that one command removes.
 const EXPIRED_PER_COMMAND: usize = 64;
 
 /// Hash of the name of a receipt's client. Zero for clients without a name, and before the feature

@@ -14,7 +14,7 @@ use crate::request::Request;
 
 /// The pseudo kind of commands with a key.
 pub const LEVEL: &str = Feature::Receipts.name();
-/// Most bytes of a note.
+/// Maximum bytes of a note.
 pub const NOTE_BYTES: usize = 256 << 10;
 
 /// First byte of a [`Verdict`].

@@ -8,7 +8,7 @@ use super::digest::has_digests;
 use super::journal::{Call, Command, Journal, Record};
 use super::machine::{Machine, unshared};
 use super::state::State;
-use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, is_guarded, reason};
+use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, is_user_defined, reason};
 use crate::state::context::{Context, Work, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::tape::Tape;
@@ -68,7 +68,7 @@ impl State {
         if let Some(stopped) = self.stopped.get(&resource) {
             return CallOutcome::Stopped(stopped.reason.clone());
         }
-        let returned = if is_guarded(slot.kind) {
+        let returned = if is_user_defined(slot.kind) {
             match self.call_guarded(entry, resource, change, record) {
                 Ok(returned) => returned,
                 Err(reason) => return CallOutcome::Stopped(reason),

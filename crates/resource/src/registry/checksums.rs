@@ -7,9 +7,9 @@ use atomix_protocol::comparison::{Checksum, Page};
 use crc32c::Crc32cWriter;
 
 use super::state::{Slot, State};
-use super::stopped::{guarded, is_guarded};
+use super::stopped::{guarded, is_user_defined};
 
-/// Most resources of a page. The server's loop clones a pointer for each.
+/// Maximum number of resources of a page. The server's loop clones a pointer for each.
 const PAGE_RESOURCES: usize = 4_096;
 /// Bytes of states after which a page ends, so that the thread is soon free for other work.
 const PAGE_BYTES: u64 = 16 << 20;
@@ -33,7 +33,7 @@ impl State {
                 // The copies of a stopped resource may differ. A state that can't be written is reported when a
                 // snapshot is due.
                 let value = if is_stopped { None } else { guarded(|| crc(&slot)).ok().and_then(Result::ok) };
-                Checksum { resource, value: value.unwrap_or(0), is_own: is_guarded(slot.kind) }
+                Checksum { resource, value: value.unwrap_or(0), is_own: is_user_defined(slot.kind) }
             };
             Page { checksums: copies.into_iter().map(checksum).collect(), has_more }
         }

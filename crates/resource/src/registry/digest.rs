@@ -11,7 +11,7 @@ use imbl::OrdMap;
 
 use super::machine::Machine;
 use super::state::State;
-use super::stopped::{StopRecord, guarded, is_guarded};
+use super::stopped::{StopRecord, guarded, is_user_defined};
 use crate::registry::Registry;
 
 /// Up to this size, a state is hashed after each entry that uses it. So the servers find the first entry at
@@ -21,10 +21,10 @@ const SMALL: u64 = 4 << 10;
 const HUGE: u64 = 8 << 20;
 /// Shortest time between two hashes of a state in between, in milliseconds.
 const PAUSE: u64 = 256;
-/// Most bytes of states that are hashed per millisecond.
+/// Maximum bytes of states that are hashed per millisecond.
 const BYTES_PER_MILLISECOND: u64 = 4 << 10;
 
-/// Most hashes that wait for the engine. Above this number, the oldest are dropped.
+/// Maximum number of hashes that wait for the engine. Above this number, the oldest are dropped.
 const KEPT: usize = 16_384;
 
 /// Computed hashes, and states that need one. This is not part of the replicated state.
@@ -168,7 +168,7 @@ impl Traced for Registry {
 
 /// Whether servers compare a kind.
 pub(crate) fn has_digests(cx: &EntryContext<'_>, kind: &str) -> bool {
-    is_guarded(kind) && cx.level(DIGESTS) > 0
+    is_user_defined(kind) && cx.level(DIGESTS) > 0
 }
 
 #[derive(Default)]

@@ -26,14 +26,14 @@ use crate::state::tape::{Answers, Tape};
 const SMALL: u64 = 1 << 10;
 /// A journal may take this many times the encoded size of its state. A clone takes about as much.
 const BYTES_PER_BYTE: u64 = 2;
-/// Most bytes of one journal.
+/// Maximum bytes of one journal.
 const MOST_BYTES: u64 = 64 << 20;
 /// Time of calls that a journal may always have. A replay takes as long, and other requests wait for it.
-const SHORTEST_REPLAY: Duration = Duration::from_millis(20);
+const MIN_REPLAY: Duration = Duration::from_millis(20);
 /// A replay may also take this many times as long as the clone did. So clones cost a bounded share of all time.
 const REPLAY_PER_CLONE: u32 = 4;
 /// Milliseconds without a call after which a journal is dropped, at least.
-const SHORTEST_IDLE: u64 = 10_000;
+const MIN_IDLE: u64 = 10_000;
 /// Bytes of state that add one millisecond to that time.
 const BYTES_PER_MILLISECOND: u64 = 400;
 /// Milliseconds between two looks for idle journals.
@@ -170,12 +170,12 @@ impl Journal {
 
     /// Returns whether the journal has cost enough to pay for a new base.
     fn is_due(&self) -> bool {
-        let longest = SHORTEST_REPLAY.max(self.clone_time.unwrap_or_default() * REPLAY_PER_CLONE);
+        let longest = MIN_REPLAY.max(self.clone_time.unwrap_or_default() * REPLAY_PER_CLONE);
         self.bytes >= MOST_BYTES.min(self.state_bytes * BYTES_PER_BYTE) || self.call_time >= longest
     }
 
     fn is_idle(&self, time: ClusterTime) -> bool {
-        let idle = SHORTEST_IDLE.max(self.state_bytes / BYTES_PER_MILLISECOND);
+        let idle = MIN_IDLE.max(self.state_bytes / BYTES_PER_MILLISECOND);
         self.records.back().is_none_or(|last| last.time.0 + idle <= time.0)
     }
 

@@ -12,7 +12,7 @@ use atomix_session::{Growth, Participants, QueueGauges, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::releases::Release;
-use super::stopped::{Notification, guarded, is_guarded};
+use super::stopped::{Notification, guarded, is_user_defined};
 use crate::delegation::{Commands, Standing};
 use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
@@ -63,7 +63,7 @@ impl Drop for AnyMachine {
 /// Runs code of a kind. The state and the arguments of a program's own kind can be of any depth, so its code
 /// gets a large stack.
 fn run<R: Resource, T>(code: impl FnOnce() -> T) -> T {
-    if is_guarded(R::KIND) { on_large_stack(code) } else { code() }
+    if is_user_defined(R::KIND) { on_large_stack(code) } else { code() }
 }
 
 /// The methods of [`Resource`] that the registry calls, without type parameters.
@@ -217,7 +217,7 @@ impl<R: Resource> Machine for R {
     }
 
     fn may_be_deep(&self) -> bool {
-        is_guarded(R::KIND)
+        is_user_defined(R::KIND)
     }
 }
 
@@ -280,7 +280,7 @@ impl Kind {
 
     /// Returns whether a transaction may have this operation as a part.
     pub(crate) fn is_for_transactions(&self, number: u16) -> bool {
-        if is_guarded(self.name) {
+        if is_user_defined(self.name) {
             self.close != Some(number)
         } else {
             self.in_transactions.contains(&number)
@@ -290,13 +290,13 @@ impl Kind {
     /// Returns whether this is one of Atomix's own kinds with operations for transactions. A copy of its state
     /// is cheap.
     pub(crate) fn is_for_snapshots(&self) -> bool {
-        !is_guarded(self.name) && !self.in_transactions.is_empty()
+        !is_user_defined(self.name) && !self.in_transactions.is_empty()
     }
 
     pub(crate) fn of<R: Resource>() -> Self {
         // A kind without operations has level 1, because kinds of level 0 can't be opened.
         let level = R::Operations::LEVEL.max(1);
-        let revision = is_guarded(R::KIND).then_some(R::REVISION);
+        let revision = is_user_defined(R::KIND).then_some(R::REVISION);
         let close = R::Operations::CLOSE;
         let create = create::<R>;
         let restore = restore::<R>;
@@ -338,7 +338,7 @@ impl Kind {
 fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
     // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged
     // entries too.
-    if !is_guarded(R::KIND) || !CodecOf::<R>::IS_POSTCARD {
+    if !is_user_defined(R::KIND) || !CodecOf::<R>::IS_POSTCARD {
         return true;
     }
     let exceeds = || match number {

@@ -41,9 +41,9 @@ use bytes::Bytes;
 use self::digest::has_digests;
 use self::journal::Command;
 use self::machine::{Kind, unshared};
-use self::stand_in::Entrance;
+use self::stand_in::EntryPoint;
 use self::state::{Instance, Slot, State};
-use self::stopped::{CallOutcome, guarded, is_guarded};
+use self::stopped::{CallOutcome, guarded, is_user_defined};
 use crate::fencing::TokenCheck;
 use crate::path::is_valid_path;
 use crate::state::context::{Caller, QueryContext, with_query_revision};
@@ -119,7 +119,7 @@ impl Registry {
             Some(found) => *found,
             None => {
                 let path = Arc::from(open.path.as_str());
-                self.state.last_call.note(cx.index(), &path, kind.name, Entrance::Other("the creation"));
+                self.state.last_call.note(cx.index(), &path, kind.name, EntryPoint::Other("the creation"));
                 let Ok(Ok(machine)) = guarded(|| (kind.create)(&open.configuration)) else {
                     return OpenReply::BadConfiguration;
                 };
@@ -180,7 +180,7 @@ impl Registry {
             return Reply::refused(OperationStatus::UnknownInstance);
         };
         if let Some(slot) = self.state.resources.get(&resource) {
-            self.state.last_call.note_at(cx.index(), slot, Entrance::Command(number));
+            self.state.last_call.note_at(cx.index(), slot, EntryPoint::Command(number));
             let level = cx.level(slot.kind);
             if number > level {
                 return Reply::refused(OperationStatus::UnknownOperation);
@@ -259,9 +259,9 @@ impl Registry {
         if let Some(stopped) = self.state.stopped.get(&resource) {
             return Reply::stopped(&stopped.reason);
         }
-        self.state.last_call.note_at(index, slot, Entrance::Query(number));
+        self.state.last_call.note_at(index, slot, EntryPoint::Query(number));
         let answer = || slot.machine.query(&QueryContext { index, time, session, instance }, number, body);
-        if !is_guarded(slot.kind) {
+        if !is_user_defined(slot.kind) {
             return answer();
         }
         let revision = slot.agreed_revision(index, |name| cx.level(name));

@@ -16,7 +16,7 @@ use super::machine::{AnyMachine, Kind, unshared};
 use super::parts::Parts;
 use super::releases::Origins;
 use super::state::{Instance, Slot, State};
-use super::stopped::{guarded, is_guarded};
+use super::stopped::{guarded, is_user_defined};
 use crate::fencing::Tokens;
 use crate::path::{is_below, is_valid_path};
 use crate::revocation::Revocations;
@@ -73,7 +73,8 @@ impl SnapshotSource for State {
                 slot.machine.write(out)
             };
             write_part(out, RESOURCE, slot.machine.version(), &|out| {
-                let written = if is_guarded(slot.kind) { guarded(|| write(out)) } else { Ok(write(out)) };
+                let written =
+                    if is_user_defined(slot.kind) { guarded(|| write(out)) } else { Ok(write(out)) };
                 let with_path = |error: &dyn Display| {
                     io::Error::other(format!("the state of {} can't be written: {error}", slot.path))
                 };
@@ -212,7 +213,7 @@ impl State {
             if last.replace(id).is_some_and(|last| last >= id) {
                 return Err(found.misplaced());
             }
-            if is_guarded(kind.name) {
+            if is_user_defined(kind.name) {
                 own.push((found, body.into_bytes()?));
                 continue;
             }

@@ -12,7 +12,7 @@ use crate::state::operation::Reply;
 
 /// The way in which the code of a resource is entered.
 #[derive(Clone, Copy)]
-pub(crate) enum Entrance {
+pub(crate) enum EntryPoint {
     Command(u16),
     Query(u16),
     /// Any other way, in words.
@@ -24,7 +24,7 @@ struct Entered {
     index: Index,
     path: Arc<str>,
     kind: &'static str,
-    entrance: Entrance,
+    entrance: EntryPoint,
 }
 
 /// The resource whose code was entered last. The registry only writes it, and its stand-in reads it on another
@@ -44,14 +44,14 @@ impl LastCall {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note(&self, index: Index, path: &Arc<str>, kind: &'static str, entrance: Entrance) {
+    pub(super) fn note(&self, index: Index, path: &Arc<str>, kind: &'static str, entrance: EntryPoint) {
         let mut last = self.lock();
         // Consecutive calls mostly concern one resource. Its path then needs no further reference.
         let same = last.take().map(|last| last.path).filter(|last| Arc::ptr_eq(last, path));
         *last = Some(Entered { index, path: same.unwrap_or_else(|| path.clone()), kind, entrance });
     }
 
-    pub(super) fn note_at(&self, index: Index, slot: &Slot, entrance: Entrance) {
+    pub(super) fn note_at(&self, index: Index, slot: &Slot, entrance: EntryPoint) {
         self.note(index, &slot.path, slot.kind, entrance);
     }
 
@@ -63,7 +63,7 @@ impl LastCall {
 impl State {
     pub(super) fn note_entrance(&self, cx: &EntryContext<'_>, resource: ResourceId, words: &'static str) {
         if let Some(slot) = self.resources.get(&resource) {
-            self.last_call.note_at(cx.index(), slot, Entrance::Other(words));
+            self.last_call.note_at(cx.index(), slot, EntryPoint::Other(words));
         }
     }
 }
@@ -100,9 +100,9 @@ impl StandIn for RegistryStandIn {
             }
         };
         let operation = match entered.entrance {
-            Entrance::Command(number) => named("command", number),
-            Entrance::Query(number) => named("query", number),
-            Entrance::Other(words) => words.into(),
+            EntryPoint::Command(number) => named("command", number),
+            EntryPoint::Query(number) => named("query", number),
+            EntryPoint::Other(words) => words.into(),
         };
         Some((entered.path.to_string(), operation))
     }

@@ -29,8 +29,8 @@ use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
 use crate::unwritten::Unwritten;
 
-/// Most resources that one answer lists.
-const MOST_LISTED: usize = 400;
+/// Maximum number of resources that one answer lists.
+const MAX_LISTED: usize = 400;
 
 /// The replicated state of a registry. All its maps are persistent: a clone is cheap, and serves as a
 /// snapshot.
@@ -124,7 +124,7 @@ impl State {
     pub(crate) fn list(&self, List { under, after }: &List) -> Vec<Listed> {
         let listed =
             |(_, slot): (_, &Slot)| Listed { path: slot.path.to_string(), kind: kind_name(slot.kind).into() };
-        self.resources_under(under, after).take(MOST_LISTED).map(listed).collect()
+        self.resources_under(under, after).take(MAX_LISTED).map(listed).collect()
     }
 
     /// Returns the resources at a path and below it whose paths follow `after`.

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::Registry;
 use super::stand_in::RegistryStandIn;
 use super::state::State;
-use super::stopped::{Notification, is_guarded};
+use super::stopped::{Notification, is_user_defined};
 use crate::audit_log;
 use crate::fencing::wire;
 use crate::path::is_valid_path;
@@ -30,7 +30,7 @@ use crate::state::resource::kind_name;
 use crate::transaction::support::Support;
 use crate::transaction::wire::Commit;
 
-/// Most steps in one slice of the clean-up after a session. A step calls one resource, or removes one
+/// Maximum number of steps in one slice of the clean-up after a session. A step calls one resource, or removes one
 /// instance.
 const STEPS_PER_SLICE: usize = 128;
 
@@ -158,7 +158,7 @@ impl StateMachine for Registry {
                 let slot = resource.and_then(|resource| self.state.resources.get(&resource));
                 // Atomix's own kinds admit all commands.
                 let kind =
-                    slot.filter(|slot| is_guarded(slot.kind)).and_then(|slot| self.kinds.get(slot.kind));
+                    slot.filter(|slot| is_user_defined(slot.kind)).and_then(|slot| self.kinds.get(slot.kind));
                 kind.is_none_or(|kind| {
                     let (number, body) = wire::innermost(operation.number, body);
                     (kind.admits)(Some(number), &body)
@@ -303,7 +303,7 @@ impl StateMachine for Registry {
     fn timed_operation(&self, session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
         let own = |operation: envelope::Operation| {
             let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;
-            is_guarded(slot.kind).then_some((slot.kind, operation.number))
+            is_user_defined(slot.kind).then_some((slot.kind, operation.number))
         };
         match Request::decode(command) {
             Request::Operation { operation, .. } => own(operation),

@@ -124,7 +124,7 @@ impl State {
 /// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this
 /// protection, because it costs a second copy of the state, and a journal of calls.
 #[inline]
-pub(crate) fn is_guarded(kind: &str) -> bool {
+pub(crate) fn is_user_defined(kind: &str) -> bool {
     // Each command asks several times. Patterns need no call of `memcmp`.
     !matches!(kind.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock")
 }

@@ -8,12 +8,12 @@ use atomix_session::QueuePage;
 
 use super::state::State;
 
-/// Most resources that one query looks at, so that it does not stall the server.
-const MOST_EXAMINED: usize = 5_000;
-/// Most troubles in one answer. With the longest paths and reasons, they fit a frame.
-const MOST_FOUND: usize = 100;
-/// Most queues in one page.
-const MOST_QUEUES: usize = 500;
+/// Maximum number of resources that one query looks at, so that it does not stall the server.
+const MAX_EXAMINED: usize = 5_000;
+/// Maximum number of troubles in one answer. With the longest paths and reasons, they fit a frame.
+const MAX_FOUND: usize = 100;
+/// Maximum number of queues in one page.
+const MAX_QUEUES: usize = 500;
 
 impl State {
     pub(crate) fn troubles(&self, query: &FindTroubles) -> TroublePage {
@@ -29,7 +29,7 @@ impl State {
                 trouble.path = path.to_string();
                 page.troubles.push(trouble);
             }
-            if examined == MOST_EXAMINED || page.troubles.len() == MOST_FOUND {
+            if examined == MAX_EXAMINED || page.troubles.len() == MAX_FOUND {
                 page.next = Some(FindTroubles::after(path));
                 break;
             }
@@ -43,7 +43,7 @@ impl State {
         for (examined, (path, resource)) in (1..).zip(behind) {
             let gauges = self.resources.get(resource).and_then(|slot| slot.machine.queue_gauges(now));
             page.queues.extend(gauges.map(|gauges| (path.clone(), gauges)));
-            if examined == MOST_EXAMINED || page.queues.len() == MOST_QUEUES {
+            if examined == MAX_EXAMINED || page.queues.len() == MAX_QUEUES {
                 page.next = Some(path.clone());
                 break;
             }

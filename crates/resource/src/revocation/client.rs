@@ -19,7 +19,7 @@ use crate::permissions;
 
 /// First pause between two queries for the progress. Most holders let go at once, so it is short, and grows.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// The holders that a revocation is meant for, and their time to let go.
 ///
@@ -298,6 +298,6 @@ async fn wait_for(operator: &dyn Session, progress: &Progress) -> Result<(), Res
             return Ok(());
         }
         operator.sleep_until(operator.now() + pause).await;
-        pause = (pause * 3 / 2).min(LONGEST_PAUSE);
+        pause = (pause * 3 / 2).min(MAX_PAUSE);
     }
 }

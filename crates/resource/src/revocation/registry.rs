@@ -18,12 +18,12 @@ use crate::state::context::Caller;
 use crate::state::resource::kind_name;
 use crate::{audit_log, permissions};
 
-/// Most ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
+/// Maximum number of ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
 const REMEMBERED: usize = 1_024;
-/// Most holders whose clients a reply describes, so that it fits a frame.
+/// Maximum number of holders whose clients a reply describes, so that it fits a frame.
 const DESCRIBED: usize = 100;
 /// Longest grace period. Its timer stays until the end, also after a release.
-const LONGEST_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
+const MAX_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 
 /// The revocations and expulsions that are under way. It stays empty until the first order, at which an
 /// earlier server stops.
@@ -155,7 +155,7 @@ impl State {
         for (session, through) in holders {
             // The clean-up of an ended session takes its grants soon.
             let timeout = cx.timeout_of(session).unwrap_or_default();
-            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis).min(LONGEST_GRACE);
+            let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis).min(MAX_GRACE);
             let deadline = cx.time().plus(grace);
             self.revocations.graces.insert(cx.timers().set(deadline), Grace { resource, session, through });
             cx.intervene(Intervention::Revoked {

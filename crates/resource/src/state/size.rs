@@ -13,7 +13,7 @@ use crate::fencing::{Fenceable, Fenced};
 const REQUEST_BYTES: usize = 32;
 /// Memory of an item in a state that is measured, beside its bytes.
 const MEASURED_ITEM: u64 = 256;
-/// Most memory for each byte of such an item. So the numbers of a list don't count like the entries of a map.
+/// Maximum memory for each byte of such an item. So the numbers of a list don't count like the entries of a map.
 const MEASURED_BYTE: u64 = 24;
 /// Deepest level of structs, variants and options at which collections are looked for.
 const DEPTH: u8 = 8;

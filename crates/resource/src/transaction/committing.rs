@@ -14,8 +14,8 @@ use crate::client::handle::delivered;
 use crate::error::ResourceError;
 use crate::receipts::Attempt;
 
-/// Most requests of one commit that follow a value which has other bytes, but is equal for the program.
-const MOST_COMPARISONS: usize = 64;
+/// Maximum number of requests of one commit that follow a value which has other bytes, but is equal for the program.
+const MAX_COMPARISONS: usize = 64;
 
 /// A request that is on its way, with its idempotency key.
 type Submitted = (Completion, Option<Attempt>);
@@ -79,7 +79,7 @@ impl Draft {
             let (index, decision) = decision_in(outcome, &self.targets, self.all_parts(), &self.effects)?;
             match decision {
                 Ok(replies) => return self.complete(index, replies).await,
-                Err(failure) if comparisons < MOST_COMPARISONS && self.accept_equal_value(&failure) => {
+                Err(failure) if comparisons < MAX_COMPARISONS && self.accept_equal_value(&failure) => {
                     comparisons += 1;
                     submitted = self.send()?;
                 }

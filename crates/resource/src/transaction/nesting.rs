@@ -14,7 +14,7 @@ use super::error::{Part, TransactionError};
 use super::wire::{Call, Condition, Expectation, MOST_PARTS};
 use crate::error::ResourceError;
 use crate::own_writes::footprint::{Influence, KeysWritten};
-use crate::own_writes::{Enclosing, OwnWrite, Place};
+use crate::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 
 /// What a draft has to do with the closures around it.
 #[derive(Default)]
@@ -66,7 +66,12 @@ impl Draft {
 }
 
 /// Returns one threat for each condition, and one for all reads without a condition.
-fn threats(enclosing: &Enclosing, effect: &DraftEffect, place: &Place, keys: &KeysWritten) -> Vec<Threat> {
+fn threats(
+    enclosing: &Enclosing,
+    effect: &DraftEffect,
+    place: &ResourceInSession,
+    keys: &KeysWritten,
+) -> Vec<Threat> {
     let mut threats: Vec<Threat> = Vec::new();
     for log in enclosing.logs() {
         log.find_threatened(place, keys, |read, influence| {

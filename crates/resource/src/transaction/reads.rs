@@ -26,7 +26,7 @@ use super::wire::{Call, Expectation, Failure, READ_BYTES, Reading, decode_decisi
 use crate::client::call::own_reply;
 use crate::error::ResourceError;
 use crate::own_writes::{Moment, SeenRead};
-use crate::registry::stopped::is_guarded;
+use crate::registry::stopped::is_user_defined;
 
 /// Requests of one attempt after which it asks for a snapshot.
 const REQUESTS_BEFORE_SNAPSHOT: u32 = 3;
@@ -68,7 +68,7 @@ pub(super) struct Reads {
     pub(super) note: Option<Note>,
     /// The server's snapshot of that state.
     pub(super) snapshot: Option<Lease>,
-    snapshot_wish: SnapshotWish,
+    snapshot_wish: SnapshotPolicy,
     request: Option<(Completion, Asked)>,
     /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
     /// other.
@@ -77,7 +77,7 @@ pub(super) struct Reads {
 
 /// When a transaction asks for a snapshot.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum SnapshotWish {
+enum SnapshotPolicy {
     #[default]
     AfterSomeRequests,
     /// A read has had a conflict.
@@ -234,7 +234,7 @@ impl Draft {
         keys.dedup();
         keys.retain(|key| known.get(key).is_some_and(|known| known.reply.is_none()));
         let reads = Vec::from_iter(keys.iter().filter_map(|key| Some(known.get(key)?.call.clone())));
-        if reads.is_empty() || reads.iter().any(|read| is_guarded(self.targets.of(read).kind)) {
+        if reads.is_empty() || reads.iter().any(|read| is_user_defined(self.targets.of(read).kind)) {
             return None;
         }
         // Only a closure's own writes are followed. Other programs could miss theirs in an old snapshot.
@@ -253,9 +253,9 @@ impl Draft {
         let reading = Reading { conditions: Vec::new(), reads: reads.known.values().map(read).collect() };
         let takes_snapshot = reads.note.is_some()
             && match reads.snapshot_wish {
-                SnapshotWish::AfterSomeRequests => reads.requests > REQUESTS_BEFORE_SNAPSHOT,
-                SnapshotWish::AtOnce => true,
-                SnapshotWish::Never => false,
+                SnapshotPolicy::AfterSomeRequests => reads.requests > REQUESTS_BEFORE_SNAPSHOT,
+                SnapshotPolicy::AtOnce => true,
+                SnapshotPolicy::Never => false,
             };
         let request = if takes_snapshot {
             Request::Support(SupportQuery::TakeSnapshot(reading))
@@ -299,7 +299,7 @@ impl Draft {
             reads.snapshot = None;
             reads.note.take_if(|_| Answer::decode(body).is_none());
             if self.runner.is_none() {
-                reads.snapshot_wish = SnapshotWish::Never;
+                reads.snapshot_wish = SnapshotPolicy::Never;
             }
             return Ok(());
         }
@@ -338,7 +338,7 @@ impl Draft {
             reads.snapshot = snapshot.map(|(id, session)| Lease { id, session });
         }
         let Some(part) = conflict else { return Ok(()) };
-        reads.snapshot_wish = SnapshotWish::AtOnce;
+        reads.snapshot_wish = SnapshotPolicy::AtOnce;
         Err(TransactionError::Conflict(part))
     }
 }

@@ -144,7 +144,7 @@ impl<'a> Attempts<'a> {
             self.place = Some(updates.begin(session, part.encoded_key()).await);
             self.conflicts = Conflicts::default();
         }
-        if !self.conflicts.outlast(&mut self.draft, &mut self.turn, conflict.part()).await {
+        if !self.conflicts.wait_to_retry(&mut self.draft, &mut self.turn, conflict.part()).await {
             return Err(last_conflict(conflict, &self.log));
         }
         self.draft = std::mem::take(&mut self.draft).for_next_attempt();
@@ -176,7 +176,7 @@ struct Conflicts {
 
 impl Conflicts {
     /// Waits until the next attempt may begin. Returns `false` if the time for attempts is over.
-    async fn outlast(&mut self, draft: &mut Draft, turn: &mut Turn, part: Option<&Part>) -> bool {
+    async fn wait_to_retry(&mut self, draft: &mut Draft, turn: &mut Turn, part: Option<&Part>) -> bool {
         let Some(clock) = draft.targets.clock() else { return false };
         let now = clock.now();
         if now.since(*self.first.get_or_insert(now)) >= PATIENCE {

@@ -23,7 +23,7 @@ use crate::error::ResourceError;
 use crate::fencing::{FenceRefusal, Fenceable, Fenced, FencingToken};
 use crate::generated::ExplainReply;
 use crate::registry::machine::growth;
-use crate::registry::stopped::is_guarded;
+use crate::registry::stopped::is_user_defined;
 use crate::state::operation::{Answer, Apply, Operation, Operations};
 use crate::state::resource::{CodecOf, Resource};
 
@@ -379,7 +379,7 @@ impl<R: Resource> Scope<'_, R> {
                 Condition::Held(token),
             );
         }
-        let is_single = is_guarded(R::KIND) && !R::REPEATABLE_COMMANDS.contains(&command.0);
+        let is_single = is_user_defined(R::KIND) && !R::REPEATABLE_COMMANDS.contains(&command.0);
         let added = draft.call(&part, &self.target, command).and_then(|call| {
             draft.count(&part, call.body.len(), self.handle.encoder().most)?;
             let changes = draft.changes.entry(self.target.path.clone()).or_default();

@@ -12,7 +12,7 @@ use super::wire::{Call, Commit, Condition, Reading};
 use crate::client::handle::refusal;
 use crate::client::instance::{InstanceRef, OpenInstance};
 use crate::error::ResourceError;
-use crate::own_writes::Place;
+use crate::own_writes::ResourceInSession;
 use crate::own_writes::footprint::KeysWritten;
 use crate::receipts::Attempt;
 use crate::state::hooks::KeysReadBy;
@@ -32,8 +32,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    pub(super) fn place(&self) -> Place {
-        Place::new(&*self.instance.current().session, self.client.as_ref(), &self.path)
+    pub(super) fn place(&self) -> ResourceInSession {
+        ResourceInSession::new(&*self.instance.current().session, self.client.as_ref(), &self.path)
     }
 }
 

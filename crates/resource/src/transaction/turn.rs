@@ -20,7 +20,7 @@ const MIN_TURN: Duration = Duration::from_millis(500);
 const TURN_FACTOR: u32 = 4;
 /// First pause between two questions about a turn.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// Most times that this pause doubles.
+/// Maximum number of times that this pause doubles.
 const MAX_DOUBLINGS: u32 = 5;
 
 /// The turn of one closure, and what the closure needs it for.

@@ -17,15 +17,15 @@ use crate::fencing::FencingToken;
 
 /// The pseudo kind of transactions.
 pub(crate) const LEVEL: &str = atomix_session::TRANSACTIONS;
-/// Most reads, conditions and effects of one transaction.
+/// Maximum number of reads, conditions and effects of one transaction.
 #[doc(alias = "MAX_PARTS")]
 pub const MOST_PARTS: usize = 4_096;
-/// Most bytes that the servers read for the reads and conditions of one transaction.
+/// Maximum bytes that the servers read for the reads and conditions of one transaction.
 pub const READ_BYTES: usize = 16 << 20;
-/// Most bytes of results in one reply.
+/// Maximum bytes of results in one reply.
 pub const RESULT_BYTES: usize = 3 << 20;
 
-/// Most bytes of changed replies in one answer, beside its results.
+/// Maximum bytes of changed replies in one answer, beside its results.
 pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
 /// First byte of a [`Decision`].

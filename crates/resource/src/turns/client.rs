@@ -13,7 +13,7 @@ use atomix_session::{Session, SessionState, Subscription};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::state::LONGEST_HOLD_MS;
+use super::state::MAX_HOLD_MS;
 use super::{KeyHash, Turn, TurnRequest};
 use crate::client::handle::Handle;
 use crate::client::retry::pause_after_conflict;
@@ -29,8 +29,8 @@ const HOLD_MS: u32 = 500;
 const OUTAGE: Duration = Duration::from_secs(2);
 /// How long the client assumes that servers without turns still lack them.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
-/// Most doublings of a turn.
-const MOST_DOUBLINGS: u32 = 7;
+/// Maximum number of doublings of a turn.
+const MAX_DOUBLINGS: u32 = 7;
 
 /// A resource whose state has [`Turns`](super::Turns).
 pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
@@ -293,7 +293,7 @@ impl Update<'_> {
             }
         };
         let _events = handle.session().events(self.key.address(handle.instance()), Box::new(sink));
-        let hold_ms = (HOLD_MS << self.attempts.min(MOST_DOUBLINGS)).min(LONGEST_HOLD_MS);
+        let hold_ms = (HOLD_MS << self.attempts.min(MAX_DOUBLINGS)).min(MAX_HOLD_MS);
         let take =
             handle.command_numbered(&R::Take::from(TurnRequest { key: self.key, hold_ms }), |number| {
                 sequence.get_or_init(|| number);

@@ -11,11 +11,11 @@ use super::{KeyHash, Turn, TurnRequest};
 use crate::state::context::{Caller, CommandContext, Context};
 use crate::state::parts::Deadlines;
 
-/// Most requests at one resource. Their events fit into the outbox of one session.
-const MOST_REQUESTS: usize = 4_096;
+/// Maximum number of requests at one resource. Their events fit into the outbox of one session.
+const MAX_REQUESTS: usize = 4_096;
 /// Longest turn.
-pub(super) const LONGEST_HOLD_MS: u32 = 16_000;
-/// Most requests of an ended session that one log entry removes.
+pub(super) const MAX_HOLD_MS: u32 = 16_000;
+/// Maximum number of requests of an ended session that one log entry removes.
 const PER_SLICE: usize = 128;
 /// The smallest caller.
 const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
@@ -78,7 +78,7 @@ impl Turns {
 
     /// Queues a request.
     pub fn take(&mut self, cx: &mut CommandContext<'_>, request: TurnRequest) -> Turn {
-        if self.requests.len() >= MOST_REQUESTS {
+        if self.requests.len() >= MAX_REQUESTS {
             return Turn::Refused;
         }
         let is_taken = self.is_taken(request.key);
@@ -143,7 +143,7 @@ impl Turns {
     }
 
     fn begin(&mut self, cx: &mut Context<'_>, request: TurnRequest) {
-        self.ends.set(cx, request.key, Duration::from_millis(request.hold_ms.min(LONGEST_HOLD_MS).into()));
+        self.ends.set(cx, request.key, Duration::from_millis(request.hold_ms.min(MAX_HOLD_MS).into()));
     }
 }
 

@@ -14,9 +14,9 @@ use super::Note;
 use crate::registry::Registry;
 use crate::state::operation::Reply;
 
-/// Most deletions that the registry remembers. After that many later ones, a handle that recovers creates its
+/// Maximum number of deletions that the registry remembers. After that many later ones, a handle that recovers creates its
 /// resource again.
-const MOST_DELETED: usize = 4_096;
+const MAX_DELETED: usize = 4_096;
 
 /// What the registry keeps to remove unwritten resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl Unwritten {
         if self.is_announced {
             self.deleted.push_back(resource);
         }
-        if self.deleted.len() > MOST_DELETED {
+        if self.deleted.len() > MAX_DELETED {
             self.deleted.pop_front();
         }
     }
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn only_the_latest_deletions_are_remembered() {
         let mut unwritten = Unwritten { is_announced: true, ..Unwritten::default() };
-        (0..=MOST_DELETED as u64).for_each(|id| unwritten.note_deletion(ResourceId(id)));
+        (0..=MAX_DELETED as u64).for_each(|id| unwritten.note_deletion(ResourceId(id)));
         assert_eq!([0, 1].map(|id| unwritten.was_removed(ResourceId(id))), [true, false]);
     }
 }

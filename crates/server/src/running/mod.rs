@@ -21,35 +21,35 @@ use crate::worker::panic_message;
 use crate::{ServerError, ServerOptions};
 
 /// The place of a server that is starting.
-pub(crate) enum Place {
+pub(crate) enum RunLocation {
     Threads(Threads),
     SharedRuntime,
 }
 
-impl Place {
+impl RunLocation {
     /// Starts the threads of a server, unless its transport, its host or a paused clock rules them out.
     pub(crate) fn choose(options: &ServerOptions, transport: &dyn Transport) -> Result<Self, ServerError> {
         if !transport.suits_any_runtime() || is_clock_paused() {
-            return Ok(Place::SharedRuntime);
+            return Ok(RunLocation::SharedRuntime);
         }
-        Ok(Threads::start(options)?.map_or(Place::SharedRuntime, Place::Threads))
+        Ok(Threads::start(options)?.map_or(RunLocation::SharedRuntime, RunLocation::Threads))
     }
 
     pub(crate) fn has_threads(&self) -> bool {
-        matches!(self, Place::Threads(_))
+        matches!(self, RunLocation::Threads(_))
     }
 
     /// Returns the runtime of the loop. Sockets and timers belong to the runtime on which they are created.
     pub(crate) fn runtime(&self) -> Handle {
         match self {
-            Place::Threads(threads) => threads.runtime.clone(),
-            Place::SharedRuntime => Handle::current(),
+            RunLocation::Threads(threads) => threads.runtime.clone(),
+            RunLocation::SharedRuntime => Handle::current(),
         }
     }
 
     /// Lets further threads work on the sockets, if the server has threads of its own.
     pub(crate) fn share_sockets(&self, links: &mut Links) {
-        if let Place::Threads(threads) = self {
+        if let RunLocation::Threads(threads) = self {
             threads.sockets.attach(links);
         }
     }
@@ -59,7 +59,7 @@ impl Place {
         &self,
         work: impl Future<Output = Result<T, ServerError>> + Send + 'static,
     ) -> Result<T, ServerError> {
-        let Place::Threads(threads) = self else { return work.await };
+        let RunLocation::Threads(threads) = self else { return work.await };
         let runtime = threads.sockets.serving.as_ref().unwrap_or(&threads.runtime);
         let done = runtime.spawn(work.with_current_subscriber()).await;
         done.unwrap_or_else(|error| Err(reason_of(error)))
@@ -68,8 +68,8 @@ impl Place {
     /// Starts the loop.
     pub(crate) fn run(self, driver: Driver, heartbeat: Duration) {
         match self {
-            Place::Threads(threads) => threads.run(driver, heartbeat),
-            Place::SharedRuntime => shared_runtime::run(driver),
+            RunLocation::Threads(threads) => threads.run(driver, heartbeat),
+            RunLocation::SharedRuntime => shared_runtime::run(driver),
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::{ServerError, ServerOptions};
 /// Number of cores from which the sockets leave the loop by default.
 const ENOUGH_CORES: usize = 4;
 /// Maximum number of threads by default. The loop can't prepare frames for more.
-const MOST_THREADS: usize = 8;
+const MAX_THREADS: usize = 8;
 /// Longest wait for the end of the threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -38,7 +38,7 @@ impl Sockets {
         let (threads, serves) = match options.socket_threads {
             Some(threads) => (threads, threads > 0),
             // The loop and the disk need cores too.
-            None if cores >= ENOUGH_CORES => ((cores / 2).min(MOST_THREADS), true),
+            None if cores >= ENOUGH_CORES => ((cores / 2).min(MAX_THREADS), true),
             None => (if cores > 1 { cores } else { 0 }, false),
         };
         let mut sockets =

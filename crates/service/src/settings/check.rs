@@ -25,7 +25,7 @@ pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
 /// The settings for TLS at etcd's address: its own certificate, and then its clients.
 const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-default-client"];
-/// Most servers that form a cluster.
+/// Maximum number of servers that form a cluster.
 const VOTERS: usize = 7;
 /// Shortest session timeout that a server grants.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);

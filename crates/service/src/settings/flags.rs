@@ -38,7 +38,7 @@ pub struct Flags {
     /// --etcd-listen]
     #[arg(long, value_name = "NUMBER")]
     pub standbys: Option<usize>,
-    /// Longest wait of a stopping voter for its successor, which may have to copy the data first, with --seeds
+    /// Maximum wait of a stopping voter for its successor, which may have to copy the data first, with --seeds
     /// [default: 20s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub hand_over_timeout: Option<Duration>,
@@ -76,7 +76,7 @@ pub struct Flags {
     /// Time between two heartbeats of a leader
     #[arg(long, value_name = "DURATION", default_value = "50ms", value_parser = duration)]
     pub heartbeat: Duration,
-    /// Shortest and longest election timeout
+    /// Minimum and maximum election timeout
     #[arg(long, value_name = "SHORTEST..LONGEST", default_value = "300ms..600ms", value_parser = range)]
     pub election_timeout: (Duration, Duration),
     /// Length of a leader's lease, in which it answers linearizable reads without a round to a majority. Safe
@@ -84,11 +84,11 @@ pub struct Flags {
     /// the shortest election timeout [default: no lease]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub lease: Option<Duration>,
-    /// Longest session timeout of clients. After a restore from a copy, the cluster grants no lock for this
+    /// Maximum session timeout of clients. After a restore from a copy, the cluster grants no lock for this
     /// time [default: 24h, and after a restore the longest timeout in the copy, at least 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub longest_session_timeout: Option<Duration>,
-    /// Longest session timeout of a client that may only read. Writers of topics and groups wait at most this
+    /// Maximum session timeout of a client that may only read. Writers of topics and groups wait at most this
     /// long for it [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub reader_session_timeout: Option<Duration>,
@@ -96,7 +96,7 @@ pub struct Flags {
     /// `manual` until `atomix upgrade finish` [default: no hold]
     #[arg(long, value_name = "DURATION", value_parser = super::values::hold)]
     pub hold_upgrades: Option<atomix::upgrade::Hold>,
-    /// Shortest pause between two comparisons of all members' copies of the data, or 0s for none [default: 1m]
+    /// Minimum pause between two comparisons of all members' copies of the data, or 0s for none [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub compare_interval: Option<Duration>,
     /// Threads for the sockets and TLS of accepted connections, or 0 to leave them to the consensus thread
@@ -107,7 +107,7 @@ pub struct Flags {
     /// snapshot [default: 64MiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub snapshot_log_bytes: Option<u64>,
-    /// Longest command that this server accepts as leader, from 1MiB to 1664KiB [default: 1MiB, and 1664KiB
+    /// Maximum size of a command that this server accepts as leader, from 1MiB to 1664KiB [default: 1MiB, and 1664KiB
     /// with
     /// --etcd-listen]
     #[arg(long, value_name = "BYTES", value_parser = command_size)]

@@ -11,9 +11,9 @@ use super::layers::{Layers, Setting};
 use super::sources::{from_environment, variable};
 
 const PREFIX: &str = "ATOMIX";
-/// Most characters of a name that a warning shows.
+/// Maximum number of characters of a name that a warning shows.
 const SHOWN: usize = 100;
-/// Most warnings of one process.
+/// Maximum number of warnings of one process.
 const WARNINGS: usize = 20;
 
 /// Variables of clients, without the prefix.

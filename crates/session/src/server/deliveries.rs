@@ -10,9 +10,9 @@ use bytes::Bytes;
 
 use crate::server::table::{Backlog, SessionInfo, StoredEvent, Table};
 
-/// Most indexes with unacknowledged events on one link. Then the link waits. One is always allowed.
+/// Maximum number of indexes with unacknowledged events on one link. Then the link waits. One is always allowed.
 const EVENTS_IN_FLIGHT: u64 = 256;
-/// Most bytes of unacknowledged events on one link.
+/// Maximum bytes of unacknowledged events on one link.
 const BYTES_IN_FLIGHT: u64 = 1 << 20;
 /// Large events get room for this many of them instead, up to [`LARGE_BYTES_IN_FLIGHT`]. One at a time, they
 /// would fall behind a writer that has several large values in flight.
@@ -23,7 +23,7 @@ const FOLD_PART: u64 = 4;
 /// They are also logged when those of all sessions together exceed this many events. Otherwise a thousand
 /// watchers would keep millions of acknowledged events on each server.
 const FOLD_EVENTS: u64 = 32_768;
-/// Most sessions in one Acknowledge entry.
+/// Maximum number of sessions in one Acknowledge entry.
 const FOLDED: usize = 4_096;
 
 /// Acknowledgements that clients have sent outside the log, and events in flight to them.
@@ -32,7 +32,7 @@ const FOLDED: usize = 4_096;
 /// [`Deliveries::fold`], the time of every method grows only with the logarithm of the number of sessions.
 #[derive(Debug)]
 pub struct Deliveries {
-    /// Most unacknowledged events of a session. A session with more is given up.
+    /// Maximum number of unacknowledged events of a session. A session with more is given up.
     most: Backlog,
     /// The sessions that were in contact in this term.
     sessions: BTreeMap<SessionId, Delivery>,

@@ -22,7 +22,7 @@ use crate::{Failure, Run, Summary, World};
 const CHILD: &str = "ATOMIX_SIM_CHILD";
 /// Separates what a child's program prints from its result.
 const RESULT: &[u8] = b"\n\0atomix-sim result\0";
-/// Most bytes of a child's output in a report.
+/// Maximum bytes of a child's output in a report.
 const PRINTED_BYTES: usize = 4 << 10;
 
 pub(super) const OTHER_SIMULATIONS: &str = "a seed's process has met other simulations than its parent: the test function must take the same way each time it runs";

@@ -14,8 +14,8 @@ pub(crate) use self::case::Case;
 use self::child::{Outcome, Runner};
 use crate::{Run, Summary, World};
 
-/// Most seeds of one simulation. They would take days.
-const MOST_SEEDS: usize = 10_000_000;
+/// Maximum number of seeds of one simulation. They would take days.
+const MAX_SEEDS: usize = 10_000_000;
 
 /// A test that runs one scenario with many seeds.
 ///
@@ -69,7 +69,7 @@ impl Simulation {
             allows_threads: false,
         };
         // A child gets its seed from its parent.
-        let seeds = seeds.into_iter().take(if child::is_child() { 0 } else { MOST_SEEDS }).collect();
+        let seeds = seeds.into_iter().take(if child::is_child() { 0 } else { MAX_SEEDS }).collect();
         Simulation { seeds, marks: Vec::new(), settings }
     }
 
@@ -135,7 +135,7 @@ impl Simulation {
             return search::replay(runner, &case);
         }
         let seeds =
-            case::seeds()?.map_or_else(|| self.seeds.clone(), |seeds| seeds.take(MOST_SEEDS).collect());
+            case::seeds()?.map_or_else(|| self.seeds.clone(), |seeds| seeds.take(MAX_SEEDS).collect());
         if seeds.is_empty() {
             return Err(
                 "the simulation has no seeds, so it can't fail: give it a range such as 0..100".into()

@@ -9,7 +9,7 @@ use crate::{Line, Run, Source};
 const LAST_LINES: usize = 16;
 /// Lines before and after an earlier fault that a report shows.
 const AROUND_FAULT: usize = 2;
-/// Most faults that a report shows with the lines around them.
+/// Maximum number of faults that a report shows with the lines around them.
 const FEW_FAULTS: usize = 4;
 
 /// Describes a run that has failed. `drawn` is the number of its faults before shrinking.

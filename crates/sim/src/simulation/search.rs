@@ -11,7 +11,7 @@ use crate::{Failure, Run, Summary, os};
 
 /// One of this many seeds runs twice, to check that the program replays.
 const REPEAT_EVERY: usize = 16;
-/// Most runs that shrinking may take.
+/// Maximum number of runs that shrinking may take.
 const SHRINK_RUNS: usize = 200;
 
 /// Calls `job` for the numbers below `count`, on all cores, until it returns a result. Returns the result of

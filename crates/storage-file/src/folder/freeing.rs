@@ -8,11 +8,11 @@ use std::path::Path;
 use std::thread::{self, JoinHandle};
 
 /// A shorter file is freed about as fast as a thread starts.
-const LEAST_FILE_BYTES: u64 = 4 << 20;
+const MIN_FILE_BYTES: u64 = 4 << 20;
 /// With less free space, the storage may need the room at once.
-const LEAST_FREE_BYTES: u64 = 4 << 30;
+const MIN_FREE_BYTES: u64 = 4 << 30;
 /// The same limit, as a multiple of the file's length.
-const LEAST_FREE_FILES: u64 = 4;
+const MIN_FREE_FILES: u64 = 4;
 
 /// The removed files that are still open.
 #[derive(Debug, Default)]
@@ -45,8 +45,8 @@ impl Drop for Freeing {
 }
 
 fn may_wait(file_bytes: u64, free_bytes: u64) -> bool {
-    file_bytes >= LEAST_FILE_BYTES
-        && free_bytes >= file_bytes.saturating_mul(LEAST_FREE_FILES).max(LEAST_FREE_BYTES)
+    file_bytes >= MIN_FILE_BYTES
+        && free_bytes >= file_bytes.saturating_mul(MIN_FREE_FILES).max(MIN_FREE_BYTES)
 }
 
 #[cfg(test)]

@@ -27,14 +27,14 @@ use crate::disk::failed;
 use crate::names::{LOCK, Listing};
 use crate::{Disk, names};
 
-/// Most files that are kept open.
+/// Maximum number of files that are kept open.
 const OPEN_FILES: usize = 64;
 /// Pause before the next attempt to open a file when no descriptor was available.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
 /// Interval between two checks that the directory is at its path and has its files. Each check costs as much
 /// as a few writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Most buffers of one system call (`IOV_MAX`).
+/// Maximum number of buffers of one system call (`IOV_MAX`).
 const PARTS: usize = 1024;
 
 /// A real directory, which one process at a time can use.

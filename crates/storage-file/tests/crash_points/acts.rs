@@ -8,7 +8,7 @@ use atomix_storage::{Recovered, Storage, StorageError};
 use crate::support::workload::{self, Model, SEGMENT, Step, entries, run, term, vote};
 use crate::support::{CrashDisk, Image, OpenStorage, open};
 
-/// Most operations of a workload.
+/// Maximum number of operations of a workload.
 pub(crate) const ACTS: usize = 12;
 
 /// One operation of a workload.

@@ -24,7 +24,7 @@ use crashes::crashes;
 use tally::Tally;
 use workloads::{all, named};
 
-/// Least number of images.
+/// Minimum number of images.
 const IMAGES: usize = 100_000;
 
 #[test]

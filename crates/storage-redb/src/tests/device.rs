@@ -8,7 +8,7 @@ use atomix_storage::StorageError;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
-use crate::directory::{Format, Home};
+use crate::directory::{DatabaseDirectory, Format};
 
 /// Space is allocated in blocks of this length.
 const BLOCK: usize = 4096;
@@ -111,7 +111,7 @@ impl State {
     }
 }
 
-impl Home for Device {
+impl DatabaseDirectory for Device {
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError> {
         let named = self.0.lock().named;
         if !named {

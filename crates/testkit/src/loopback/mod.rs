@@ -74,13 +74,13 @@ pub use self::upgrade::check_upgrade;
 const TERM: Term = Term(1);
 /// Upper limit of time entries in a row without progress of cluster time. A state machine that exceeds it
 /// sets its timer again without end.
-const MOST_ENTRIES_AT_ONE_TIME: u32 = 10_000;
+const MAX_ENTRIES_AT_ONE_TIME: u32 = 10_000;
 /// Maximum age of the logged time that a query sees, as in a cluster.
 const MAX_QUERY_TIME_AGE: Duration = Duration::from_secs(1);
 /// Number of events after which an idle session acknowledges them.
-const MOST_UNACKNOWLEDGED: u64 = 64;
+const MAX_UNACKNOWLEDGED: u64 = 64;
 /// The same in bytes, as a leader has it.
-const MOST_UNACKNOWLEDGED_BYTES: u64 = limits::OUTBOX_BYTES / 4;
+const MAX_UNACKNOWLEDGED_BYTES: u64 = limits::OUTBOX_BYTES / 4;
 
 /// A state machine with sessions and a clock, without a cluster. Clones share the state.
 #[derive(Clone)]
@@ -341,7 +341,7 @@ impl World {
                 }
             }
             let backlog = self.table.backlog(*session, Index::ZERO);
-            if backlog.events > MOST_UNACKNOWLEDGED || backlog.bytes > MOST_UNACKNOWLEDGED_BYTES {
+            if backlog.events > MAX_UNACKNOWLEDGED || backlog.bytes > MAX_UNACKNOWLEDGED_BYTES {
                 let event = client.delivered;
                 let lowest_unanswered = client.sequence.next();
                 let acknowledged = Acknowledged { session: *session, event, lowest_unanswered };
@@ -436,7 +436,7 @@ impl World {
         let mut at_one_time = 0;
         while let Some((deadline, expelled)) = self.next_step().filter(|(deadline, _)| *deadline <= target) {
             at_one_time = if deadline > self.now() { 0 } else { at_one_time + 1 };
-            assert!(at_one_time < MOST_ENTRIES_AT_ONE_TIME, "a timer sets itself again without end");
+            assert!(at_one_time < MAX_ENTRIES_AT_ONE_TIME, "a timer sets itself again without end");
             self.set_clock(deadline.max(self.now()));
             match expelled {
                 Some(session) => self.log_expiry(session),

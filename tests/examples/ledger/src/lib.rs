@@ -4,7 +4,7 @@ use atomix::resource::OrdMap;
 use atomix::resource::prelude::*;
 use serde::{Deserialize, Serialize};
 
-const MOST_ACCOUNTS: usize = 100_000;
+const MAX_ACCOUNTS: usize = 100_000;
 const MOST_WATCHES: usize = 1_000;
 
 /// The state that every server holds.
@@ -50,7 +50,7 @@ impl LedgerState {
     #[command(1)]
     fn deposit(&mut self, account: String, cents: u64) -> Result<u64, Refusal> {
         let held = self.accounts.get(&account).copied();
-        if held.is_none() && self.accounts.len() >= MOST_ACCOUNTS {
+        if held.is_none() && self.accounts.len() >= MAX_ACCOUNTS {
             return Err(Refusal::Full);
         }
         let balance = held.unwrap_or(0).checked_add(cents).ok_or(Refusal::TooMuch)?;

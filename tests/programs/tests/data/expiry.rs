@@ -17,7 +17,7 @@ const MARKS: &str = "map.with_ttl map.put_for set.with_ttl multimap.with_ttl val
     map.keeping_ttl set.add_for multimap.put_for value.renew \
     expiry.alive expiry.ended";
 
-const LONGEST_MS: i64 = 4_000;
+const MAX_MS: i64 = 4_000;
 
 /// The entries by their keys. A key also decides the resource and the method: see [`Resources::write`].
 type Entries = RefCell<BTreeMap<i64, Entry>>;
@@ -41,7 +41,7 @@ fn entries_live_for_their_time() {
         });
         let written = entries.borrow().clone();
         // The slack covers slow clocks, and the last write's way to the leader.
-        world.run_for(Duration::from_millis(LONGEST_MS.unsigned_abs() + 1_000));
+        world.run_for(Duration::from_millis(MAX_MS.unsigned_abs() + 1_000));
         world.complete("auditor", PATIENCE, async move |process| {
             let resources = Resources::open(&process.atomix().await?).await?;
             for key in written.keys() {
@@ -70,7 +70,7 @@ async fn step(program: &Program, resources: &Resources, entries: &Entries) -> St
         return Ok(());
     }
     let key = program.serial();
-    let ttl = Duration::from_millis(program.random(100..LONGEST_MS).unsigned_abs());
+    let ttl = Duration::from_millis(program.random(100..MAX_MS).unsigned_abs());
     let record = |alive_until, stays| entries.borrow_mut().insert(key, Entry { alive_until, stays });
     // A timer can end early by the drift of the leader's clock, and by one millisecond (T2).
     let alive_until = now() + ttl.div_f64(1.05) - Duration::from_millis(1);

@@ -11,7 +11,7 @@ use super::stage::Stage;
 
 const FEW: u32 = 1_000;
 const MANY: u32 = 1_000_000;
-/// Most that a task may cost among many, as a multiple of its cost among few.
+/// Maximum number of that a task may cost among many, as a multiple of its cost among few.
 const MAX_RATIO: f64 = 2.0;
 /// The two sizes take turns this often, and the median counts.
 const ROUNDS: usize = 15;

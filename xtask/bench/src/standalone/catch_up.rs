@@ -24,7 +24,7 @@ use crate::measure::proxy::{CLOSED, Proxy, Traffic};
 const KEYS: u64 = 400_000;
 /// Puts in flight while the map is filled.
 const LOADERS: u64 = 512;
-/// Least length of the snapshot. A shorter one would not test much.
+/// Minimum length of the snapshot. A shorter one would not test much.
 const STATE_BYTES: u64 = 100_000_000;
 /// More entries than the log keeps before a snapshot.
 const TAIL: u64 = 150_000;

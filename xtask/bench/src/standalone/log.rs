@@ -41,7 +41,7 @@ const ROUNDS: usize = 5;
 const TURN: usize = 20;
 /// Batches before the measurement.
 const WARM_UP: usize = 500;
-/// Least ratio of the log's rate to that of the raw loop.
+/// Minimum ratio of the log's rate to that of the raw loop.
 const WANTED: f64 = 0.9;
 
 /// One row.

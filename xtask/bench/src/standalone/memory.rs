@@ -27,7 +27,7 @@ const OUTSTANDING: u64 = 512;
 const LOOK: Duration = Duration::from_millis(50);
 /// Bytes of log between two snapshots, by default.
 const SNAPSHOT_BYTES: u64 = limits::SNAPSHOT_LOG_BYTES;
-/// Most bytes of the log at the end: the part behind the older of two snapshots, what came while the newer
+/// Maximum bytes of the log at the end: the part behind the older of two snapshots, what came while the newer
 /// one was made, and segments that are spare, in reserve or prepared.
 const LOG_BYTES: u64 = 8 * SNAPSHOT_BYTES;
 /// Greatest factor by which the memory may grow.

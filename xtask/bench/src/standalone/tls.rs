@@ -19,7 +19,7 @@ const KEYS: u64 = 10_000;
 const ROUNDS: usize = 5;
 const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(4);
-/// Least share of the plain rate.
+/// Minimum share of the plain rate.
 const WANTED: f64 = 0.8;
 
 /// Starts a second cluster with TLS, and measures both. Returns whether TLS is fast enough.

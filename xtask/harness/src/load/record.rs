@@ -23,7 +23,7 @@ pub struct Writes {
     pub keys: u64,
     /// Length of a value.
     pub bytes: Range<u64>,
-    /// Least time between two writes of one writer.
+    /// Minimum time between two writes of one writer.
     pub pace: Duration,
 }
 

@@ -14,7 +14,7 @@ use super::sides;
 use crate::server;
 use crate::task::{End, Result};
 
-/// Most keys of one deletion.
+/// Maximum number of keys of one deletion.
 const DELETED: usize = 25_000;
 const STALLED_WATCHERS: usize = 1_000;
 const MIB: usize = 1 << 20;
@@ -24,7 +24,7 @@ pub(crate) struct Arguments {
     /// Keys of the large range
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// Most memory that a server may allocate
+    /// Maximum memory that a server may allocate
     #[arg(long, default_value_t = 2_560, value_name = "MIB")]
     cap: u64,
     #[command(flatten)]

@@ -12,7 +12,7 @@ use crate::task::{Context as _, Result, usage};
 
 /// The folder of the patches.
 pub(crate) const FOLDER: &str = "xtask/mutants";
-/// Most names that an error suggests.
+/// Maximum number of names that an error suggests.
 const SUGGESTIONS: usize = 5;
 
 /// A scenario of the simulator, with its name. Its error begins with the name of a checker.

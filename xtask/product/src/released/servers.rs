@@ -11,7 +11,7 @@ use super::release::{CONFIG, OPERATOR_TOKEN, Release, WAIT};
 use crate::server;
 use crate::task::Result;
 
-/// Most writes until all servers have a new snapshot.
+/// Maximum number of writes until all servers have a new snapshot.
 const FILLERS: usize = 200;
 
 /// Addresses of the gateways, one for each server. A list is empty if the release lacks that gateway.

@@ -73,7 +73,7 @@ use example;
 pub struct DistributedMap<K, V> {
     backend: MapBackend,
     consistency: Consistency,
-    /// Most changes in the queue of a stream.
+    /// Maximum number of changes in the queue of a stream.
     queue: usize,
     fence: Option<FencingToken>,
     /// How long entries live that this handle writes.

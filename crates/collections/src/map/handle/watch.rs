@@ -119,7 +119,7 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
 pub(super) struct Subscriber {
     pub(super) backend: MapBackend,
     watching: Arc<PerSession<SessionWatches>>,
-    /// Most changes in the queue of the stream.
+    /// Maximum number of changes in the queue of the stream.
     queue: usize,
     pub(super) scope: Scope,
 }

@@ -15,7 +15,7 @@ use super::span::Span;
 /// Longest key. It is above that of the first release, because keys now hold the types of their parts.
 pub const KEY_BYTES: usize = 256 << 10;
 
-/// Most watches of one map.
+/// Maximum number of watches of one map.
 #[doc(alias = "MAX_WATCHES")]
 pub const MOST_WATCHES: usize = 10_000;
 

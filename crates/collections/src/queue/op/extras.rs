@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{NAME_BYTES, NewTask, Overview, RatedSettings, Rejected};
 
-/// Most bytes of the names and values of a task's headers.
+/// Maximum bytes of the names and values of a task's headers.
 pub const HEADER_BYTES: usize = 16 << 10;
 /// Bytes that a header counts beside its name and its value.
 const BYTES_PER_HEADER: usize = 16;

@@ -7,15 +7,15 @@ use thiserror::Error;
 
 use super::{AllSettings, HEADER_BYTES, Item, Returned};
 
-/// Most tasks that one command adds.
+/// Maximum number of tasks that one command adds.
 pub const BATCH_TASKS: usize = 1_000;
-/// Most bytes of a task's key or group, and of the name or the text of a schedule.
+/// Maximum bytes of a task's key or group, and of the name or the text of a schedule.
 pub const NAME_BYTES: usize = 1_024;
-/// Most errors that a task keeps.
+/// Maximum number of errors that a task keeps.
 pub const KEPT_ERRORS: usize = 5;
-/// Most bytes that a task keeps of one error.
+/// Maximum bytes that a task keeps of one error.
 pub const ERROR_BYTES: usize = 1_024;
-/// Most schedules of a queue.
+/// Maximum number of schedules of a queue.
 pub const SCHEDULES: usize = 1_000;
 
 /// A task that a client adds.
@@ -218,7 +218,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// Most spans of a schedule. Beyond that, the oldest gap counts as covered.
+    /// Maximum number of spans of a schedule. Beyond that, the oldest gap counts as covered.
     const MAX_KEPT: usize = 8;
 
     pub(in crate::queue) fn any_covers(spans: &[Span], tick: u64) -> bool {

@@ -19,34 +19,34 @@ fn id_of(group: &str) -> GroupId {
 
 /// The place of a task in its group. The current task comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct GroupPosition {
     group: GroupId,
     is_behind: bool,
     id: Index,
 }
 
-impl Place {
+impl GroupPosition {
     fn of(id: Index, task: &Task) -> Option<Self> {
-        Some(Place { group: id_of(task.group()?), is_behind: task.additions()?.is_behind, id })
+        Some(GroupPosition { group: id_of(task.group()?), is_behind: task.additions()?.is_behind, id })
     }
 }
 
 /// The places of all tasks with a group that wait or are in hand.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Groups(OrdSet<Place>);
+pub(super) struct Groups(OrdSet<GroupPosition>);
 
 impl Groups {
     /// Returns the groups of tasks that know their places.
     pub(super) fn of<'a>(tasks: impl Iterator<Item = (&'a Index, &'a Task)>) -> Self {
-        Groups(tasks.filter_map(|(id, task)| Place::of(*id, task)).collect())
+        Groups(tasks.filter_map(|(id, task)| GroupPosition::of(*id, task)).collect())
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.0.len() * size_of::<Place>()
+        self.0.len() * size_of::<GroupPosition>()
     }
 
-    fn first(&self, group: GroupId) -> Option<Place> {
-        let start = Place { group, is_behind: false, id: Index::ZERO };
+    fn first(&self, group: GroupId) -> Option<GroupPosition> {
+        let start = GroupPosition { group, is_behind: false, id: Index::ZERO };
         self.0.range(start..).next().filter(|first| first.group == group).copied()
     }
 
@@ -55,15 +55,15 @@ impl Groups {
         let Some(group) = task.group().map(id_of) else { return };
         let is_behind = self.first(group).is_some();
         task.additions_mut().is_behind = is_behind;
-        self.0.insert(Place { group, is_behind, id });
+        self.0.insert(GroupPosition { group, is_behind, id });
     }
 
     /// Removes a task. Returns the one that becomes current by that.
     fn leave(&mut self, id: Index, task: &Task) -> Option<Index> {
-        let left = self.0.remove(&Place::of(id, task)?).filter(|left| !left.is_behind)?;
+        let left = self.0.remove(&GroupPosition::of(id, task)?).filter(|left| !left.is_behind)?;
         let next = self.first(left.group)?;
         self.0.remove(&next);
-        self.0.insert(Place { is_behind: false, ..next });
+        self.0.insert(GroupPosition { is_behind: false, ..next });
         Some(next.id)
     }
 }
@@ -72,8 +72,9 @@ impl Queue {
     /// Lets a revived task go before the current one of its group, if that is younger and has had no attempt.
     pub(super) fn lead_group(&mut self, id: Index) {
         let tasks = self.waiting.tasks();
-        let Some(own) = tasks.get(&id).and_then(|task| Place::of(id, task)) else { return };
-        let has_not_begun = |first: &Place| tasks.get(&first.id).is_some_and(|task| task.item.attempts == 0);
+        let Some(own) = tasks.get(&id).and_then(|task| GroupPosition::of(id, task)) else { return };
+        let has_not_begun =
+            |first: &GroupPosition| tasks.get(&first.id).is_some_and(|task| task.item.attempts == 0);
         let Some(current) =
             self.groups.first(own.group).filter(|first| first.id > id && has_not_begun(first))
         else {
@@ -81,7 +82,7 @@ impl Queue {
         };
         for place in [current, own] {
             self.groups.0.remove(&place);
-            self.groups.0.insert(Place { is_behind: !place.is_behind, ..place });
+            self.groups.0.insert(GroupPosition { is_behind: !place.is_behind, ..place });
             self.waiting.change(place.id, |additions| additions.is_behind = !place.is_behind);
         }
     }

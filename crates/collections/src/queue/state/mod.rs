@@ -48,7 +48,7 @@ use super::settings::QueueSettings;
 
 /// Bytes of items after which one log entry hands out no more, and one reply lists no more.
 const BYTES_PER_ENTRY: usize = 256 << 10;
-/// Most items of an ended session that return with one log entry.
+/// Maximum number of items of an ended session that return with one log entry.
 const PER_SLICE: usize = 128;
 
 /// The items of a queue, and the clients that wait for them.

@@ -18,7 +18,7 @@ use super::task::{Additions, Decliners, Task};
 use super::task_map::TaskMap;
 use crate::queue::op::Reader;
 
-/// Most tasks that are looked at for the longest wait, beside the first of each lane and the first blocked one.
+/// Maximum number of tasks that are looked at for the longest wait, beside the first of each lane and the first blocked one.
 const OLDEST_TASKS: usize = 32;
 
 /// The place of a task in the order.

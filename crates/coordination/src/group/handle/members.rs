@@ -21,7 +21,7 @@ use crate::group::state::Group;
 
 /// Time within which the copies of a client are counted.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Most copies in a period. The last one is kept until the period ends.
+/// Maximum number of copies in a period. The last one is kept until the period ends.
 const COPIES_PER_PERIOD: u32 = 8;
 
 /// The one copy of the members in a client. It goes with its last user, so that the client delays no join any

@@ -22,9 +22,9 @@ const SETTLED: u64 = 2;
 /// Size from which a task that runs for long is reported. Smaller ones can't fill the bytes that a member may
 /// have.
 const LARGE_BYTES: usize = 8 << 10;
-/// Most abandoned tasks that wait for long.
+/// Maximum number of abandoned tasks that wait for long.
 const ABANDONED: usize = 256;
-/// Most bytes of these tasks.
+/// Maximum bytes of these tasks.
 const ABANDONED_BYTES: usize = 4 << 20;
 
 /// A task that this client has received.

@@ -21,7 +21,7 @@ use crate::group::error::GroupError;
 use crate::group::op::{Finish, GroupEvent, Report, Serve, Stalls, StopServing, TaskEnd, TaskRefusal};
 use crate::group::state::Group;
 
-/// Most polls of tasks before a driver yields to its runtime.
+/// Maximum number of polls of tasks before a driver yields to its runtime.
 const POLLS_IN_A_ROW: usize = 256;
 /// Time for which a handler may block its thread before another thread polls the other tasks.
 const BLOCKED: Duration = Duration::from_millis(500);

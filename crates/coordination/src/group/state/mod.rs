@@ -28,7 +28,7 @@ use super::op::{
 
 /// Longest id of a member.
 const ID_BYTES: usize = 256;
-/// Most data of all members together.
+/// Maximum data of all members together.
 const DATA_BYTES: usize = 1 << 20;
 /// Bytes that each member counts, beside its id and its data.
 const MEMBER_BYTES: usize = 64;

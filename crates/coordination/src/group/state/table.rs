@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::op::Stalls;
 
-/// Most tasks of a group.
+/// Maximum number of tasks of a group.
 const TASKS: usize = 16_384;
-/// Most bytes of all tasks.
+/// Maximum bytes of all tasks.
 const TASK_BYTES: usize = 64 << 20;
-/// Most tasks that one member has at the same time, beside its stalls.
+/// Maximum number of tasks that one member has at the same time, beside its stalls.
 const IN_HAND: usize = 256;
-/// Most bytes of these tasks. A single task may be larger.
+/// Maximum bytes of these tasks. A single task may be larger.
 const IN_HAND_BYTES: usize = 1 << 20;
 /// The member of [held](TaskStage::Held) tasks. No member has this id.
 pub(super) const NO_MEMBER: &str = "";

@@ -16,7 +16,7 @@ const LARGE_OUTPUT_BYTES: usize = 256;
 /// Size of a caller's outbox from which large outputs wait. The leader trims an outbox below this size, and
 /// watches lag above it.
 const FULL_OUTBOX_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 4 * 3;
-/// Most bytes of all outputs that wait for their callers.
+/// Maximum bytes of all outputs that wait for their callers.
 const HELD_BYTES: usize = 256 << 20;
 /// Size of the held outputs after which an entry sends no further one.
 const RELEASED_BYTES: usize = 256 << 10;

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use self::limit::Limit;
 use super::op::{Acquire, Inspect, Inspection, IsSet, Leave, SemaphoreOperations, SetPermits};
 
-/// Most grants that an inspection returns.
-const MOST_HOLDERS: usize = 100;
+/// Maximum number of grants that an inspection returns.
+const MAX_HOLDERS: usize = 100;
 
 /// The permits of a semaphore, their holders, and the requests that wait.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ impl Answer<IsSet> for Semaphore {
 impl Answer<Inspect> for Semaphore {
     fn answer(&self, _: &QueryContext, _: Inspect) -> Inspection {
         let holders =
-            self.0.held().take(MOST_HOLDERS).map(|(request, _, permits)| (request.session, *permits));
+            self.0.held().take(MAX_HOLDERS).map(|(request, _, permits)| (request.session, *permits));
         Inspection {
             permits: self.0.capacity().total(),
             available: self.0.capacity().available(),

@@ -24,7 +24,7 @@ pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
 /// Pause before a handler starts again that has ended by itself. It doubles with each early end.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest such pause. After a handler has run for this long, the pause is the first one again.
-const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 pub(super) struct Tenure {
     pub(super) shard: ShardId,
@@ -114,10 +114,10 @@ impl Tenure {
         let shard = &self.shard;
         let backoff = if guard.is_stopping() {
             Duration::ZERO
-        } else if session.now().since(begun) >= LONGEST_BACKOFF {
+        } else if session.now().since(begun) >= MAX_BACKOFF {
             FIRST_BACKOFF
         } else {
-            (self.backoff * 2).clamp(FIRST_BACKOFF, LONGEST_BACKOFF)
+            (self.backoff * 2).clamp(FIRST_BACKOFF, MAX_BACKOFF)
         };
         match (result, guard.loss()) {
             (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "the shard is lost"),

@@ -35,7 +35,7 @@ const RECORD_MEMORY: Duration = Duration::from_secs(600);
 /// Shortest time between two examinations of a member, each of which visits all shards.
 const EXAMINATION_PAUSE: Duration = Duration::from_secs(1);
 const MAX_RECORDS: usize = 2 * MOST_MEMBERS;
-/// Most bytes of a handler's error in the reason for a suspension.
+/// Maximum bytes of a handler's error in the reason for a suspension.
 pub(in crate::shards) const ERROR_BYTES: usize = 200;
 
 /// The members that have had trouble, by their names.

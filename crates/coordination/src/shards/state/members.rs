@@ -11,8 +11,8 @@ use crate::shards::op::{
 };
 use crate::shards::{DATA_BYTES, MOST_MEMBERS};
 
-/// Most processes. Each member can have a standby, or a successor that waits for the end of its session.
-const MOST_PROCESSES: usize = 2 * MOST_MEMBERS;
+/// Maximum number of processes. Each member can have a standby, or a successor that waits for the end of its session.
+const MAX_PROCESSES: usize = 2 * MOST_MEMBERS;
 
 impl Process {
     pub(super) fn row(&self) -> Row {
@@ -106,7 +106,7 @@ impl Shards {
             return Err(ShardsRefusal::DataTooLarge);
         }
         let known = self.member_named(&name);
-        if self.processes.len() >= MOST_PROCESSES || (known.is_none() && self.members.len() >= MOST_MEMBERS) {
+        if self.processes.len() >= MAX_PROCESSES || (known.is_none() && self.members.len() >= MOST_MEMBERS) {
             return Err(ShardsRefusal::TooManyMembers);
         }
 

@@ -36,7 +36,7 @@ use super::op::{
     Departure, Key, Row, SetLayout, ShardsEvent, ShardsOperations, ShardsRefusal, Terms, Unwatch, Watch,
 };
 
-/// Most grants of an ended session that one log entry takes back. Each is an event for every watcher.
+/// Maximum number of grants of an ended session that one log entry takes back. Each is an event for every watcher.
 const GRANTS_PER_SLICE: usize = 256;
 /// About the bytes of a shard without a name in a snapshot.
 const SLOT_BYTES: usize = 12;

@@ -12,10 +12,10 @@ use crate::shards::op::{
     Row, ShardsEvent, Suspensions, Unwatch, Watch,
 };
 
-/// Most rows of a page. With the largest data they have 1.2 MiB.
+/// Maximum number of rows of a page. With the largest data they have 1.2 MiB.
 const PAGE_ROWS: usize = 512;
-/// Most shards without an owner that an inspection names.
-const MOST_UNOWNED: usize = 100;
+/// Maximum number of shards without an owner that an inspection names.
+const MAX_UNOWNED: usize = 100;
 
 impl Shards {
     fn ownership(&self, shard: ShardId) -> Option<Ownership> {
@@ -116,7 +116,7 @@ impl Answer<Inspect> for Shards {
     fn answer(&self, cx: &QueryContext, _: Inspect) -> Inspection {
         let members = self.member_statuses(cx);
         let unowned = || self.slots.iter().filter(|(shard, _)| !self.grants.contains_key(*shard));
-        let named = unowned().take(MOST_UNOWNED).map(|(shard, slot)| {
+        let named = unowned().take(MAX_UNOWNED).map(|(shard, slot)| {
             let member = slot.member.and_then(|member| self.members.get(&member));
             (shard.clone(), member.map(|member| member.name.clone()))
         });

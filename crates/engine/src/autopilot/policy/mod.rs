@@ -17,8 +17,8 @@ use atomix_protocol::{MemberKind, ServerId, limits};
 
 use crate::members::presence::Presence;
 
-/// Most steps that a forecast follows at one time. That is enough to change each member twice.
-const MOST_STEPS: usize = 2 * limits::MEMBERS;
+/// Maximum number of steps that a forecast follows at one time. That is enough to change each member twice.
+const MAX_STEPS: usize = 2 * limits::MEMBERS;
 
 /// What the settings ask for.
 #[derive(Clone, Copy, Debug)]
@@ -172,7 +172,7 @@ impl<'a> View<'a> {
                     };
             }
             forecast
-                .extend(core::iter::from_fn(|| later.take_step()).take(MOST_STEPS).map(|step| (wait, step)));
+                .extend(core::iter::from_fn(|| later.take_step()).take(MAX_STEPS).map(|step| (wait, step)));
         }
         forecast
     }

@@ -47,8 +47,8 @@ fn view(voters: usize, members: &str) -> View<'_> {
 
 /// Takes steps until none is due, and returns them.
 fn settle(view: &mut View) -> Vec<Step> {
-    let taken: Vec<Step> = core::iter::from_fn(|| view.take_step()).take(MOST_STEPS).collect();
-    assert!(taken.len() < MOST_STEPS, "the policy does not settle: {taken:?}");
+    let taken: Vec<Step> = core::iter::from_fn(|| view.take_step()).take(MAX_STEPS).collect();
+    assert!(taken.len() < MAX_STEPS, "the policy does not settle: {taken:?}");
     taken
 }
 

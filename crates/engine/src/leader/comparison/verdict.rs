@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use atomix_protocol::comparison::ChecksumReport;
 use atomix_protocol::{Index, ResourceId, ServerId};
 
-/// Most differences of one member that a pass names. One cause can hit all resources.
+/// Maximum number of differences of one member that a pass names. One cause can hit all resources.
 const MAX_NAMED: usize = 4;
 
 /// A member, the resource in which it differs, and whether a majority agrees on another copy.

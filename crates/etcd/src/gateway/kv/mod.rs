@@ -18,9 +18,9 @@ use crate::wire::messages::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 
-/// Most keys that a read visits on the thread of its connection.
+/// Maximum number of keys that a read visits on the thread of its connection.
 const SHORT: Budget = Budget(2_000);
-/// Most keys that the reads of one request visit.
+/// Maximum number of keys that the reads of one request visit.
 const LONG: Budget = Budget(32_000_000);
 
 pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse> {

@@ -19,7 +19,7 @@ const DEFAULT_LEASE: i64 = 60;
 
 /// A call's key in the queue.
 #[derive(Clone)]
-struct Place {
+struct QueuedKey {
     key: LeaderKey,
     /// The revision of this call's write.
     written: i64,
@@ -29,7 +29,7 @@ struct Place {
 
 /// A call that has not got the lock. Dropping it withdraws its key.
 struct Waiter {
-    place: Place,
+    place: QueuedKey,
     call: Option<Call>,
 }
 
@@ -42,9 +42,9 @@ impl Drop for Waiter {
     }
 }
 
-impl Place {
+impl QueuedKey {
     async fn withdraw(self, call: Call) -> Result<()> {
-        let Place { key: LeaderKey { name, key, rev, .. }, written, may_be_held } = self;
+        let QueuedKey { key: LeaderKey { name, key, rev, .. }, written, may_be_held } = self;
         let is_last = Condition {
             span: Span::Key(key.clone()),
             relation: Relation::Equal,
@@ -132,6 +132,6 @@ async fn join(call: Call, name: Bytes, mut lease: i64, value: Option<Bytes>) -> 
         .last()
         .and_then(|(_, page)| page.entries.first())
         .map_or(written, |entry| entry.created);
-    let place = Place { key: LeaderKey { name, key, rev, lease }, written, may_be_held: rev < written };
+    let place = QueuedKey { key: LeaderKey { name, key, rev, lease }, written, may_be_held: rev < written };
     Ok(Waiter { place, call: Some(call) })
 }

@@ -14,9 +14,9 @@ use crate::gateway::local::{Local, View};
 use crate::gateway::{Result, Shared, refusals};
 use crate::store::txn::Span;
 
-/// Most watches of a gateway.
+/// Maximum number of watches of a gateway.
 const WATCHES: usize = 200_000;
-/// Most changes that one step examines. After more, all watches search the history themselves.
+/// Maximum number of changes that one step examines. After more, all watches search the history themselves.
 const CHANGES: usize = 50_000;
 
 /// The watches of one span, by subscriber and id, each with its first revision.

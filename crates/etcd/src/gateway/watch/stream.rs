@@ -223,7 +223,7 @@ impl Stream {
         for (id, from) in woken {
             self.behind.entry(id).or_insert(from);
         }
-        let mut spent = Spent::default();
+        let mut spent = SearchCost::default();
         while !spent.is_exhausted() {
             let next = self.behind.range(self.turn..).chain(&self.behind).next();
             let Some((&id, &from)) = next else { break };
@@ -237,7 +237,7 @@ impl Stream {
         Ok(())
     }
 
-    fn search_for(&mut self, id: i64, from: i64, view: &View, spent: &mut Spent) {
+    fn search_for(&mut self, id: i64, from: i64, view: &View, spent: &mut SearchCost) {
         if from < view.kept_from {
             return self.cancel_as_compacted(id, view);
         }
@@ -295,12 +295,12 @@ impl Stream {
 
 /// What one search has used.
 #[derive(Default)]
-struct Spent {
+struct SearchCost {
     bytes: usize,
     changes: usize,
 }
 
-impl Spent {
+impl SearchCost {
     fn is_exhausted(&self) -> bool {
         self.bytes >= SEARCH_BYTES || self.changes >= SEARCH_CHANGES
     }

@@ -22,7 +22,7 @@ use crate::request::json::{Data, Json};
 use crate::request::{At, Fence, FenceHeader, Params};
 
 const PAGE_ENTRIES: u64 = 100;
-const MOST_PAGE_ENTRIES: u64 = 10_000;
+const MAX_PAGE_ENTRIES: u64 = 10_000;
 /// A page ends after the entry with which it reaches this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
@@ -44,7 +44,7 @@ struct Range {
     json_key: Option<bool>,
     /// Begins with the highest key.
     backwards: Option<bool>,
-    /// Most entries, 100 by default.
+    /// Maximum number of entries, 100 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<u64>,
     /// The `next` of the page before. The other parameters stay the same.
@@ -126,8 +126,8 @@ mod cursor {
 ))]
 async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
     let limit = range.limit.unwrap_or(PAGE_ENTRIES);
-    if !(1..=MOST_PAGE_ENTRIES).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` must be from 1 to {MOST_PAGE_ENTRIES}")));
+    if !(1..=MAX_PAGE_ENTRIES).contains(&limit) {
+        return Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_PAGE_ENTRIES}")));
     }
     let bounds = range.bounds()?;
     let read = |map: Map| read_page(map, &range, bounds.clone(), limit);

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::held::Held;
-use super::{Name, Session, State, Visit};
+use super::{Name, Session, SessionRequest, State};
 use crate::holding::WAIT_FACTOR;
 use crate::holding::grant::Grant;
 use crate::holding::refusals;
@@ -26,7 +26,7 @@ use crate::problem::{Code, Problem, Result};
 const LINGER: Duration = Duration::from_secs(2);
 
 /// What a caller asks for.
-pub(super) struct Wish {
+pub(super) struct GrantRequest {
     pub(super) name: Name,
     /// The parameters that a repetition must not change.
     pub(super) terms: String,
@@ -124,7 +124,7 @@ impl Ticket {
 
 /// One HTTP request that waits for a [`Request`].
 struct Poll<'a> {
-    visit: &'a Visit,
+    visit: &'a SessionRequest,
     ticket: Ticket,
 }
 
@@ -146,7 +146,7 @@ impl Drop for Poll<'_> {
 impl Poll<'_> {
     /// Returns `false` if the request still waits at the time `until`.
     async fn decided(&mut self, until: LocalTime) -> Result<bool> {
-        let Visit { session, shared, arrived } = self.visit;
+        let SessionRequest { session, shared, arrived } = self.visit;
         let mut is_stopping = shared.is_stopping.subscribe();
         loop {
             self.ticket.changes.mark_unchanged();
@@ -171,24 +171,24 @@ impl Poll<'_> {
     }
 }
 
-impl Visit {
+impl SessionRequest {
     /// Returns the grant with the wished name, and runs `ask` if the session neither has it nor waits for it.
     /// `None` if there was no grant in time.
     pub(super) async fn acquire_with(
         &self,
-        wish: Wish,
+        wanted: GrantRequest,
         ask: impl Future<Output = Result<Asked>> + Send + 'static,
     ) -> Result<Option<Grant>> {
         let longest = self.shared.limits.wait_time.min(self.session.ttl.saturating_mul(WAIT_FACTOR));
-        let wait = Duration::from_millis(wish.wait_ms.unwrap_or(0)).min(longest);
-        let mut poll = self.join(&wish, !wait.is_zero(), ask)?;
+        let wait = Duration::from_millis(wanted.wait_ms.unwrap_or(0)).min(longest);
+        let mut poll = self.join(&wanted, !wait.is_zero(), ask)?;
         if let Some(poll) = &mut poll
             && !poll.decided(self.arrived + wait).await?
         {
-            return self.give_up(&wish);
+            return self.give_up(&wanted);
         }
         self.confirmed(self.session.ttl / 4).await?;
-        let outcome = self.collect(&wish, poll.as_ref().map(|poll| &poll.ticket));
+        let outcome = self.collect(&wanted, poll.as_ref().map(|poll| &poll.ticket));
         // After any error the client gives a grant back, so the caller has got nothing.
         outcome.map_err(|problem| self.explain(problem.of_read()))
     }
@@ -196,7 +196,7 @@ impl Visit {
     /// Returns the poll of a new or an earlier request. `None` if the session has the grant.
     fn join(
         &self,
-        Wish { name, terms, .. }: &Wish,
+        GrantRequest { name, terms, .. }: &GrantRequest,
         may_wait: bool,
         ask: impl Future<Output = Result<Asked>> + Send + 'static,
     ) -> Result<Option<Poll<'_>>> {
@@ -250,29 +250,33 @@ impl Visit {
     }
 
     /// Promises the grant of a decided request, or the grant that another poll has collected.
-    fn collect(&self, wish: &Wish, ticket: Option<&Ticket>) -> Result<Option<Grant>> {
+    fn collect(&self, wanted: &GrantRequest, ticket: Option<&Ticket>) -> Result<Option<Grant>> {
         let mut state = self.session.open_state()?;
         if let Some(request) = ticket.and_then(|ticket| ticket.request(&mut state)) {
             if let Progress::Decided(Err(problem)) = &request.progress {
                 return Err(problem.clone());
             }
             let progress = std::mem::replace(&mut request.progress, Progress::Asking);
-            state.requests.remove(&wish.name);
+            state.requests.remove(&wanted.name);
             if let Progress::Decided(Ok(Some(held))) = progress {
-                return self.promise_new(&mut state.grants, wish, held).map(Some);
+                return self.promise_new(&mut state.grants, wanted, held).map(Some);
             }
         }
-        self.conclude(&mut state, wish)
+        self.conclude(&mut state, wanted)
     }
 
     /// Answers a poll whose wait has passed.
-    fn give_up(&self, wish: &Wish) -> Result<Option<Grant>> {
-        self.conclude(&mut *self.session.open_state()?, wish)
+    fn give_up(&self, wanted: &GrantRequest) -> Result<Option<Grant>> {
+        self.conclude(&mut *self.session.open_state()?, wanted)
     }
 
     /// Promises the grant that another poll has collected. Without one, a take ends for all its copies: the
     /// caller goes on with a new key, and would never ask for a task that a late copy has taken.
-    fn conclude(&self, state: &mut State, Wish { name, terms, .. }: &Wish) -> Result<Option<Grant>> {
+    fn conclude(
+        &self,
+        state: &mut State,
+        GrantRequest { name, terms, .. }: &GrantRequest,
+    ) -> Result<Option<Grant>> {
         if let Some((number, _)) = state.grants.find(name).filter(|(_, found)| found == terms) {
             return self.promise_again(&mut state.grants, number).map(Some);
         }

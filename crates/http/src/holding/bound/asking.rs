@@ -11,10 +11,10 @@ use atomix::{
 };
 use futures_util::FutureExt;
 
-use super::acquiring::{Asked, Wish};
+use super::acquiring::{Asked, GrantRequest};
 use super::held::{Claim, Deadlines, Held, beyond_drift};
 use super::item::Items;
-use super::{Name, Visit};
+use super::{Name, SessionRequest};
 use crate::callers::Client;
 use crate::holding::grant::{Grant, Wanted, despite_drift};
 use crate::problem::Result;
@@ -23,10 +23,10 @@ use crate::queues::TaskQueue;
 type Group = DistributedMembershipGroup<Any>;
 
 /// Bounds of the time for which one request to a queue waits.
-const SHORTEST_ROUND: Duration = Duration::from_millis(100);
-const LONGEST_ROUND: Duration = Duration::from_secs(60);
+const MIN_ROUND: Duration = Duration::from_millis(100);
+const MAX_ROUND: Duration = Duration::from_secs(60);
 
-impl Visit {
+impl SessionRequest {
     /// Returns a grant. `None` if there was none in time.
     pub(in crate::holding) async fn acquire(
         &self,
@@ -47,7 +47,7 @@ impl Visit {
             _ => None,
         };
         let asking = ask(self.client(), path.into(), wanted);
-        let grant = self.acquire_with(Wish { name, terms, wait_ms }, asking).await?;
+        let grant = self.acquire_with(GrantRequest { name, terms, wait_ms }, asking).await?;
         if let Some(data) = new_data.filter(|_| grant.is_some()) {
             let replace = async {
                 let group: Group = self.client().atomix.get(path).await?;
@@ -131,7 +131,7 @@ impl Source {
     async fn take(&self, session: &dyn Session, may_wait: bool) -> Result<Option<Held>> {
         let before = self.settings().await?;
         let times = before.get_patience().into_iter().chain(before.get_time_limit());
-        let round = times.min().map_or(LONGEST_ROUND, |time| (time / 4).clamp(SHORTEST_ROUND, LONGEST_ROUND));
+        let round = times.min().map_or(MAX_ROUND, |time| (time / 4).clamp(MIN_ROUND, MAX_ROUND));
         let wait = if may_wait { round } else { Duration::ZERO };
         let asked = session.now();
         let none = Deadlines::default();

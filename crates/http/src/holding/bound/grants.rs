@@ -7,9 +7,9 @@ use std::time::Duration;
 use atomix::resource::LocalTime;
 use tokio::sync::watch;
 
-use super::acquiring::Wish;
+use super::acquiring::GrantRequest;
 use super::held::{Held, Report};
-use super::{Name, Visit};
+use super::{Name, SessionRequest};
 use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, despite_drift};
 use crate::holding::refusals::{self, lost};
 use crate::holding::rejection::Rejection;
@@ -213,7 +213,7 @@ impl Entry {
     }
 }
 
-impl Visit {
+impl SessionRequest {
     /// Returns the time until which the gateway may promise the session.
     fn horizon(&self) -> LocalTime {
         let cluster = &self.session.cluster;
@@ -252,12 +252,17 @@ impl Visit {
     }
 
     /// Promises a new grant. If it is lost already, it is dropped, which uses up no attempt.
-    pub(super) fn promise_new(&self, grants: &mut Grants, wish: &Wish, held: Held) -> Result<Grant> {
+    pub(super) fn promise_new(
+        &self,
+        grants: &mut Grants,
+        wanted: &GrantRequest,
+        held: Held,
+    ) -> Result<Grant> {
         grants.last_number += 1;
         let number = grants.last_number;
         let entry = Entry {
-            name: wish.name.clone(),
-            terms: wish.terms.clone(),
+            name: wanted.name.clone(),
+            terms: wanted.terms.clone(),
             first_number: number,
             held: Some(held),
             promised_until: LocalTime::ZERO,

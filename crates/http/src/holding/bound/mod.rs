@@ -170,17 +170,17 @@ impl Drop for Session {
 }
 
 /// One request in a session. The session lives during the request, and for its time to live afterwards.
-pub(super) struct Visit {
+pub(super) struct SessionRequest {
     session: Arc<Session>,
     shared: Arc<Shared>,
     /// A moment after the caller has sent the request.
     arrived: LocalTime,
 }
 
-impl Visit {
+impl SessionRequest {
     fn begin(session: Arc<Session>, shared: Arc<Shared>) -> Result<Self> {
         session.open_state()?.visits += 1;
-        Ok(Visit { arrived: session.cluster.now(), session, shared })
+        Ok(SessionRequest { arrived: session.cluster.now(), session, shared })
     }
 
     /// Returns the session's client, which has the caller's rights.
@@ -231,7 +231,7 @@ impl Visit {
     }
 }
 
-impl Drop for Visit {
+impl Drop for SessionRequest {
     fn drop(&mut self) {
         let mut state = self.session.state.lock();
         state.visits -= 1;

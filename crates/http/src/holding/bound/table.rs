@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{Session, Visit};
+use super::{Session, SessionRequest};
 use crate::callers::Caller;
-use crate::holding::places::Place;
+use crate::holding::places::SessionPermit;
 use crate::holding::refusals;
 use crate::holding::visit::{Connection, Opened, random};
 use crate::problem::Result;
@@ -23,7 +23,7 @@ pub(in crate::holding) struct Table {
 struct Registration {
     open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
     id: String,
-    _place: Place,
+    _place: SessionPermit,
 }
 
 impl Drop for Registration {
@@ -44,7 +44,7 @@ impl Table {
         let id = format!("{}{:016x}{:016x}", self.prefix, random()?, random()?);
         let number = cluster.id().0;
         let session = Arc::new(Session::new(caller.identity(), ttl, atomix, cluster));
-        let visit = Visit::begin(session.clone(), caller.shared.clone())?;
+        let visit = SessionRequest::begin(session.clone(), caller.shared.clone())?;
         self.open.lock().insert(id.clone(), session.clone());
         let registration = Registration { open: self.open.clone(), id: id.clone(), _place: place };
         tokio::spawn(async move {
@@ -56,11 +56,11 @@ impl Table {
     }
 
     /// Begins a request in a session. `None` if another process has made the id.
-    pub(in crate::holding) fn visit(&self, id: &str, caller: &Caller) -> Option<Result<Visit>> {
+    pub(in crate::holding) fn visit(&self, id: &str, caller: &Caller) -> Option<Result<SessionRequest>> {
         let found = id.starts_with(&self.prefix).then(|| self.open.lock().get(id).cloned())?;
         Some(match found {
             Some(session) if session.identity == caller.identity() => {
-                Visit::begin(session, caller.shared.clone())
+                SessionRequest::begin(session, caller.shared.clone())
             }
             Some(_) => Err(refusals::foreign()),
             None => Err(refusals::gone()),

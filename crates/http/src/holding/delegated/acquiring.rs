@@ -11,7 +11,7 @@ use atomix::{DistributedSemaphore, ResourceError, Sharing};
 use tokio::time::timeout;
 
 use super::kinds::{self, Request};
-use super::{Contact, RECONNECTION, Reply, Visit, unexpected};
+use super::{Contact, RECONNECTION, Reply, SessionRequest, unexpected};
 use crate::holding::grant::{Ending, Grant, Kind, Wanted};
 use crate::holding::{WAIT_FACTOR, refusals};
 use crate::json::milliseconds;
@@ -21,7 +21,7 @@ use crate::request::json::Data;
 /// Longest time between two commands of a poll. If its gateway dies, the request stays for that time.
 const ROUND: Duration = Duration::from_secs(10);
 
-impl Visit {
+impl SessionRequest {
     /// Returns a grant. `None` if there was none in time.
     pub(in crate::holding) async fn acquire(
         &self,

@@ -68,14 +68,14 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
 }
 
 /// One request in a session.
-pub(in crate::holding) struct Visit {
+pub(in crate::holding) struct SessionRequest {
     caller: Caller,
     id: Id,
 }
 
 /// The way of one request to the cluster.
 struct Contact<'a> {
-    visit: &'a Visit,
+    visit: &'a SessionRequest,
     client: Arc<Client>,
     /// The gateway's own session for the caller's credentials.
     session: Arc<dyn Session>,
@@ -105,10 +105,10 @@ fn in_doubt(problem: Problem) -> Problem {
     }
 }
 
-impl Visit {
+impl SessionRequest {
     /// Returns `None` if the id is not that of a delegated session.
     pub(super) fn of(id: &str, caller: Caller) -> Option<Self> {
-        Some(Visit { id: Id::read(id, &caller.identity())?, caller })
+        Some(SessionRequest { id: Id::read(id, &caller.identity())?, caller })
     }
 
     /// Returns the longest wait for a leader. An early refusal leaves the caller the time to try another gateway.

@@ -17,12 +17,12 @@ use super::consumer::Consumers;
 use super::core::{Asker, Core, Output};
 use super::frame::End;
 use super::inbox::Inbox;
-use super::producer::Room;
+use super::producer::BufferReservation;
 use crate::bus::error::BusError;
 use crate::bus::op::{Place, PlaceId};
 use crate::bus::state::Bus;
 
-/// Most events that are taken before their outputs are carried out.
+/// Maximum number of events that are taken before their outputs are carried out.
 const PER_TURN: usize = 256;
 /// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name
 /// are woken.
@@ -47,7 +47,7 @@ pub(super) enum Order {
 /// A request of the program that has not ended.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    pub(super) room: Room,
+    pub(super) room: BufferReservation,
     pub(super) answer: oneshot::Sender<Result<Bytes, BusError>>,
 }
 

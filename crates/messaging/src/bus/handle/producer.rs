@@ -83,7 +83,8 @@ impl Producer {
     fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
         let message = encode(message)?;
         let opened = self.bus.inner()?;
-        let room = Room::reserve(&opened.unfinished, charge(&message), self.buffer).ok_or(BusError::Busy)?;
+        let room = BufferReservation::reserve(&opened.unfinished, charge(&message), self.buffer)
+            .ok_or(BusError::Busy)?;
         let (answer, receiver) = oneshot::channel();
         let number = Arc::new(AtomicU64::new(0));
         let order = Order::Ask {
@@ -100,21 +101,21 @@ impl Producer {
 
 /// The bytes of one unfinished request. Dropping this frees them.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct BufferReservation {
     used: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Room {
+impl BufferReservation {
     /// Returns `None` if the total would exceed `most`. A single request always has room.
     fn reserve(used: &Arc<AtomicUsize>, bytes: usize, most: usize) -> Option<Self> {
         let before = used.fetch_add(bytes, Ordering::Relaxed);
-        let room = Room { used: used.clone(), bytes };
+        let room = BufferReservation { used: used.clone(), bytes };
         (before == 0 || before + bytes <= most).then_some(room)
     }
 }
 
-impl Drop for Room {
+impl Drop for BufferReservation {
     fn drop(&mut self) {
         self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }

@@ -110,10 +110,10 @@ impl<R: Resource> Handle<R> {
     /// that no later one repeats the write.
     #[must_use]
     pub fn for_write(&self) -> Self {
-        if self.is_guarded() { self.present() } else { self.clone() }
+        if self.holds_guards() { self.present() } else { self.clone() }
     }
 
-    pub(crate) fn is_guarded(&self) -> bool {
+    pub(crate) fn holds_guards(&self) -> bool {
         self.untyped.client.as_ref().is_some_and(|client| client.holds_guards())
     }
 

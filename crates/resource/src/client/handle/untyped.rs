@@ -21,7 +21,7 @@ use crate::encoding::{Encoder, EncodingError};
 use crate::error::ResourceError;
 use crate::fencing::{FencingToken, Form};
 use crate::own_writes::footprint::KeysWritten;
-use crate::own_writes::{Enclosing, OwnWrite, Place};
+use crate::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 use crate::receipts::KeyedRequest;
 
 /// An open resource of any kind.
@@ -135,8 +135,8 @@ impl UntypedHandle {
         })
     }
 
-    pub(super) fn place(&self) -> Place {
-        Place::new(&*self.instance_ref.current().session, self.client.as_ref(), &self.path)
+    pub(super) fn place(&self) -> ResourceInSession {
+        ResourceInSession::new(&*self.instance_ref.current().session, self.client.as_ref(), &self.path)
     }
 
     /// Submits a command, which the enclosing closures note as their write.
@@ -153,7 +153,7 @@ impl UntypedHandle {
             Submission::Plain if let Some(call) = self.keyed_call(command, wrapped) => call,
             Submission::Fenced if let Some(call) = self.keyed_call(command, Some(Form::Marked)) => call,
             Submission::Plain if let Some(client) = self.patient_client() => {
-                self.patient_call(client, command, CallKind::Command, move |session, encoded| {
+                self.call_across_sessions(client, command, CallKind::Command, move |session, encoded| {
                     submit(session, is_reserved, encoded, &mut |_| ())
                 })
             }
@@ -187,7 +187,7 @@ impl UntypedHandle {
     pub(super) fn query(&self, query: &Request<'_>, consistency: Consistency) -> UntypedCall {
         let send = move |session: &dyn Session, encoded| session.query(encoded, consistency);
         match self.patient_client() {
-            Some(client) => self.patient_call(client, query, CallKind::Query, send),
+            Some(client) => self.call_across_sessions(client, query, CallKind::Query, send),
             None if self.is_deferred() => self.deferred_call(query, CallKind::Query, send),
             None => self.call(query, send),
         }
@@ -290,7 +290,7 @@ impl UntypedHandle {
 
     /// As [`UntypedHandle::call`], and again in the next session if the present one has ended without doing
     /// the operation.
-    fn patient_call(
+    fn call_across_sessions(
         &self,
         client: &Arc<RecoveringSession>,
         request: &Request<'_>,

@@ -30,7 +30,7 @@ struct Queue<T> {
     events: VecDeque<(T, usize)>,
     /// Invariant: the sum of the sizes in `events`.
     bytes: usize,
-    /// Most waiting events.
+    /// Maximum number of waiting events.
     capacity: usize,
     overflow: Overflow<T>,
     /// The error that follows the waiting events.

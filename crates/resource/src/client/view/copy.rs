@@ -15,7 +15,7 @@ use crate::client::stream::Feed;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
-/// Most bytes that the changes of one clearing or one read count for in a stream. So they alone never make it
+/// Maximum bytes that the changes of one clearing or one read count for in a stream. So they alone never make it
 /// lag.
 const BATCH_BYTES: usize = limits::STREAM_BYTES / 4;
 

@@ -13,7 +13,7 @@ use crate::delegation::wire::{Answer, Ask, Call, Name, Poll, Shortage};
 use crate::delegation::{Held, Standing};
 use crate::receipts::wire::Hash;
 
-/// Most bytes of the grants in a renewal.
+/// Maximum bytes of the grants in a renewal.
 const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
 /// Bytes that a grant adds to a renewal beside its texts.
 const GRANT_BYTES: usize = 64;

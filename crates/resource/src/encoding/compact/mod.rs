@@ -17,23 +17,23 @@ use self::reader::Reader;
 use self::writer::Writer;
 use super::error::{EncodingError, Result};
 use super::stack;
-use super::stack::{MOST_ROOM, Room};
+use super::stack::{MAX_ROOM, StackBudget};
 
 /// Limits of one value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Most levels of options, lists, maps and variants with content.
+    /// Maximum number of levels of options, lists, maps and variants with content.
     levels: usize,
-    /// Most items of lists and maps that have no bytes, such as `()`.
+    /// Maximum number of items of lists and maps that have no bytes, such as `()`.
     empty_items: u64,
-    /// Most bytes of stack.
+    /// Maximum bytes of stack.
     stack: usize,
 }
 
 impl Bounds {
     /// For what a client sends, and a leader logs.
     pub(crate) const REQUEST: Bounds =
-        Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MOST_ROOM };
+        Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_ROOM };
 
     /// For what a client reads. The program drops the value on the stack of its own thread. That takes a
     /// small part of the stack that decoding takes.
@@ -41,13 +41,13 @@ impl Bounds {
 
     /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its
     /// result. So only a number of empty items is refused at which those servers stood still.
-    pub(crate) const STORED: Bounds = Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MOST_ROOM };
+    pub(crate) const STORED: Bounds = Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MAX_ROOM };
 }
 
 /// What one attempt has left of its [`Bounds`].
 struct Budget<'a> {
     left: Bounds,
-    room: &'a Room,
+    room: &'a StackBudget,
     /// The limit that was exceeded. Postcard's error type can't hold it.
     exceeded: Option<Limit>,
 }
@@ -60,7 +60,7 @@ enum Limit {
 }
 
 impl<'a> Budget<'a> {
-    fn new(left: Bounds, room: &'a Room) -> Self {
+    fn new(left: Bounds, room: &'a StackBudget) -> Self {
         Budget { left, room, exceeded: None }
     }
 

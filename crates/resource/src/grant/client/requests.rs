@@ -20,7 +20,7 @@ use crate::client::retry::Backoff;
 use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::grant::wire::{GrantEvent, Refusal, Verdict};
-use crate::registry::stopped::is_guarded;
+use crate::registry::stopped::is_user_defined;
 use crate::revocation::notice_address;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
@@ -99,7 +99,7 @@ impl<S: Granting> InSession<S> {
             Ok(Some(GrantEvent::Revoked { through })) => told.revoke(through),
             // A program's own verdict may have been too large for a frame. The requests would then wait for
             // ever.
-            Err(ResourceError::Lagged) if is_guarded(S::KIND) => {
+            Err(ResourceError::Lagged) if is_user_defined(S::KIND) => {
                 let reason = "an event is missing, which may have been a large grant";
                 told.fail(&ResourceError::Unknown(reason.into()).into());
             }
@@ -214,7 +214,7 @@ impl<S: Granting> Requests<S> {
     {
         let may_repeat = |_: &_| match repetition {
             Repetition::Always => true,
-            Repetition::AsWrite => !self.handle.is_guarded(),
+            Repetition::AsWrite => !self.handle.holds_guards(),
             Repetition::Never => false,
         };
         let patient = self.handle.patient_client().filter(may_repeat).cloned();

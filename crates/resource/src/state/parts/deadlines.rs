@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::context::Context;
 
-/// Most deadlines that one entry of the log handles.
+/// Maximum number of deadlines that one entry of the log handles.
 const PER_ENTRY: usize = 8;
 /// Size of the events after which an entry handles no further deadline.
 const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::context::{Caller, Context};
 use crate::state::ordered::Ordered;
 
-/// Most watches of an ended session that one log entry removes.
+/// Maximum number of watches of an ended session that one log entry removes.
 const PER_SLICE: usize = 128;
 
 /// The smallest caller.

@@ -18,7 +18,7 @@ use crate::transaction::wire::{Call, Decision, Failure, Reading};
 
 const MAX_AGE: Duration = Duration::from_secs(30);
 const MAX_SNAPSHOTS: usize = 64;
-/// Most snapshots of one session, so that one client does not use them all.
+/// Maximum number of snapshots of one session, so that one client does not use them all.
 const MAX_PER_SESSION: usize = 16;
 /// Memory that all snapshots may keep, unless the state is larger.
 const MAX_BYTES: u64 = 64 << 20;

@@ -15,7 +15,7 @@ use crate::transaction::wire::Call;
 /// Longest turn, and longest wait of another closure.
 pub(in crate::transaction) const MAX_TURN: Duration = Duration::from_secs(4);
 const MAX_TURNS: usize = 64;
-/// Most pairs of keys that are compared at one resource. More count as an overlap.
+/// Maximum number of pairs of keys that are compared at one resource. More count as an overlap.
 const MAX_COMPARISONS: usize = 10_000;
 
 /// Some keys of some resources.

@@ -18,7 +18,7 @@ use crate::client::session::SessionEnd;
 
 /// Pause before the read link is dialled again. It doubles up to the longest pause.
 const READER_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_READER_PAUSE: Duration = Duration::from_millis(3_200);
+const MAX_READER_PAUSE: Duration = Duration::from_millis(3_200);
 
 /// Role of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -361,7 +361,7 @@ impl Core {
             self.queries.link_lost(now, link.id);
         }
         self.avoid_reader(now);
-        let pause = (READER_PAUSE * (1 << self.reader_failures.min(8))).min(LONGEST_READER_PAUSE);
+        let pause = (READER_PAUSE * (1 << self.reader_failures.min(8))).min(MAX_READER_PAUSE);
         self.reader_failures = self.reader_failures.saturating_add(1);
         self.reader_at = Some(now + pause);
     }

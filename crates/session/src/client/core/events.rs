@@ -9,10 +9,10 @@ use super::connection::LinkRole;
 use super::{Core, Output};
 use crate::client::session::SessionEnd;
 
-/// Most indexes with events that are delivered before an acknowledgement is sent. It is low enough that a
+/// Maximum number of indexes with events that are delivered before an acknowledgement is sent. It is low enough that a
 /// server, which may send 1 MiB ahead, never has to wait.
 const UNACKNOWLEDGED_EVENTS: u64 = 64;
-/// Most bytes of events that are delivered before an acknowledgement is sent.
+/// Maximum bytes of events that are delivered before an acknowledgement is sent.
 const UNACKNOWLEDGED_BYTES: usize = 64 << 10;
 
 /// How an event relates to the last one delivered. Each event names its predecessor.

@@ -28,11 +28,11 @@ pub struct Options {
     pub connect_timeout: Duration,
     /// Time limit for a handshake, and for opening or attaching the session.
     pub handshake_timeout: Duration,
-    /// Most commands in flight.
+    /// Maximum number of commands in flight.
     pub window: u64,
     /// Additional commands in flight, reserved for those that the library sends by itself.
     pub reserve: u64,
-    /// Most bytes of one command.
+    /// Maximum bytes of one command.
     pub command_bytes: usize,
     /// Bound on clock drift (ρ).
     pub clock_drift: f64,

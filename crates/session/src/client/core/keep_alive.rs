@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::LocalTime;
 
-/// Most keep-alives whose time of sending is remembered. The oldest ones are dropped first, because they
+/// Maximum number of keep-alives whose time of sending is remembered. The oldest ones are dropped first, because they
 /// promise the least.
 const CONTACTS_REMEMBERED: usize = 64;
 

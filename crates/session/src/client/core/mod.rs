@@ -100,7 +100,7 @@ pub struct Core {
     events: Sequencer,
     contacts: Contacts,
     closing: Option<Closing>,
-    /// Most bytes of calls that wait for their turn.
+    /// Maximum bytes of calls that wait for their turn.
     waiting_bytes: usize,
     /// Since when servers refuse commands for the client's log rate, and none was applied.
     throttled_since: Option<LocalTime>,
@@ -138,7 +138,7 @@ struct Resend {
 /// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the
 /// longest pause.
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_RESEND_PAUSE: Duration = Duration::from_millis(500);
+const MAX_RESEND_PAUSE: Duration = Duration::from_millis(500);
 
 impl Core {
     /// Creates a client that begins to connect. `seed` determines its random delays.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::{Address, limits};
 
-/// Most addresses whose last attempt is remembered.
+/// Maximum number of addresses whose last attempt is remembered.
 const REMEMBERED: usize = 4 * limits::MEMBERS;
 
 /// Result of the last attempt at an address.

@@ -21,7 +21,7 @@ use super::{Core, Input, Output};
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// Pause between two scouts while a relay works. It doubles up to the longest pause.
 const RELAYED_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_RELAYED_PAUSE: Duration = Duration::from_secs(30);
+const MAX_RELAYED_PAUSE: Duration = Duration::from_secs(30);
 
 /// The scouts of a session.
 #[derive(Debug, Default)]
@@ -225,7 +225,7 @@ impl Core {
         let pause = if self.relayed_link().is_some() {
             let doublings = self.scouts.failures.min(8);
             self.scouts.failures = self.scouts.failures.saturating_add(1);
-            (RELAYED_PAUSE * (1 << doublings)).min(LONGEST_RELAYED_PAUSE)
+            (RELAYED_PAUSE * (1 << doublings)).min(MAX_RELAYED_PAUSE)
         } else if self.router.has_untried() {
             Duration::ZERO
         } else {

@@ -17,16 +17,16 @@ const SPREAD: Duration = Duration::from_millis(5);
 /// every 10 to 20 ms.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between two attempts.
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Initial time limit of an attempt. A frozen process still accepts connections, so only a time limit detects
 /// it.
 const ATTEMPT: Duration = Duration::from_millis(250);
-/// An attempt may take this many times as long as the slowest one before it, up to [`LONGEST_PATIENCE`]. After
+/// An attempt may take this many times as long as the slowest one before it, up to [`MAX_PATIENCE`]. After
 /// a change of leader, all clients connect at once. If they gave up, each would queue again, and cost its
 /// server another connection.
 const PATIENCE_FACTOR: u32 = 4;
-const LONGEST_PATIENCE: Duration = Duration::from_secs(2);
+const MAX_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Tries the known servers in turn, but first those that a server has named as leader. Pauses grow until a
 /// leader confirms a keep-alive.
@@ -271,7 +271,7 @@ impl Router {
 
     /// Returns the time that a server may take because earlier attempts were slow.
     pub(super) fn patience(&self) -> Duration {
-        self.slowest.saturating_mul(PATIENCE_FACTOR).min(LONGEST_PATIENCE)
+        self.slowest.saturating_mul(PATIENCE_FACTOR).min(MAX_PATIENCE)
     }
 
     /// Returns the time limit of each step of an attempt.
@@ -295,7 +295,7 @@ impl Router {
             return self.up_to(SPREAD);
         }
         let steps = self.failures.min(32) - 1;
-        let pause = (0..steps).fold(FIRST_PAUSE, |pause, _| (pause * 4 / 3).min(LONGEST_PAUSE));
+        let pause = (0..steps).fold(FIRST_PAUSE, |pause, _| (pause * 4 / 3).min(MAX_PAUSE));
         // Reduced by up to a quarter, so that the attempts of many clients spread.
         pause - self.up_to(pause / 4)
     }
@@ -409,7 +409,7 @@ mod tests {
         assert!(pauses[0] <= SPREAD, "{pauses:?}");
         assert!(pauses[1] <= FIRST_PAUSE && pauses[1] >= FIRST_PAUSE * 3 / 4);
         assert!(pauses[..5].iter().sum::<Duration>() < Duration::from_millis(75), "{pauses:?}");
-        assert!(pauses[20..].iter().all(|pause| *pause <= LONGEST_PAUSE && *pause >= LONGEST_PAUSE * 3 / 4));
+        assert!(pauses[20..].iter().all(|pause| *pause <= MAX_PAUSE && *pause >= MAX_PAUSE * 3 / 4));
     }
 
     #[test]

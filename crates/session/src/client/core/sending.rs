@@ -9,12 +9,12 @@ use atomix_protocol::codec::{Frame, FrameBuffer};
 use atomix_protocol::{LocalTime, Sequence};
 
 use super::connection::LinkRole;
-use super::{Core, LONGEST_RESEND_PAUSE, Output, RESEND_PAUSE};
+use super::{Core, MAX_RESEND_PAUSE, Output, RESEND_PAUSE};
 
 /// Time for which linearizable reads go to the leader, after the read link has cost one of them a second attempt.
 const READER_AVOIDED: Duration = Duration::from_secs(1);
 /// That time doubles after each further failure, up to this maximum.
-const LONGEST_AVOIDANCE: Duration = Duration::from_secs(30);
+const MAX_AVOIDANCE: Duration = Duration::from_secs(30);
 
 /// Which reads the read link gets.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Core {
         }
         // Each try at a server that lags delays some reads, so the tries become rare.
         let is_repeated = now < *avoided_until + *avoided_for;
-        *avoided_for = if is_repeated { LONGEST_AVOIDANCE.min(2 * *avoided_for) } else { READER_AVOIDED };
+        *avoided_for = if is_repeated { MAX_AVOIDANCE.min(2 * *avoided_for) } else { READER_AVOIDED };
         *avoided_until = now + *avoided_for;
     }
 
@@ -90,7 +90,7 @@ impl Core {
         let lowest = self.window.lowest_unanswered();
         let stuck = self.resend.stuck_at.replace(lowest) == Some(lowest);
         self.resend.tries = if stuck { self.resend.tries.saturating_add(1) } else { 0 };
-        let pause = (RESEND_PAUSE * (1 << self.resend.tries.min(8))).min(LONGEST_RESEND_PAUSE);
+        let pause = (RESEND_PAUSE * (1 << self.resend.tries.min(8))).min(MAX_RESEND_PAUSE);
         self.resend.due = Some((now + pause, from));
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::locked;
 
-/// Most guards that a text names.
+/// Maximum number of guards that a text names.
 const NAMED: usize = 3;
 
 /// The guards of the clients in this process that wait for them. The error of a call is a released unit

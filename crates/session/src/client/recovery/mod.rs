@@ -74,14 +74,14 @@ pub struct RecoveryPolicy {
     pub ignores_guards: bool,
     /// How long a call waits for the next session, counted from the call. `None`: it ends at once.
     pub calls: Option<Duration>,
-    /// Most bytes of the calls that wait for the next session.
+    /// Maximum bytes of the calls that wait for the next session.
     pub waiting_bytes: usize,
 }
 
 /// The future of a [`Renewal`].
 pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Most renewals that run at the same time.
+/// Maximum number of renewals that run at the same time.
 const RENEWED_AT_ONCE: usize = 64;
 
 /// Earlier name of [`RecoveringSession`].

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_protocol::{Index, LocalTime, Round, SessionId};
 
-/// Most contacts of one session that wait for different rounds. Further ones are merged into the latest,
+/// Maximum number of contacts of one session that wait for different rounds. Further ones are merged into the latest,
 /// which delays their confirmation.
 const CONTACTS_WAITING: usize = 8;
 /// Each time so many sessions have returned to a new leader, all sessions get a full timeout again.

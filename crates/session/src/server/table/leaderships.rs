@@ -5,7 +5,7 @@ use atomix_protocol::client::{Leadership, Seen};
 use atomix_protocol::{Entry, EntryKind, Index};
 use imbl::OrdMap;
 
-/// Most leaderships kept. A client that is further behind counts as one of another history.
+/// Maximum number of leaderships kept. A client that is further behind counts as one of another history.
 const KEPT: usize = 1_024;
 
 /// Random numbers of the latest no-ops, by index.

@@ -34,9 +34,9 @@ pub(crate) use stored_event::StoredEvent;
 /// Limits of the table. All replicas must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most open sessions.
+    /// Maximum number of open sessions.
     pub sessions: usize,
-    /// Most replies kept per session: the client's window with its reserve.
+    /// Maximum number of replies kept per session: the client's window with its reserve.
     pub window: u64,
 }
 

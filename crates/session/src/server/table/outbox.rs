@@ -9,7 +9,7 @@ use imbl::{OrdMap, OrdSet};
 use super::Backlog;
 use super::stored_event::{Content, StoredEvent};
 
-/// Most events in a chunk. After a snapshot, a change of the outbox copies at most this many.
+/// Maximum number of events in a chunk. After a snapshot, a change of the outbox copies at most this many.
 const CHUNK_EVENTS: usize = 32;
 /// Events for which an empty outbox keeps room.
 const SPARE_EVENTS: usize = 4;

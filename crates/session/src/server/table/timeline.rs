@@ -11,10 +11,10 @@ use imbl::OrdMap;
 
 // All replicas must keep the same marks, so these values never change.
 
-/// Least time between two marks.
+/// Minimum time between two marks.
 const STEP: Duration = Duration::from_millis(100);
 /// Number of marks at which old ones are thinned out. That leaves less than half of them after ten years.
-const MOST_MARKS: usize = 8_192;
+const MAX_MARKS: usize = 8_192;
 /// After the thinning, the error of an age is at most this part of the age.
 const PRECISION: u32 = 100;
 
@@ -33,7 +33,7 @@ impl Timeline {
             return;
         }
         self.mark(index, time);
-        if self.marks.len() >= MOST_MARKS {
+        if self.marks.len() >= MAX_MARKS {
             self.thin_out(time);
         }
     }
@@ -112,7 +112,7 @@ mod tests {
             now.0 += [0, 30, 170, 100, if index % 1_000 == 4 { 86_400_000 } else { 900 }][index as usize % 5];
             timeline.note(Index(index), now);
             times.push(now);
-            assert!(timeline.marks.len() < MOST_MARKS);
+            assert!(timeline.marks.len() < MAX_MARKS);
         }
         for (index, time) in times.iter().enumerate().skip(1) {
             let age = now - *time;

@@ -25,7 +25,7 @@ use crate::sim::workload::operation::SharedResource;
 const SCAN_ATTEMPTS: usize = 5;
 /// Entries that a cluster must commit within a time limit, so that a waiting command gets the time again.
 const BACKLOG_ENTRIES: u64 = 1_000;
-/// Most times that it gets that time.
+/// Maximum number of times that it gets that time.
 const BACKLOG_PERIODS: usize = 3;
 
 impl World {

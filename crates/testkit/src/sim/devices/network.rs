@@ -420,7 +420,7 @@ impl Network {
 
 /// A message between Raft state machines.
 #[derive(Clone, Debug)]
-pub(crate) struct Parcel {
+pub(crate) struct RaftMessage {
     pub(crate) from: Node,
     /// Ids of sender and receiver when the message was sent.
     pub(crate) sender: ServerId,

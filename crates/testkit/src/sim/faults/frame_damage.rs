@@ -12,7 +12,7 @@ use atomix_protocol::relay::RelayFrame;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
-use crate::sim::devices::network::{Delivery, Node, Parcel};
+use crate::sim::devices::network::{Delivery, Node, RaftMessage};
 use crate::sim::faults::Class;
 use crate::sim::run::coverage::Situation;
 use crate::sim::run::random::Random;
@@ -26,13 +26,13 @@ const PROBABILITY: f64 = 0.001;
 
 impl World {
     /// Whether the message arrives damaged. Then the message and its connection are lost.
-    pub(crate) fn is_damaged(&mut self, parcel: &Parcel) -> bool {
+    pub(crate) fn is_damaged(&mut self, parcel: &RaftMessage) -> bool {
         if self.may_damage(&parcel.bytes).is_none() {
             return false;
         }
         self.coverage.fault(Class::DamagedFrame);
         self.coverage.count(Situation::DamageRefused, 1);
-        let Parcel { from, to, .. } = *parcel;
+        let RaftMessage { from, to, .. } = *parcel;
         self.after(0, Event::Link { at: to, other: from, up: false });
         for (at, other) in [(from, to), (to, from)] {
             let wait = self.randoms.frames.range(1, 50) * MILLISECOND;

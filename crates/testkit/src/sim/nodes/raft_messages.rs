@@ -7,7 +7,7 @@ use atomix_raft::Input as RaftInput;
 
 use crate::sim::checks::checkers::check_sent;
 use crate::sim::checks::{Check, Invariant, size_limits};
-use crate::sim::devices::network::{Node, Parcel};
+use crate::sim::devices::network::{Node, RaftMessage};
 use crate::sim::faults::Class;
 use crate::sim::nodes::server::{Input, Machine};
 use crate::sim::run::random::{Random, mix};
@@ -27,7 +27,7 @@ impl World {
         let delay = self.network.delay() + self.network.extra(from, node);
         let bytes = Frame::Peer(message.clone()).encode(GroupId::DEFAULT);
         let epoch = self.servers[node].epoch;
-        let parcel = Parcel { from, sender, to: node, receiver: to, bytes, epoch, late: false };
+        let parcel = RaftMessage { from, sender, to: node, receiver: to, bytes, epoch, late: false };
         if self.faults.enabled {
             self.repeat(&parcel, &message, delay);
         }
@@ -66,7 +66,7 @@ impl World {
 
     /// Repeats a message soon or some terms later. Old acknowledgements and TimeoutNow messages are the most
     /// dangerous ones.
-    fn repeat(&mut self, parcel: &Parcel, message: &PeerMessage, delay: Time) {
+    fn repeat(&mut self, parcel: &RaftMessage, message: &PeerMessage, delay: Time) {
         let rate = self.faults.swarm.rate(Class::MessageDuplication);
         let (class, rate, times, late) = match message {
             PeerMessage::PreVoteReply(_) if self.faults.has(Class::LatePreVoteReply) => {
@@ -89,7 +89,7 @@ impl World {
             let earliest = if only_late { longest } else { 0 };
             let later = if late { random.range(earliest, 6 * longest) } else { random.below(delay + 1) };
             self.coverage.fault(class);
-            let parcel = Parcel { late, ..parcel.clone() };
+            let parcel = RaftMessage { late, ..parcel.clone() };
             self.call_after(delay + later, |world| world.on_message(parcel));
         }
     }
@@ -99,8 +99,8 @@ impl World {
         self.servers.iter().position(|server| server.raft().is_some_and(|raft| raft.server() == id))
     }
 
-    fn on_message(&mut self, parcel: Parcel) -> Check {
-        let Parcel { from, sender, to, receiver, late, .. } = parcel;
+    fn on_message(&mut self, parcel: RaftMessage) -> Check {
+        let RaftMessage { from, sender, to, receiver, late, .. } = parcel;
         if late {
             self.checkers.term_stability.forget(to);
         } else if self.network.is_blocked(from, to) {

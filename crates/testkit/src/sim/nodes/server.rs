@@ -25,7 +25,7 @@ use crate::sim::nodes::turns::SlowCall;
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
-use crate::sim::run::settings::{Additions, LEAST_GRANTED, Settings, Time};
+use crate::sim::run::settings::{Additions, MIN_GRANTED, Settings, Time};
 use crate::succession::has_quorum;
 
 /// An input of a server.
@@ -255,7 +255,7 @@ impl Server {
         options.compare_interval = (compare_interval > 0).then(|| Duration::from_micros(compare_interval));
         options.read_wait = settings.read_wait;
         options.session_timeouts =
-            (Duration::from_micros(LEAST_GRANTED), Duration::from_micros(settings.longest_granted));
+            (Duration::from_micros(MIN_GRANTED), Duration::from_micros(settings.longest_granted));
         options.sessions = settings.server_sessions;
         options.window = settings.server_window;
         (options.outbox_events, options.outbox_bytes) = settings.demand.outbox;

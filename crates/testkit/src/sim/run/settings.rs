@@ -23,8 +23,8 @@ pub(crate) const DRIFT: f64 = 0.05;
 const RECKLESS: f64 = 0.1;
 
 /// Shortest session timeout that servers grant, and the default of the longest one.
-pub(crate) const LEAST_GRANTED: Time = 200 * MILLISECOND;
-const MOST_GRANTED: Time = 60 * SECOND;
+pub(crate) const MIN_GRANTED: Time = 200 * MILLISECOND;
+const MAX_GRANTED: Time = 60 * SECOND;
 
 /// Settings of one run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -216,7 +216,7 @@ impl Settings {
         let shortest_session = if calm { session.max(2_500 * MILLISECOND) } else { session };
         let versions = InitialVersions::draw(seed, profile);
         let mut grants = Random::stream(seed, Component::Grant, 0);
-        let limit = (grants.chance(0.4) && !calm).then(|| grants.scale(LEAST_GRANTED, shortest_session));
+        let limit = (grants.chance(0.4) && !calm).then(|| grants.scale(MIN_GRANTED, shortest_session));
         Settings {
             servers,
             clients,
@@ -234,7 +234,7 @@ impl Settings {
             client_window,
             waiting_bytes: Random::stream(seed, Component::Waiting, 0).pick(&[0, 1_000, 8_000]).unwrap_or(0),
             session_timeout: (shortest_session, shortest_session * r.range(1, 3)),
-            longest_granted: limit.unwrap_or(MOST_GRANTED),
+            longest_granted: limit.unwrap_or(MAX_GRANTED),
             read_wait: Duration::from_micros(r.scale(100, 3_000) * MILLISECOND),
             handshake_timeout: Duration::from_micros(r.range(300, 2_000) * MILLISECOND),
             think: r.scale(20, 250) * MILLISECOND,

@@ -3,7 +3,7 @@
 
 use crate::contract::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_line};
 
-/// Most bytes by which the largest input may lie below the documented limit, which includes its encoding.
+/// Maximum bytes by which the largest input may lie below the documented limit, which includes its encoding.
 const OVERHEAD: usize = 128;
 
 #[test]

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use super::history::{Call, History, Outcome, Role, Watch};
 use super::table::{ALL_KEYS, Change, Table};
 
-/// Most states that the search visits. A history that has an order needs about as many as it has calls.
-const MOST_STATES: usize = 300_000;
+/// Maximum number of states that the search visits. A history that has an order needs about as many as it has calls.
+const MAX_STATES: usize = 300_000;
 /// The search tries other orders of this many calls before it assumes that an unknown call was done. After
 /// many unknown calls, one cost can lead it astray, so it starts again with the next.
 const COSTS_OF_UNKNOWN: [i64; 3] = [6, 40, 1];
@@ -45,7 +45,7 @@ fn search(history: &History, cost_of_unknown: i64) -> Result<(), String> {
     let mut open = BinaryHeap::from([(0, 0, None)]);
     let mut furthest = (0, Reverse(0));
     while let Some((score, place, unknown_lane)) = open.pop()
-        && states.len() < MOST_STATES
+        && states.len() < MAX_STATES
     {
         let state = states[place].clone();
         let deadline = state.deadline(history);

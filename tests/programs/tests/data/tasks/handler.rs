@@ -12,7 +12,7 @@ use atomix_sim::{mark, now};
 use tokio::time::sleep;
 
 use super::ledger::{ASKED_WAIT, End, Ledger, Run, at_least};
-use super::release::{Job, LEAST_PATIENCE, NEW_ATTEMPTS, QUEUE};
+use super::release::{Job, MIN_PATIENCE, NEW_ATTEMPTS, QUEUE};
 use crate::data::program::{Program, Step, excuse};
 
 /// The beginning of the message with which a handler panics on purpose.
@@ -194,7 +194,7 @@ impl<'a> Handler<'a> {
         let Some(attempt) = self.attempt.clone() else { return false };
         for _ in 0..3 {
             tokio::select! {
-                () = sleep(LEAST_PATIENCE * 2 / 3) => {}
+                () = sleep(MIN_PATIENCE * 2 / 3) => {}
                 () = attempt.stopping() => return true,
             }
             let asked = now();

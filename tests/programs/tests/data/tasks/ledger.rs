@@ -14,7 +14,7 @@ use atomix::resource::Index;
 use atomix::resource::fencing::FencingToken;
 use atomix_sim::{mark, now};
 
-use super::release::{Job, LEAST_BACKOFF, NEW_ATTEMPTS};
+use super::release::{Job, MIN_BACKOFF, NEW_ATTEMPTS};
 
 /// The wait that a handler asks for, in place of the backoff.
 pub(super) const ASKED_WAIT: Duration = Duration::from_millis(700);
@@ -109,7 +109,7 @@ impl Run {
     fn next_due(&self) -> Option<Duration> {
         let (end, ended) = self.end.filter(|_| self.has_counted)?;
         let wait = match end {
-            End::Failed | End::Panicked => LEAST_BACKOFF * 2u32.pow(self.number? - 1) * 7 / 8,
+            End::Failed | End::Panicked => MIN_BACKOFF * 2u32.pow(self.number? - 1) * 7 / 8,
             End::RetryAfter | End::Postponed => ASKED_WAIT,
             End::Done | End::Permanent | End::GivenBack | End::Dropped => return None,
         };

@@ -20,15 +20,15 @@ pub(super) const OLD_ATTEMPTS: u32 = 3;
 /// A task keeps five errors, so it has one for each of its attempts.
 pub(super) const NEW_ATTEMPTS: u32 = 4;
 /// The least patience of any release.
-pub(super) const LEAST_PATIENCE: Duration = Duration::from_millis(600);
+pub(super) const MIN_PATIENCE: Duration = Duration::from_millis(600);
 /// The least time limit.
-pub(super) const LEAST_TIME_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const MIN_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// The least first backoff. Neither release limits its growth within the attempts of a task.
-pub(super) const LEAST_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) fn new_settings() -> QueueSettings {
     let settings = QueueSettings::default().attempts(NEW_ATTEMPTS).patience(Duration::from_millis(800));
-    settings.backoff(2 * LEAST_BACKOFF, Duration::from_secs(2)).time_limit(Duration::from_millis(2_500))
+    settings.backoff(2 * MIN_BACKOFF, Duration::from_secs(2)).time_limit(Duration::from_millis(2_500))
 }
 
 /// A task of the old release, with its serial number.
@@ -75,14 +75,14 @@ impl Rollout {
         // Only an attempt that may last longer than a session can end with its session.
         let long = Duration::from_secs(9);
         let (patience, limit) =
-            if world.random(0..3) == 0 { (long, long) } else { (LEAST_PATIENCE, LEAST_TIME_LIMIT) };
+            if world.random(0..3) == 0 { (long, long) } else { (MIN_PATIENCE, MIN_TIME_LIMIT) };
         let settings = QueueSettings::default().attempts(OLD_ATTEMPTS).patience(patience).time_limit(limit);
         let mut time = Duration::from_secs(2);
         let upgrades = PROGRAMS.map(|_| {
             time += Duration::from_millis(world.random(1_000..4_000));
             time
         });
-        Rollout { old_settings: settings.backoff(LEAST_BACKOFF, Duration::from_secs(1)), upgrades }
+        Rollout { old_settings: settings.backoff(MIN_BACKOFF, Duration::from_secs(1)), upgrades }
     }
 
     /// Runs the old release until its time is over, and then the new one.

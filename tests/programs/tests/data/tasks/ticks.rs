@@ -20,7 +20,7 @@ const SCHEDULES: [(&str, u64); 2] = [("interval", 1_700), ("cron", 3_000)];
 /// Greatest offset of a wall clock. With the longest outage, the offsets stay within the tolerance of a
 /// schedule.
 const OFFSET_MS: u64 = 4_000;
-/// Most time that a clock gains by drift.
+/// Maximum time that a clock gains by drift.
 const DRIFT_MS: u64 = 2_000;
 
 /// Returns the milliseconds since 1970.

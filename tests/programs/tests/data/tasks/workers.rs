@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::handler::{Handler, Service, excused};
 use super::ledger::{End, Fate, at_least};
-use super::release::{Decoded, LEAST_PATIENCE, LEAST_TIME_LIMIT, new_settings, until};
+use super::release::{Decoded, MIN_PATIENCE, MIN_TIME_LIMIT, new_settings, until};
 use crate::data::program::{Program, Step, ends, excuse};
 
 /// Runs one worker with several handlers after the other, until the release ends. Each stops gracefully.
@@ -135,8 +135,8 @@ async fn do_taken<J: Decoded>(service: &Service<'_>, taken: TakenTask<J>, asked:
     let Some(has_counted) = excused(report) else { return };
     let mut task = service.ledger.of(serial);
     if !has_counted {
-        let patient_until = handler.extended_until.max(asked + at_least(LEAST_PATIENCE));
-        let owned_until = patient_until.min(asked + at_least(LEAST_TIME_LIMIT));
+        let patient_until = handler.extended_until.max(asked + at_least(MIN_PATIENCE));
+        let owned_until = patient_until.min(asked + at_least(MIN_TIME_LIMIT));
         assert!(now() >= owned_until, "a result in time does not count: run {run} of {task:?}");
         return mark("run.lost_result");
     }

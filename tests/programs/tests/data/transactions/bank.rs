@@ -13,14 +13,14 @@ use super::history::{Call, History, Key, Outcome, Part, Tick};
 use crate::data::program::Step;
 
 /// The keys of the model below this one are accounts. An account without money has no entry in its map.
-pub(super) const MOST_ACCOUNTS: Key = 100;
+pub(super) const MAX_ACCOUNTS: Key = 100;
 /// Key of the number of transactions that have written.
-pub(super) const COMMITS: Key = MOST_ACCOUNTS;
+pub(super) const COMMITS: Key = MAX_ACCOUNTS;
 /// Key of the token of the last guarded transaction.
-pub(super) const TOKEN: Key = MOST_ACCOUNTS + 1;
+pub(super) const TOKEN: Key = MAX_ACCOUNTS + 1;
 /// Key of the number of orders that are not done.
-pub(super) const ORDERS: Key = MOST_ACCOUNTS + 2;
-pub(super) const KEYS: usize = MOST_ACCOUNTS + 3;
+pub(super) const ORDERS: Key = MAX_ACCOUNTS + 2;
+pub(super) const KEYS: usize = MAX_ACCOUNTS + 3;
 /// The balance with which each account begins.
 pub(super) const OPENING: i64 = 1_000;
 
@@ -214,7 +214,7 @@ impl<'a> Draft<'a> {
 
     /// Reads all accounts of a map.
     pub(super) async fn range(&self, map: usize) -> Attempt<Vec<i64>> {
-        let entries = self.bank.maps[map].within(self.txn).range(..MOST_ACCOUNTS).await?;
+        let entries = self.bank.maps[map].within(self.txn).range(..MAX_ACCOUNTS).await?;
         let balances = self.bank.balances(map, &entries).into_iter();
         Ok(balances.map(|(account, balance)| self.saw(account, balance)).collect())
     }

@@ -24,7 +24,7 @@ use atomix::{Atomix, ClientState, Error, Transaction};
 use atomix_programs::PROGRAMS;
 use atomix_sim::{Process, World, mark};
 
-use self::bank::{Bank, Books, COMMITS, KEYS, MOST_ACCOUNTS, TOKEN};
+use self::bank::{Bank, Books, COMMITS, KEYS, MAX_ACCOUNTS, TOKEN};
 use self::history::{Call, Outcome, Part};
 use self::storm::{Storm, beat, insist};
 use crate::data::program::{PATIENCE, Step, check, excuse};
@@ -42,7 +42,7 @@ const FEW_ACCOUNTS: usize = 4;
 #[test]
 fn a_bank_is_strictly_serializable() {
     check(MARKS, 40, |world| {
-        let accounts = if world.random(0..3) == 0 { FEW_ACCOUNTS } else { MOST_ACCOUNTS };
+        let accounts = if world.random(0..3) == 0 { FEW_ACCOUNTS } else { MAX_ACCOUNTS };
         let books = Rc::new(Books { accounts, crosses_maps: world.random(0..3) > 0, ..Books::default() });
         books.history.borrow_mut().watched = (0..accounts).step_by(2).collect();
         let working = Rc::new(RefCell::new(BTreeSet::new()));

@@ -11,7 +11,7 @@ use super::bank::{Attempt, Bank, COMMITS, Draft, OPENING, ORDERS, TOKEN};
 use super::history::{Change, Key, Part};
 use crate::data::program::Step;
 
-/// Most round trips of an audit that reads one group of accounts after the other.
+/// Maximum number of round trips of an audit that reads one group of accounts after the other.
 const AUDIT_STEPS: usize = 4;
 
 /// Transfers.

@@ -24,7 +24,7 @@ const SUBSCRIBERS: Audience = Audience::Subscribers { subscribers: 1_000, connec
 pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 /// Writes before the first load, while the JVM compiles ZooKeeper. Loads of less than 2.5 s get less.
 const JVM_WARM_UP: Duration = Duration::from_secs(10);
-/// Most starts or failovers in a round.
+/// Maximum number of starts or failovers in a round.
 const TRIALS: usize = 5;
 /// Pause between the fill and the reading of resident memory.
 const SETTLE: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use crate::measure::workers::OPERATION_TIMEOUT;
 use crate::peers::cluster::Cluster;
 use crate::peers::system::System;
 
-/// Most MiB by which the readers may raise the server's memory.
+/// Maximum number of MiB by which the readers may raise the server's memory.
 const GOAL: f64 = 64.0;
 const WRITERS: usize = 8;
 const MESSAGE_BYTES: usize = 4 << 10;

@@ -10,7 +10,7 @@ use harness::figures::Figures;
 use harness::task::Result;
 
 /// Time that no write can beat: from the client to the leader, to a follower, its sync, and both ways back.
-const LEAST_WRITE: Duration = network::DELAY.saturating_mul(4).saturating_add(disk::DELAY);
+const MIN_WRITE: Duration = network::DELAY.saturating_mul(4).saturating_add(disk::DELAY);
 
 /// Measures what a round trip and a sync really take. Fails if a delay has no effect.
 pub(crate) async fn describe(data: &Path) -> Result<String> {
@@ -25,7 +25,7 @@ pub(crate) async fn describe(data: &Path) -> Result<String> {
 /// member's delayed syncs.
 pub(crate) fn check(writes: &Figures, before: &[usize], after: &[usize]) -> Result<String> {
     let fastest = Duration::from_secs_f64(writes.milliseconds(0.0) / 1e3);
-    ensure!(fastest >= LEAST_WRITE, "a write took only {fastest:?}, so it has missed a delay");
+    ensure!(fastest >= MIN_WRITE, "a write took only {fastest:?}, so it has missed a delay");
     let syncs = Vec::from_iter(after.iter().zip(before).map(|(after, before)| after - before));
     ensure!(!syncs.contains(&0), "a member had no delayed sync: {syncs:?}");
     Ok(format!("the fastest write {fastest:.2?}; delayed syncs with the warm-up: {syncs:?}"))

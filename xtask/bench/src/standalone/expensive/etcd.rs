@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::peers::http::{Connection, base64};
 
-/// Most keys of a range that a write may look at.
+/// Maximum number of keys of a range that a write may look at.
 const RANGE_KEYS: usize = 25_000;
 /// Puts of one transaction. etcd allows 128.
 const BATCH: usize = 125;

@@ -26,7 +26,7 @@ use crate::measure::machine::{counter, mib, resident_mib};
 const PATIENCE: Duration = Duration::from_secs(300);
 /// Bytes of the value whose overwrites make the log grow at the quota.
 const BALLAST: usize = 900_000;
-/// Most overwrites until a snapshot.
+/// Maximum number of overwrites until a snapshot.
 const OVERWRITES: usize = 3_000;
 /// Clients that fill the cluster, and steps in flight of each.
 const CLIENTS: u32 = 2;
@@ -45,7 +45,7 @@ pub(crate) struct Options {
 struct Servers {
     cluster: Cluster,
     limit: u64,
-    /// Most resident MiB that any of their processes has had.
+    /// Maximum number of resident MiB that any of their processes has had.
     peak: f64,
 }
 

@@ -52,7 +52,7 @@ const PER_RUNNING: u64 = 15;
 const PER_BESIDE: u64 = 6;
 /// Flips for each round with both manifests damaged.
 const PER_REFUSED: u64 = 150;
-/// Most flips that are printed because a server did not name the file.
+/// Maximum number of flips that are printed because a server did not name the file.
 const PRINTED: usize = 12;
 /// Flips between two lines of progress.
 const LINE: u64 = 250;

@@ -26,7 +26,7 @@ use crate::task::{Context as _, Result};
 const WATCHED: Duration = ELECTION.1.saturating_mul(3);
 /// Time between two writes of the one writer.
 const PACE: Duration = Duration::from_millis(3);
-/// Most sessions of the writer. It should lose none.
+/// Maximum number of sessions of the writer. It should lose none.
 const SESSIONS: u64 = 5;
 
 /// A cluster under a steady load.

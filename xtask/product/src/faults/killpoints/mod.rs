@@ -23,7 +23,7 @@ use crate::server;
 use crate::task::{Context as _, End, Result};
 
 const WRITERS: u64 = 4;
-/// Most points that are replaced because a server did not reach them.
+/// Maximum number of points that are replaced because a server did not reach them.
 const REPLACED: u64 = 400;
 /// Longest wait for a server to reach its point.
 const REACHED: Duration = Duration::from_millis(1500);

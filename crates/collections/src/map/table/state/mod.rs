@@ -36,8 +36,8 @@ use super::op::{
 use super::span::Span;
 use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 
-/// Most keys that one command removes from a range.
-const MOST_REMOVED: usize = 1_000;
+/// Maximum number of keys that one command removes from a range.
+const MAX_REMOVED: usize = 1_000;
 
 /// What clients use a table for. Each use is a kind of its own, with the same operations.
 pub trait TableKind: Clone + Debug + Default + PartialEq + Eq + Send + Sync + 'static {
@@ -259,7 +259,7 @@ impl<K: TableKind> Apply<Clear> for Table<K> {
 
 impl<K: TableKind> Apply<RemoveRange> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, RemoveRange { span }: RemoveRange) -> Page {
-        let removed = page(self.entries.range(&span, false), MOST_REMOVED);
+        let removed = page(self.entries.range(&span, false), MAX_REMOVED);
         for (key, old) in &removed.entries {
             self.expiry.clear(cx, key);
             self.entries.remove(key);

@@ -27,7 +27,7 @@ use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
 /// Longest sleep between two readings of the wall clock, which may jump.
-const LONGEST_SLEEP: Duration = Duration::from_secs(5);
+const MAX_SLEEP: Duration = Duration::from_secs(5);
 
 /// The times at which [`DistributedTaskQueue::schedule`] adds a task.
 ///
@@ -340,8 +340,8 @@ async fn wait(
     loop {
         let now = wall_clock::now();
         let Step::Wait(tick) = schedule.plan(record, now) else { return Ok(()) };
-        let left = tick.map_or(LONGEST_SLEEP, |tick| Duration::from_millis(tick - now));
-        sleep(&**queue.handle().session(), left.min(LONGEST_SLEEP)).await;
+        let left = tick.map_or(MAX_SLEEP, |tick| Duration::from_millis(tick - now));
+        sleep(&**queue.handle().session(), left.min(MAX_SLEEP)).await;
         if !queue.handle().recovered().await {
             return Err(queue.handle().session_ended().into());
         }

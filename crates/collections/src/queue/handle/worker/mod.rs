@@ -37,8 +37,8 @@ use super::tasks::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::op::Leave;
 
-/// Most open requests of a worker. A queue has room for 10,000 of all its workers.
-const MOST_REQUESTS: usize = 128;
+/// Maximum number of open requests of a worker. A queue has room for 10,000 of all its workers.
+const MAX_REQUESTS: usize = 128;
 /// Longest time for which a worker runs a suspect task alone.
 const QUARANTINE: Duration = Duration::from_secs(30);
 /// Time that a stopping worker gives the cluster for its last commands.
@@ -282,7 +282,7 @@ impl Window {
     /// Grows while the queue has further tasks, and shrinks otherwise.
     fn follow(&mut self, has_more: bool) {
         self.size =
-            if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.most.min(MOST_REQUESTS));
+            if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.most.min(MAX_REQUESTS));
     }
 }
 

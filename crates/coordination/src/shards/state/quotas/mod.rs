@@ -15,7 +15,7 @@ pub(super) struct Load {
     pub(super) is_new: bool,
     /// `None` without terms.
     pub(super) rank: Option<u64>,
-    /// Most shards of a member that has been sick.
+    /// Maximum number of shards of a member that has been sick.
     pub(super) limit: Option<usize>,
     /// Whether it has the release that is being deployed.
     pub(super) is_deployed: bool,

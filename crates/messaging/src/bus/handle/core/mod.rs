@@ -88,7 +88,7 @@ pub enum Notice {
         caller: u64,
         /// The name.
         name: Arc<str>,
-        /// Most requests that the caller wants back, for another consumer.
+        /// Maximum number of requests that the caller wants back, for another consumer.
         recall: usize,
     },
     /// The caller has fallen behind in reading its answers, or has caught up.

@@ -15,7 +15,7 @@ use crate::client::outcome::{Outcome, SessionError};
 /// Pause before a query is sent for the third time. The first retry has no pause. Later pauses double up to
 /// the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(320);
+const MAX_PAUSE: Duration = Duration::from_millis(320);
 
 /// Queries that have not ended yet.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl Query {
     fn next_pause(&mut self) -> Duration {
         let pause = match self.tries {
             0 => Duration::ZERO,
-            tries => (FIRST_PAUSE * (1 << (tries - 1).min(8))).min(LONGEST_PAUSE),
+            tries => (FIRST_PAUSE * (1 << (tries - 1).min(8))).min(MAX_PAUSE),
         };
         self.tries = self.tries.saturating_add(1);
         pause

@@ -9,7 +9,7 @@ const ROUNDS: usize = 6;
 /// Permits of the semaphore.
 const PERMITS: u32 = 3;
 /// Greatest number that clients give the resized semaphore.
-const MOST_PERMITS: u32 = 4;
+const MAX_PERMITS: u32 = 4;
 
 impl User {
     /// Reads and writes under a lock.
@@ -65,7 +65,7 @@ impl User {
             if self.random.chance(0.4) {
                 semaphore.set_permits(self.number_of_permits()).await?;
             } else if let Some(Ok(permit)) = self.patiently(semaphore.acquire(part)).await {
-                let share = Share { path, part, whole: MOST_PERMITS };
+                let share = Share { path, part, whole: MAX_PERMITS };
                 self.use_share(share, permit.lost(), || permit.loss()).await;
             }
             self.think().await?;
@@ -75,7 +75,7 @@ impl User {
     }
 
     fn number_of_permits(&mut self) -> u32 {
-        self.random.below(u64::from(MOST_PERMITS) + 1) as u32
+        self.random.below(u64::from(MAX_PERMITS) + 1) as u32
     }
 
     async fn use_share(

@@ -13,8 +13,8 @@ use std::{iter, mem};
 
 use self::leaf::Leaf;
 
-/// Most children of a branch. Each transaction copies the branches on its paths.
-const MOST_CHILDREN: usize = 24;
+/// Maximum number of children of a branch. Each transaction copies the branches on its paths.
+const MAX_CHILDREN: usize = 24;
 /// Longest separator that needs no more room than a pointer to it would.
 const SHORT: usize = 22;
 
@@ -69,21 +69,21 @@ impl Padded {
 
 /// A key that is being searched for.
 #[derive(Clone, Copy)]
-struct Sought<'a> {
+struct SearchKey<'a> {
     key: &'a [u8],
     padded: (u128, u64),
 }
 
-impl<'a> Sought<'a> {
+impl<'a> SearchKey<'a> {
     fn new(key: &'a [u8]) -> Self {
-        Sought { key, padded: Padded::of(key).numbers() }
+        SearchKey { key, padded: Padded::of(key).numbers() }
     }
 }
 
 impl Tree {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let mut node = &*self.root;
-        let sought = &Sought::new(key);
+        let sought = &SearchKey::new(key);
         loop {
             match node {
                 Node::Branch(children) => node = &children[child_for(children, sought)].node,
@@ -95,7 +95,7 @@ impl Tree {
     /// Sets a key. Passes its previous value to `replaced`, if it had one.
     pub(super) fn insert(&mut self, key: &[u8], value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         let root = Arc::make_mut(&mut self.root);
-        root.insert(&Sought::new(key), value, replaced);
+        root.insert(&SearchKey::new(key), value, replaced);
         if root.is_overfull() {
             let mut children = vec![Child::new(Separator::NONE, mem::take(root))];
             split(&mut children, 0);
@@ -104,7 +104,7 @@ impl Tree {
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
-        Arc::make_mut(&mut self.root).remove(&Sought::new(key));
+        Arc::make_mut(&mut self.root).remove(&SearchKey::new(key));
         while let Node::Branch(children) = &*self.root
             && let [only] = &children[..]
         {
@@ -154,12 +154,12 @@ impl Node {
     fn is_overfull(&self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.is_overfull(),
-            Node::Branch(children) => children.len() > MOST_CHILDREN,
+            Node::Branch(children) => children.len() > MAX_CHILDREN,
         }
     }
 
     /// Sets a key. The caller splits this node if it is overfull afterwards.
-    fn insert(&mut self, sought: &Sought<'_>, value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
+    fn insert(&mut self, sought: &SearchKey<'_>, value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         match self {
             Node::Leaf(leaf) => match leaf.find(sought.key) {
                 Ok(place) => {
@@ -179,7 +179,7 @@ impl Node {
         }
     }
 
-    fn remove(&mut self, sought: &Sought<'_>) {
+    fn remove(&mut self, sought: &SearchKey<'_>) {
         match self {
             Node::Leaf(leaf) => {
                 if let Ok(place) = leaf.find(sought.key) {
@@ -208,7 +208,7 @@ impl Node {
                 first..to.map_or(leaf.len(), place)
             }
             Node::Branch(children) => {
-                let place = |key| child_for(children, &Sought::new(key));
+                let place = |key| child_for(children, &SearchKey::new(key));
                 let first = if from.is_empty() { 0 } else { place(from) };
                 first..to.map_or(children.len(), |to| place(to) + 1)
             }
@@ -217,7 +217,7 @@ impl Node {
 }
 
 /// Returns the place of the child to which a key belongs.
-fn child_for(children: &[Child], sought: &Sought<'_>) -> usize {
+fn child_for(children: &[Child], sought: &SearchKey<'_>) -> usize {
     children[1..].partition_point(|child| match &child.separator {
         Separator::Short(separator) => separator.numbers() <= sought.padded,
         Separator::Long(separator) => **separator <= *sought.key,
@@ -250,7 +250,7 @@ fn merge(children: &mut Vec<Child>, place: usize) -> bool {
     let are_small =
         children.get(place + 1).is_some_and(|later| match (&*children[place].node, &*later.node) {
             (Node::Leaf(earlier), Node::Leaf(later)) => earlier.may_absorb(later),
-            (earlier, later) => earlier.len() + later.len() <= MOST_CHILDREN / 2,
+            (earlier, later) => earlier.len() + later.len() <= MAX_CHILDREN / 2,
         });
     if !are_small {
         return false;
@@ -326,7 +326,7 @@ impl TreeBuilder {
         self.close_leaf();
         let mut level = self.leaves;
         while level.len() > 1 {
-            level = level.chunks(MOST_CHILDREN).map(|children| Child::branch(children.to_vec())).collect();
+            level = level.chunks(MAX_CHILDREN).map(|children| Child::branch(children.to_vec())).collect();
         }
         Tree { root: level.remove(0).node }
     }
