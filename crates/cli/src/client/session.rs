@@ -89,7 +89,7 @@ async fn run(cluster: &Cluster, recovers: bool, command: Command<'_>) -> Result<
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
         (Some(end @ SessionEnd::Denied), Some(missing)) => {
-            Failure::new(failure.exit, format!("end; {}; the last refusal: {missing}", failure.message))
+            Failure::new(failure.exit, format!("{end}; {}; the last refusal: {missing}", failure.message))
         }
         (
             Some(
@@ -99,7 +99,7 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
                 | SessionEnd::RevocationIgnored),
             ),
             _,
-        ) => Failure::new(failure.exit, format!("end; {}", failure.message)),
+        ) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
         (_, Some(missing)) => denial::naming(&missing, failure),
         _ => failure,
     })

@@ -55,7 +55,7 @@ pub(crate) async fn run() -> Result {
     result?;
     say!("\n{summary}");
     let verdict = if all_held { "every check held" } else { "a check did NOT hold" };
-    say!("verdict; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
+    say!("{verdict}; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
     ensure(all_held, "a check of the demo did not hold")
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn of_manager(error: Error) -> Failure {
 /// Converts the error of a request for which any rule is enough: connecting, or reading the status.
 pub(crate) fn of_any_client(error: Error) -> Failure {
     match error {
-        Error::Denied(Denial::Forbidden) => failure!("{NO_RULES}: FIRST_RULE; {NAME}"),
+        Error::Denied(Denial::Forbidden) => failure!("{NO_RULES}: {FIRST_RULE}; {NAME}"),
         error => error.into(),
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
         "the command needs the right `{right}` at {path}, which an operator adds with `atomix permit add CLIENT {right} {}`",
         shell_word(&path)
     );
-    let unnamed = format!("no rule allows this to this client: rule; {NAME}");
+    let unnamed = format!("no rule allows this to this client: {rule}; {NAME}");
     let message = failure.message.replacen(FIRST_RULE, &rule, 1);
     Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
 }

@@ -133,7 +133,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     if let Err(error) = grant.give_back(result == Ok(0)).await {
         // The exit code of the command stays.
         stderr::tell(format_args!(
-            "can't give back {path}: error; the cluster does so when the session ends"
+            "can't give back {path}: {error}; the cluster does so when the session ends"
         ));
     }
     result
@@ -153,7 +153,7 @@ fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
 /// Returns the failure for an error of [`watch()`].
 pub(crate) fn unsupervised(error: &io::Error) -> Failure {
     let advice = "is a limit of processes or open files reached?";
-    failure!("can't start a process to supervise the command: error; {advice}")
+    failure!("can't start a process to supervise the command: {error}; {advice}")
 }
 
 /// Returns the grace period. Fails if it is too long for the session timeout.

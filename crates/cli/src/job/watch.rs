@@ -113,7 +113,7 @@ impl Watch<'_> {
                 let held = &self.job.at.path;
                 let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
                 stderr::tell(format_args!(
-                    "the command has ended, but it started processes that still run: names; {held} stays held until they end. \
+                    "the command has ended, but it started processes that still run: {names}; {held} stays held until they end. \
                      {signal} ends them, and with --command-only they continue"
                 ));
             }

@@ -114,7 +114,7 @@ pub(crate) async fn query_all(
             return Err(denied.clone());
         }
         let advice = format!("{}; or correct --cluster", check_for(&reason.message));
-        bail!(Unreachable, "no server answered (tried {}): reason; {advice}", servers.join(", "));
+        bail!(Unreachable, "no server answered (tried {}): {reason}; {advice}", servers.join(", "));
     }
     let members = answered(&answers).flat_map(|status| &status.members);
     let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();

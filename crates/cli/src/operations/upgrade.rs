@@ -49,7 +49,7 @@ fn explain(error: Error) -> Failure {
             "not done: the leader has a version before 0.1.3, which knows no holds; to hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
         ),
         error if error.is_unknown() => {
-            failure!(OutcomeUnknown, "error; before you roll back, see `atomix upgrade status`")
+            failure!(OutcomeUnknown, "{error}; before you roll back, see `atomix upgrade status`")
         }
         error => denial::of_manager(error),
     }

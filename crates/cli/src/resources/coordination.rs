@@ -99,7 +99,7 @@ async fn granted<G>(
     };
     let advice = format!("see `atomix {kind} status {path}`, or wait longer");
     let holders = holders_in_words(atomix, path).await.map(|words| format!(": {words}")).unwrap_or_default();
-    bail!("{path} is held by another client{waited}holders; {advice}")
+    bail!("{path} is held by another client{waited}{holders}; {advice}")
 }
 
 /// Returns the holder of a lock, the number of clients that share it, and the number of waiting clients.
@@ -234,7 +234,7 @@ async fn stand(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
             ended => return ended,
         };
         stderr::tell(format_args!(
-            "failure; this process stands for election again when it reaches the cluster"
+            "{failure}; this process stands for election again when it reaches the cluster"
         ));
         if tokio::time::timeout(PAUSE, signals.next()).await.is_ok() {
             bail!(Interrupted, "interrupted");

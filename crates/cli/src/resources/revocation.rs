@@ -36,7 +36,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
                 let holders = holders().await.unwrap_or_default();
                 bail!("several sessions hold {shown}, so name one with --session, or use --all{holders}")
             }
-            _ => bail!("no client holds shown; nothing was changed"),
+            _ => bail!("no client holds {shown}; nothing was changed"),
         };
         print_handover(path, &handover, args.json);
         if args.no_wait {
@@ -150,7 +150,7 @@ async fn wait(
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => bail!(OutcomeUnknown, "{state}, and the cluster has stopped answering; {rest}"),
         Err(_) => {
-            bail!(OutcomeUnknown, "state; a new leader waits out the session timeout again, and {rest}")
+            bail!(OutcomeUnknown, "{state}; a new leader waits out the session timeout again, and {rest}")
         }
     }
 }

@@ -46,7 +46,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         set(builder, args.data_dir.clone(), atomix::ClusterBuilder::data_dir).await.map_err(|error| {
             match error {
                 Error::CannotListen { .. } => {
-                    failure!("error; stop the process that listens there, or choose another --port")
+                    failure!("{error}; stop the process that listens there, or choose another --port")
                 }
                 error => error.into(),
             }
@@ -63,7 +63,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         note(&format!("metrics are at http://{}/metrics", admin.address));
     }
     note(&format!(
-        "the cluster is ready, with its data in place; Ctrl-C stops it. In another terminal, run:"
+        "the cluster is ready, with its data in {place}; Ctrl-C stops it. In another terminal, run:"
     ));
     say!("export ATOMIX_CLUSTER={addresses}");
     loop {

@@ -56,7 +56,7 @@ impl Log {
             Err(problem) => {
                 let rest = without_mistakes(wanted.unwrap_or_default());
                 let used = rest.as_ref().map_or(default.into(), ToString::to_string);
-                tracing::warn!(target: LOG_TARGET, "problem; the log uses `{used}`");
+                tracing::warn!(target: LOG_TARGET, "{problem}; the log uses `{used}`");
                 if let Some(rest) = rest {
                     log.set(rest);
                 }

@@ -130,7 +130,7 @@ impl<'a> Holders<'a> {
         let token = new.token;
         let after = milliseconds(new.since - begin);
         let fate = if signal == Signal::KILL { "killed" } else { "stopped" };
-        self.stage.step(&format!("the holder was fate; the next one has token {token}, and has written"));
+        self.stage.step(&format!("the holder was {fate}; the next one has token {token}, and has written"));
         let sessions = format!("session timeout {}", milliseconds(SESSION));
         let measured = format!("{token} after {}; {after} after the signal; {sessions}", old.token);
         self.stage.check("the next holder has a greater token", &measured, token > old.token);

@@ -60,7 +60,7 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     if let Some(aside) = saved.set_aside() {
         let aside = aside.display();
         note(&format!(
-            "the earlier backup reaches further than the log of this cluster, so it is kept as aside; has the cluster lost its state?"
+            "the earlier backup reaches further than the log of this cluster, so it is kept as {aside}; has the cluster lost its state?"
         ));
     }
     if let Some(loss) = saved.lost_access() {
@@ -77,7 +77,7 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
 
 fn not_written(error: Error) -> Failure {
     match error {
-        Error::Settings(reason) => failure!(Usage, "reason; this run has made no backup"),
+        Error::Settings(reason) => failure!(Usage, "{reason}; this run has made no backup"),
         error => denial::of_manager(error),
     }
 }
@@ -112,7 +112,7 @@ fn check(
     match atomix::backup::check(open(backup)?, register).map_err(|error| refused(backup, error))? {
         Checked::UnknownKinds(kinds) if !allows_unknown_kinds => {
             let finding = unknown(&name, &kinds);
-            bail!(DataDirectory, "finding; {OTHER_PROGRAM}, or accept that with --allow-unknown-kinds")
+            bail!(DataDirectory, "{finding}; {OTHER_PROGRAM}, or accept that with --allow-unknown-kinds")
         }
         checked => Ok(checked),
     }
@@ -148,7 +148,7 @@ pub(crate) fn restore(
     let directory = data_dir.display();
     let last = last.index;
     say!(
-        "{directory}: a new cluster with the state through entry last; what only other servers had is missing"
+        "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
     );
     say!("start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}");
     say!("restore on no other machine: start the other servers with empty directories and --join");
@@ -188,7 +188,7 @@ pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
         BackupError::Unreadable(_) => OTHER_PROGRAM,
         _ => "copy it again, or use another backup; `atomix backup verify FILE` checks one",
     };
-    failure!(DataDirectory, "{}: error; {advice}", name_of(backup))
+    failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
 }
 
 /// Adds the remedy for a directory that a restore can't read or write. The remedies for a starting server do
@@ -209,5 +209,5 @@ fn not_restored(error: Error, source: &Path) -> Failure {
         DirectoryProblem::OtherVersion | DirectoryProblem::Unreadable => OTHER_PROGRAM,
         _ => "name a backup, or the readable data directory of a stopped server",
     };
-    failure!(DataDirectory, "error; {advice}")
+    failure!(DataDirectory, "{error}; {advice}")
 }

@@ -121,7 +121,7 @@ fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
             Err(error) => {
                 let path = path.display();
                 return Err(failure!(
-                    "the backup is complete, but {path} can't be removed: error; check its permissions"
+                    "the backup is complete, but {path} can't be removed: {error}; check its permissions"
                 ));
             }
         }

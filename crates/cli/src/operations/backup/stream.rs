@@ -63,7 +63,7 @@ impl Stream {
 }
 
 fn incomplete(reason: &str) -> Failure {
-    failure!("reason; the output is no backup: check the program or the disk that takes it")
+    failure!("{reason}; the output is no backup: check the program or the disk that takes it")
 }
 
 /// Refuses a standard output from which no backup could be restored.
@@ -102,7 +102,7 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
             Err(error) => {
                 let cause = files::explain(&error, path, Need::Write);
                 let advice = cause.as_deref().unwrap_or("check its permissions");
-                bail!(Usage, "cannot write {}: error; {advice}", path.display())
+                bail!(Usage, "cannot write {}: {error}; {advice}", path.display())
             }
         }
     }

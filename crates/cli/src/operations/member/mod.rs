@@ -75,7 +75,7 @@ fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) 
     let is_greater = rights(to) > rights(member.kind);
     let command = if is_greater { "promote" } else { "demote" };
     let advice = format!("use `atomix member {command} {id} --to {wanted}`");
-    ensure(is_greater == is_promotion, format!("server {id} is a {present}: advice; nothing was changed"))
+    ensure(is_greater == is_promotion, format!("server {id} is a {present}: {advice}; nothing was changed"))
 }
 
 /// Returns the rank of a kind. A greater kind has all that a lesser one has.

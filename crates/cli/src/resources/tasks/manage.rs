@@ -59,7 +59,7 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         let (revived, dead) = reviving.await?;
         say!("{revived}");
         if dead > 0 {
-            note(&format!("still dead: dead; other tasks have their keys, or they have died since"));
+            note(&format!("still dead: {dead}; other tasks have their keys, or they have died since"));
         }
         return Ok(());
     };

@@ -41,7 +41,7 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
             }
             let next = schedule.next_after(SystemTime::now()).map_or("never".into(), with_distance);
             stderr::tell(format_args!(
-                "running the schedule `{name_shown}` of {path}, times; next tick: {next}"
+                "running the schedule `{name_shown}` of {path}, {times}; next tick: {next}"
             ));
             match tasks.schedule(name, schedule, &task).await? {}
         };

@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str) -> Result<Any> {
         );
     }
     let mut json = serde_json::from_str(text)
-        .map_err(|error| failure!(Usage, "the transaction is not JSON: error; {}", remedy(text, &error)))?;
+        .map_err(|error| failure!(Usage, "the transaction is not JSON: {error}; {}", remedy(text, &error)))?;
     // The parser would round such a number.
     if let Some(integer) = too_long_integer(text) {
         let line = 1 + text[..integer.as_ptr().addr() - text.as_ptr().addr()].matches('\n').count();

@@ -65,13 +65,14 @@ impl Input {
         loop {
             line.clear();
             let read = text.by_ref().take(JSON_BYTES as u64 + 1).read_until(b'\n', &mut line);
-            if read.map_err(|error| failure!(Usage, "can't read {name}: error; nothing was imported"))? == 0 {
+            if read.map_err(|error| failure!(Usage, "can't read {name}: {error}; nothing was imported"))? == 0
+            {
                 break;
             }
             reading.number += 1;
             let number = reading.number;
             let record = parse(&line).and_then(|line| line.map_or(Ok(None), |line| reading.understand(line)));
-            let wrong = |fault| failure!(Usage, "{name}, line {number}: fault; nothing was imported");
+            let wrong = |fault| failure!(Usage, "{name}, line {number}: {fault}; nothing was imported");
             if let Some((path, record)) = record.map_err(wrong)? {
                 reading.keep(&path, &record)?;
             }
@@ -81,7 +82,7 @@ impl Input {
             if let Some([first, second]) = input.repetition(resource)? {
                 bail!(
                     Usage,
-                    "{name}, line {second}: line {first} has set the same part of path; remove one of them; nothing was imported"
+                    "{name}, line {second}: line {first} has set the same part of {path}; remove one of them; nothing was imported"
                 );
             }
         }

@@ -85,7 +85,7 @@ impl<'a> Attempts<'a> {
         if let Some(misfit) = misfit(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}"))).await;
             let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix tasks cancel`";
-            return Ok(End::Unfit(failure!("task {id} of {path} misfit; {advice}")));
+            return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
             self.report(task.give_back()).await;
@@ -127,8 +127,8 @@ impl<'a> Attempts<'a> {
     ) -> Result<(Ending, String)> {
         let attempt = task.attempt();
         let progress = self.handler.extend.map(Progress::new).transpose();
-        let progress =
-            progress.map_err(|error| failure!("can't create the file for --extend: error; check TMPDIR"))?;
+        let progress = progress
+            .map_err(|error| failure!("can't create the file for --extend: {error}; check TMPDIR"))?;
         let tail = self.handler.keep_stderr.then(Tail::new).transpose();
         let (tail, stderr) = tail.map_err(|error| job::unsupervised(&error))?.unzip();
         let environment = variables(text, attempt.number(), Some(attempt), progress.as_ref());
@@ -182,7 +182,7 @@ impl<'a> Attempts<'a> {
         let error = if last_words.is_empty() { exit.clone() } else { format!("{exit}: {last_words}") };
         let (failure, sequel) = self.failure(code, error, task.attempt().is_last());
         self.report(task.fail(failure)).await;
-        End::Exited { code, error: Some(format!("exit; {sequel}")) }
+        End::Exited { code, error: Some(format!("{exit}; {sequel}")) }
     }
 
     /// Returns whether a command has failed because it got the signal that stops this process.
@@ -232,7 +232,9 @@ impl<'a> Attempts<'a> {
                 stderr::tell(format_args!("a result does not count, because {path} had taken its task back"))
             }
             Err(error) => {
-                stderr::tell(format_args!("can't report a result to {path}: error; the task may run again"));
+                stderr::tell(format_args!(
+                    "can't report a result to {path}: {error}; the task may run again"
+                ));
             }
         }
     }

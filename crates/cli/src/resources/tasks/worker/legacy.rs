@@ -38,7 +38,7 @@ pub(super) async fn run(
     if let Some(misfit) = misfit(&text, None) {
         task.fail().await?;
         let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix queue pop`";
-        bail!("the first task of {path} misfit; {advice}");
+        bail!("the first task of {path} {misfit}; {advice}");
     }
     let environment = variables(text, task.attempts(), None, None);
     job::hold(task, &Job::new(attempts.at, &attempts.handler.job, attempts.grace, environment), signals).await

@@ -105,7 +105,7 @@ pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: 
         if !is_outage || !has_worked {
             return Err(failure);
         }
-        stderr::tell(format_args!("failure; this worker goes on when it reaches the cluster"));
+        stderr::tell(format_args!("{failure}; this worker goes on when it reaches the cluster"));
         worker.shutdown.unless_begun(sleep(PAUSE)).await;
     }
 }
@@ -227,7 +227,7 @@ async fn next_task(atomix: &Atomix, tasks: &AnyTasks) -> Result<TakenTask<Any>> 
         if !passes || atomix.session_end().is_some() {
             return Err(error.into());
         }
-        stderr::tell(format_args!("can't take a task: error; this worker asks again"));
+        stderr::tell(format_args!("can't take a task: {error}; this worker asks again"));
         sleep(PAUSE).await;
     }
 }
