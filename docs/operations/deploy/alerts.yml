@@ -69,16 +69,16 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had no backup for {{ $value | humanizeDuration }}. Read the log of the job that makes them."
       - alert: AtomixQuotaNear
-        expr: atomix_state_bytes / (atomix_state_quota_bytes > 0) >= 0.8 and atomix_is_leader == 1
+        expr: (atomix_state_bytes / (atomix_state_quota_bytes > 0) >= 0.8 or atomix_state_memory_bytes / (atomix_state_memory_quota_bytes > 0) >= 0.8) and atomix_is_leader == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has {{ $value | humanizePercentage }} of its quota. Delete data, or raise max-state-bytes."
+          summary: "{{ $labels.job }} has {{ $value | humanizePercentage }} of its quota. Delete data, or raise max-state-memory or max-state-bytes."
       - alert: AtomixQuotaReached
-        expr: rate(atomix_limit_refusals_total{limit="max-state-bytes"}[5m]) > 0
+        expr: rate(atomix_limit_refusals_total{limit=~"max-state-.*"}[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} refuses writes at its quota. Delete data, or raise max-state-bytes."
+          summary: "{{ $labels.job }} refuses writes at its quota. Delete data, or raise {{ $labels.limit }}."
       - alert: AtomixEtcdQuotaNear
         expr: atomix_etcd_bytes / atomix_etcd_quota_bytes >= 0.8
         for: 5m
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} needs 200 ms or more for most writes. Look for throttling, and for other writers."
       - alert: AtomixLimitReached
-        expr: rate(atomix_limit_refusals_total{limit!="max-state-bytes"}[5m]) > 0
+        expr: rate(atomix_limit_refusals_total{limit!~"max-state-.*"}[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -116,15 +116,12 @@ impl Disk {
                 let found = entries.first().is_some_and(|entry| entry.id.index == from);
                 vec![Input::Fetched { to, from, entries: found.then_some(entries) }]
             }
-            Output::TakeSnapshot(mut meta, mut source) => {
-                let mut bytes = Vec::new();
-                source.write_to(&mut bytes).expect("memory");
+            Output::TakeSnapshot(meta, source) => {
+                let (meta, bytes) = encode(meta, source);
                 if self.snapshot_room.is_some_and(|room| bytes.len() > room) {
                     return vec![Input::SnapshotWithoutRoom(meta.last)];
                 }
-                meta.size = bytes.len() as u64;
-                meta.checksum = checksum(&bytes);
-                self.finished.insert(meta.last, (meta.clone(), bytes.into()));
+                self.finished.insert(meta.last, (meta.clone(), bytes));
                 vec![Input::SnapshotTaken(meta)]
             }
             Output::Publish(meta) => {
@@ -161,13 +158,7 @@ impl Disk {
             Output::FinishRepair => vec![Input::RepairFinished(true)],
             Output::Probe => vec![Input::Probed(true)],
             Output::Measure(measurement) => vec![Input::Measured(measurement.run())],
-            Output::EncodeBackup(mut meta, mut source) => {
-                let mut bytes = Vec::new();
-                source.write_to(&mut bytes).expect("memory");
-                meta.size = bytes.len() as u64;
-                meta.checksum = checksum(&bytes);
-                vec![Input::BackupEncoded(Some((meta, bytes.into())))]
-            }
+            Output::EncodeBackup(meta, source) => vec![Input::BackupEncoded(Some(encode(meta, source)))],
             Output::Space(task) => {
                 self.space_tasks.push(task);
                 Vec::new()
@@ -201,4 +192,10 @@ impl Disk {
 
 pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     bytes.iter().fold(1, |sum: u32, byte| sum.wrapping_mul(31).wrapping_add(u32::from(*byte)))
+}
+
+fn encode(meta: SnapshotMeta, mut source: Box<dyn atomix_session::SnapshotSource>) -> (SnapshotMeta, Bytes) {
+    let mut bytes = Vec::new();
+    source.write_to(&mut bytes).expect("memory");
+    (SnapshotMeta { size: bytes.len() as u64, checksum: checksum(&bytes), ..meta }, bytes.into())
 }
