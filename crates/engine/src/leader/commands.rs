@@ -108,7 +108,9 @@ impl Leader {
         };
         let reason = match admit_command(node, conditions, header, body) {
             Err(reason) => reason,
-            Ok(amounts) => match node.propose(payload, None) {
+            // The payload is a part of a receive buffer. The log would keep all of that alive, with its queries
+            // and its refused commands, and count only this part.
+            Ok(amounts) => match node.propose(Bytes::copy_from_slice(&payload), None) {
                 Ok(index) => {
                     attachment.logged = sequence;
                     if is_confined {

@@ -15,13 +15,15 @@ use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, Client
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::envelope::{DeleteResource, Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::peer::SnapshotMeta;
+use atomix_protocol::session::{CommandHeader, SessionEntry};
 use atomix_protocol::sizes::{ListSizes, SizesPage, Space};
-use atomix_protocol::{InstanceId, LinkId};
+use atomix_protocol::{GroupId, Index, InstanceId, LinkId, Sequence};
 use atomix_resource::{Operation as _, Registry, Resource};
 use atomix_session::{NotDone, SessionError};
 use bytes::Bytes;
 
 use crate::support::access_rules::{Open, opening};
+use crate::support::client_rig::ClientRig;
 use crate::support::single_server::client;
 use crate::support::world::{Ending, World};
 
@@ -326,4 +328,24 @@ fn d9_a_backup_needs_no_room_on_the_disk() {
     assert!(read.len() > 3 * VALUE && world.servers[0].disk.snapshot.is_none());
     assert_eq!(crate::support::disk::checksum(&read), meta.checksum);
     assert!(ask(&mut world, link, BackupRequest::Read(meta.last, u64::MAX)).1.is_empty());
+}
+
+/// Near a quota, clients send their refused commands again. The log would keep each such buffer for one command.
+#[test]
+fn the_log_keeps_no_receive_buffer_alive() {
+    let mut rig = ClientRig::new(|_| {});
+    let user = rig.open();
+    let header = CommandHeader {
+        session: user.session,
+        sequence: Sequence(1),
+        lowest_unanswered: Sequence(1),
+        acknowledged_event: Index::ZERO,
+    };
+    let command = ClientRequest::Command(SessionEntry::Command(header, "a".into()).encode());
+    let received = Frame::Request(command).encode(GroupId::DEFAULT);
+    let before = rig.last_index();
+    rig.server.step(Input::Frames(user.link, vec![received.clone()]));
+    rig.work();
+    assert_eq!(rig.last_index(), before + 1);
+    assert!(received.is_unique());
 }
