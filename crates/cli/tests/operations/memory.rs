@@ -40,10 +40,13 @@ async fn joins_over_http(address: &str, path: &str) -> bool {
         link.read_to_string(&mut answer).await.expect("an answer");
         answer
     };
-    let opened = ask("POST /v1/sessions", "", "{}").await;
+    // The gateway connects a moment after the server has a leader.
+    let open =
+        async || Some(ask("POST /v1/sessions", "", "{}").await).filter(|it| !it.starts_with("HTTP/1.1 503"));
+    let opened = atomix_cli::cluster::until("a session", WAIT, open).await.expect("a gateway");
     let (_, body) = opened.split_once("\r\n\r\n").expect("a body");
     let session: serde_json::Value = serde_json::from_str(body).expect("JSON");
-    let header = format!("atomix-session: {}\r\n", session["session"].as_str().expect("a session"));
+    let header = format!("atomix-session: {}\r\n", session["session"].as_str().expect(&opened));
     let answer = ask(&format!("PUT /v1/groups/members{path}"), &header, r#"{"id": "a"}"#).await;
     let has_joined = answer.starts_with("HTTP/1.1 2");
     assert!(has_joined || answer.contains("quota"), "{answer}");

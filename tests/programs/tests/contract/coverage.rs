@@ -58,6 +58,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),
     ("is what `Atomix::bus` calls", "DistributedMessageBus::find DistributedMessageBus::find_on"),
     ("is what `next` and `Stream` call", "*::poll_next"),
+    ("reads or checks stored data for an export or an import", "*::exported QueueRecord::check"),
     ("works without a cluster", "Fence::*"),
     (
         "is a part for authors of handles",
