@@ -79,7 +79,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     (
         "coordination",
         Only("host resource"),
-        Full("futures-core futures-util imbl parking_lot serde thiserror tokio tracing"),
+        Full("futures-core futures-util imbl parking_lot postcard serde thiserror tokio tracing"),
     ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),
