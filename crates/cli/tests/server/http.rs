@@ -101,7 +101,7 @@ async fn a_server_checks_hosts_except_for_probes_and_ends_streams_when_it_stops(
         metrics.contains(r#"atomix_http_refusals_total{listener="http",limit="head-bytes"} 1"#),
         "{metrics}"
     );
-    let manual = include_str!("../../../../docs/operations/monitoring.md");
+    let manual = include_str!("../../../../docs/reference/metrics.md");
     for name in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()) {
         assert!(manual.contains(&format!("| `{name}` |")), "monitoring.md lacks {name}");
     }

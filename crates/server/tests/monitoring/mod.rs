@@ -91,7 +91,7 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
     within(server.ready()).await.expect("it leads");
 
     let values = recorded.values.borrow();
-    let manual = document("monitoring.md");
+    let manual = document("../reference/metrics.md");
     let registered: BTreeSet<_> = values.iter().map(|(key, _)| key.name()).collect();
     // The tests of the command line check the metrics of HTTP.
     let rows =
