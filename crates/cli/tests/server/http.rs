@@ -103,7 +103,7 @@ async fn a_server_checks_hosts_except_for_probes_and_ends_streams_when_it_stops(
     );
     let manual = include_str!("../../../../docs/reference/metrics.md");
     for name in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()) {
-        assert!(manual.contains(&format!("| `{name}` |")), "monitoring.md lacks {name}");
+        assert!(manual.contains(&format!("| `{name}` |")), "metrics.md lacks {name}");
     }
     let mut stream = shell.start_curl(&format!("{http}/v1/topics/events/news"));
     while stream.line().await != "event: ready" {}

@@ -1,4 +1,4 @@
-//! The metrics of a server. `docs/operations/monitoring.md` lists them.
+//! The metrics of a server. `docs/reference/metrics.md` lists them.
 
 use std::time::Duration;
 
