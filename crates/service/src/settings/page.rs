@@ -5,7 +5,7 @@ use std::{env, fs};
 use super::layers::Setting;
 use super::sources::variable;
 
-const HEAD: &str = "| setting | variable | unit | default | meaning |\n|---|---|---|---|---|\n";
+const HEAD: &str = "| setting and variable | unit | default | meaning |\n|---|---|---|---|\n";
 
 #[test]
 fn the_page_lists_every_setting() {
@@ -14,7 +14,7 @@ fn the_page_lists_every_setting() {
     let mut expected = format!("{}{HEAD}", page.split_once(HEAD).expect("the head of the table").0);
     for setting in Setting::all() {
         let (name, unit, (meaning, default)) = (setting.name(), setting.unit(), setting.help());
-        expected += &format!("| `{name}` | `{}` | `{unit}` | {default} | {meaning}. |\n", variable(name));
+        expected += &format!("| `{name}`<br>`{}` | `{unit}` | {default} | {meaning}. |\n", variable(name));
     }
     if env::var_os("UPDATE").is_some() {
         return fs::write(path, expected).expect("written");
