@@ -26,7 +26,7 @@ pub(crate) fn run() -> Result<End> {
     npm(&["ci", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"])?;
     let has_passed = npm(&["run", "--silent", "check"]).is_ok();
     if !has_passed {
-        println!("dashboard: to mend the format, run `npm ci && npm run fix` in {}", source.display());
+        println!("dashboard: to fix the format, run `npm ci && npm run fix` in {}", source.display());
     }
     Ok(has_passed.into())
 }

@@ -35,8 +35,8 @@ use thiserror::Error;
 ///
 /// fn advice(error: &Error) -> &'static str {
 ///     match error.effect() {
-///         Effect::NotDone => "try again",
-///         Effect::Unknown => "check before you try again",
+///         Effect::NotDone => "retry",
+///         Effect::Unknown => "check before you retry",
 ///         Effect::Done => "do not repeat it",
 ///     }
 /// }
@@ -93,7 +93,7 @@ pub enum Error {
     /// decides whether to restart it.
     #[error("the server has stopped: {0}")]
     Stopped(String),
-    /// The session has ended. Commands that were under way may have taken effect.
+    /// The session has ended. Commands that were in progress may have taken effect.
     #[error("the session has ended")]
     SessionEnded,
     /// A resource refused an operation. Nothing was changed.
@@ -172,10 +172,10 @@ pub enum DirectoryProblem {
     Unusable,
     /// The system refused to read or to write a file in it.
     Failing,
-    /// Its contents are damaged, and no server can start with it. An empty directory can join as a new
+    /// Its contents are corrupt, and no server can start with it. An empty directory can join as a new
     /// member.
     Corrupt,
-    /// Its log is damaged, and its server is the only voter. So no other server can restore the lost entries.
+    /// Its log is corrupt, and its server is the only voter. So no other server can restore the lost entries.
     Irreparable,
     /// It contains files of another program.
     Foreign,
@@ -194,7 +194,7 @@ impl fmt::Display for DirectoryProblem {
             DirectoryProblem::Unusable => "unusable",
             DirectoryProblem::Failing => "failing",
             DirectoryProblem::Corrupt => "corrupt",
-            DirectoryProblem::Irreparable => "damaged for good",
+            DirectoryProblem::Irreparable => "corrupt beyond repair",
             DirectoryProblem::Foreign => "foreign",
             DirectoryProblem::OtherVersion => "of another version",
             DirectoryProblem::Unreadable => "unreadable for this program",

@@ -1,4 +1,4 @@
-//! Reads the data directory of a stopped server, and reports its content and its damage.
+//! Reads the data directory of a stopped server, and reports its content and its corruption.
 //!
 //! This module repairs nothing. A server repairs its directory when it starts.
 //!

@@ -66,7 +66,7 @@ impl Alarms {
         match self.host.spawn("atomix-alarms", Box::new(ringer)) {
             Ok(thread) => table.thread = Some(thread),
             Err(error) => {
-                // The next alarm tries again.
+                // The next alarm retries.
                 table.next_step = None;
                 if !std::mem::replace(&mut table.has_warned, true) {
                     warn!(%error, "no thread can start, so `lost()` is late while the runtime stands still");

@@ -75,7 +75,7 @@ impl Backup {
     ///
     /// # Errors
     /// [`ClientError::Unreachable`] if the server does not answer in time, or if this snapshot is replaced
-    /// or damaged. The caller must then begin again.
+    /// or corrupt. The caller must then begin again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         if self.offset == self.meta.size {
             return Ok(None);
@@ -86,7 +86,7 @@ impl Backup {
                 self.offset += bytes.len() as u64;
                 return Ok(Some(bytes));
             }
-            Ok(Ok(_)) => "later snapshots have replaced the one that was being read, or it is damaged".into(),
+            Ok(Ok(_)) => "later snapshots have replaced the one that was being read, or it is corrupt".into(),
             Ok(Err(failure)) => return Err(failure.at(&self.address)),
             Err(_) => format!("no answer within {} s", self.time_limit.as_secs_f32()),
         };

@@ -26,7 +26,7 @@ pub enum ClientError {
     /// The configured servers belong to different clusters.
     #[error(transparent)]
     DifferentClusters(#[from] DifferentClusters),
-    /// The session has ended. Commands that were under way may have taken effect.
+    /// The session has ended. Commands that were in progress may have taken effect.
     #[error("the session has ended")]
     SessionEnded,
     /// The cluster does not serve this client.

@@ -26,8 +26,8 @@ const TICKET: u64 = 1;
 /// - A change or transfer is sent again only after a server has reported that it did not do it. If an answer
 ///   is lost, the outcome is [`ManageOutcome::Unknown`], and the caller must look at the configuration. A
 ///   preview changes nothing, so it is always sent again.
-/// - Temporary refusals are returned like others, for example while another change is under way. The caller
-///   may try again. Two of them usually end within milliseconds, so this function first repeats the request
+/// - Temporary refusals are returned like others, for example while another change is in progress. The caller
+///   may retry. Two of them usually end within milliseconds, so this function first repeats the request
 ///   for half a second: a leader that has committed nothing yet, and a transfer during a change.
 /// - If the future is dropped, the leader may or may not carry the request out.
 ///

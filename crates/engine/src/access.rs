@@ -258,7 +258,7 @@ pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
 /// Sends a client the reason why it is not served, and closes its link.
 ///
 /// A client gives up after a denial. So a server whose rules may be old sends a plain refusal, and the client
-/// tries again.
+/// retries.
 pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, LinkStage::Greeting);

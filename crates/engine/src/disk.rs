@@ -1,4 +1,4 @@
-//! What a damaged, a full and a failed disk mean for this server.
+//! What a corrupt, a full and a failed disk mean for this server.
 
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::session::CommandHeader;
@@ -11,7 +11,7 @@ use crate::node::membership::{DiskFailure, Membership};
 use crate::output::{Notice, StopReason};
 use crate::storage::Taken;
 
-/// Maximum number of descriptions of damage in one notice. The status has them all.
+/// Maximum number of descriptions of corruption in one notice. The status has them all.
 const NAMED: usize = 3;
 
 /// Maximum bytes of a full disk's reserve for new sessions and their first commands. Other commands get half as
@@ -30,7 +30,7 @@ const FIRST_COMMANDS: u64 = 16;
 /// flight.
 const IN_FLIGHT_SHARE: u64 = 32;
 
-/// Reports damage found at the start. If this server is the only voter, the lost entries are gone for good,
+/// Reports corruption found at the start. If this server is the only voter, the lost entries are gone for good,
 /// and it stops.
 pub(crate) fn report_damage(node: &mut Node) {
     let Some(raft) = &node.raft else { return };
@@ -48,13 +48,13 @@ pub(crate) fn report_damage(node: &mut Node) {
             until => format!("up to {until}"),
         };
         node.stop(StopReason::Damaged(format!(
-                "the log is damaged{}: what came behind entry {last} may be lost, {reach}, and no other server has it",
+                "the log is corrupt{}: what came behind entry {last} may be lost, {reach}, and no other server has it",
                 damage_in_words(node),
             )));
     }
 }
 
-/// Returns the first descriptions of damage, in brackets.
+/// Returns the first descriptions of corruption, in brackets.
 fn damage_in_words(node: &Node) -> String {
     let damage = &node.disk.damage;
     if damage.is_empty() {
@@ -65,7 +65,7 @@ fn damage_in_words(node: &Node) -> String {
     if more > 0 { format!(" ({named}; and {more} more)") } else { format!(" ({named})") }
 }
 
-/// Returns what a damaged or full disk prevents, for an operator.
+/// Returns what a corrupt or full disk prevents, for an operator.
 pub(crate) fn notice(node: &Node) -> Option<String> {
     let raft = node.raft.as_ref()?;
     if let Some(until) = raft.repair_until() {
@@ -74,8 +74,8 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
             REACH_UNKNOWN => ", and has to be as far as a leader's log reaches".to_owned(),
             until => format!(" of {until}"),
         };
-        // The status has the description of the damage in a field of its own.
-        return Some(format!("no vote: part of the log was damaged; repaired through {through}{goal}"));
+        // The status has the description of the corruption in a field of its own.
+        return Some(format!("no vote: part of the log was corrupted; repaired through {through}{goal}"));
     }
     if !node.disk.full && node.leads() && raft.lacks_room(node.now) {
         return Some(
@@ -90,7 +90,7 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     Some(format!("the disk is full but for what is kept in reserve: {waits}, until there is room"))
 }
 
-/// A write of consensus is durable. It may have completed the repair of a damaged log.
+/// A write of consensus is durable. It may have completed the repair of a corrupt log.
 pub(crate) fn on_log_written(node: &mut Node, token: u64) {
     let before = node.raft.as_ref().and_then(Raft::repair_until);
     node.consensus(atomix_raft::Input::Written { token });

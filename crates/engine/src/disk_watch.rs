@@ -225,7 +225,7 @@ fn next_probe(node: &Node) -> Option<LocalTime> {
 fn compare_disks(node: &mut Node) {
     let is_idle = node.raft.as_ref().is_some_and(|raft| raft.commit_index() == raft.last().index);
     if is_idle && node.is_established() {
-        // A leader that refuses the entry has other entries under way, or hands over already.
+        // A leader that refuses the entry has other entries in progress, or hands over already.
         let _ = node.propose(SessionEntry::Time.encode(), node.leads_in);
     }
 }

@@ -107,10 +107,10 @@ pub enum Input {
     Limits(BTreeMap<Limit, u64>),
     /// Answer to [`Output::Scrub`](crate::Output::Scrub): the bytes that were read. Zero ends the pass.
     Scrubbed(u64),
-    /// Stored data is damaged, missing or unreadable; the text says where. If a read has met the damage, this
+    /// Stored data is corrupt, missing or unreadable; the text says where. If a read has met the corruption, this
     /// input takes the place of its answer.
     Damaged(Reading, String),
-    /// Answer to [`Output::FinishRepair`](crate::Output::FinishRepair): whether all damaged files are gone.
+    /// Answer to [`Output::FinishRepair`](crate::Output::FinishRepair): whether all corrupt files are gone.
     RepairFinished(bool),
     /// A write or a sync has failed for good; the text is the cause. The engine sends no more outputs
     /// for the disk. The process stays up, so that operators can read the cause in its status.

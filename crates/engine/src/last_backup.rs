@@ -53,7 +53,7 @@ pub(crate) fn on_report(node: &mut Node, link: LinkId) {
     } else {
         let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in });
         if node.propose(entry.encode(), Some(decided_in)).is_err() {
-            // The client tries again.
+            // The client retries.
             return node.respond(link, node.not_leader());
         }
         "done"

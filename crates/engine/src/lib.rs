@@ -21,7 +21,7 @@
 //! | `readiness` | whether this member has caught up, and has its vote |
 //! | `disk_watch`, `elections` | whether the disk is slow or hangs, and why recent terms began |
 //! | `snapshots` | own and received snapshots, the disk space that they give back, and backups for clients |
-//! | `scrub`, `repair` | looking for damage in the background, and replacing damaged files by a snapshot |
+//! | `scrub`, `repair` | looking for corruption in the background, and replacing corrupt files by a snapshot |
 //! | `sizes` | the size of the state, and its quota |
 //! | `digests` | hashes of a program's own resources, in which the leader looks for a divergence |
 //! | `checksums` | checksums of all resources, for the comparison that the leader runs in the background |
@@ -34,7 +34,7 @@
 //! |---|---|
 //! | `access`, `limits` | what a client may do, and how much |
 //! | `sessions` | checks before a link is attached to a session |
-//! | `disk` | damaged, full and failed disks |
+//! | `disk` | corrupt, full and failed disks |
 //! | `overview` | sessions, holders and waiters for operators |
 //! | `status` | the status for operators |
 //!

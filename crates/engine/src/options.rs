@@ -70,7 +70,7 @@ pub struct Options {
     pub releases_compactable: bool,
     /// Time without a write after which the server tests its disk. `None` for no tests.
     pub probe_interval: Option<Duration>,
-    /// How fast the server looks for damage in its files. `None` for no scrub.
+    /// How fast the server looks for corruption in its files. `None` for no scrub.
     pub scrub: Option<ScrubPace>,
     /// Bytes of events after which a leader leaves those of further sessions to its next turn.
     pub event_bytes_per_turn: usize,

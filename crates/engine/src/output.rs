@@ -72,7 +72,7 @@ pub enum Output {
     Space(SpaceTask),
     /// Verify the next part of the stored data, beside the storage thread; report `Scrubbed`.
     Scrub(ScrubStep),
-    /// Begin the repair of damaged files, on the storage thread. No report follows.
+    /// Begin the repair of corrupt files, on the storage thread. No report follows.
     BeginRepair,
     /// Remove the files that a snapshot has replaced since, on the storage thread; report `RepairFinished`.
     FinishRepair,
@@ -344,27 +344,27 @@ pub enum Notice {
     },
     /// This server's state differs from that of the others. It takes the leader's.
     Odd,
-    /// The disk was found damaged when this server started.
+    /// The disk was found corrupt when this server started.
     Damaged {
-        /// Descriptions of the damage.
+        /// Descriptions of the corruption.
         damage: Vec<String>,
         /// If entries may be lost, the index through which the log must be repaired before this server votes.
         /// It is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how
         /// many are lost.
         repair_until: Option<Index>,
     },
-    /// The damaged log is repaired through this index at least, and this server votes again.
+    /// The corrupt log is repaired through this index at least, and this server votes again.
     Repaired(Index),
-    /// This running server has found damage in its files, and replaces them.
+    /// This running server has found corruption in its files, and replaces them.
     FilesDamaged {
-        /// Description of the damage.
+        /// Description of the corruption.
         damage: String,
         /// How many repairs have come right before this one.
         repeats: u32,
     },
-    /// A snapshot has replaced the damaged files.
+    /// A snapshot has replaced the corrupt files.
     FilesReplaced,
-    /// A follower has lost entries that it had acknowledged, and has not reported damage. Its data directory
+    /// A follower has lost entries that it had acknowledged, and has not reported corruption. Its data directory
     /// may have been replaced by an older copy.
     Forgetful {
         /// The follower.
@@ -402,7 +402,7 @@ pub enum StopReason {
     /// A snapshot can't be read, or the entries after it.
     #[error("{0}")]
     Restore(String),
-    /// The log is damaged, and the lost entries exist nowhere else, since this server is the only voter.
+    /// The log is corrupt, and the lost entries exist nowhere else, since this server is the only voter.
     #[error("{0}")]
     Damaged(String),
     /// The cluster uses a feature, a kind, an operation or a revision that this server's program lacks.

@@ -1,8 +1,8 @@
-//! Repair of damage that a running server finds in its own files.
+//! Repair of corruption that a running server finds in its own files.
 //!
 //! The server has lost nothing: its memory has the applied state, and all entries after it. So it goes on
 //! leading, following and voting. Storage begins a new segment, a snapshot covers the earlier ones, and
-//! storage then removes all earlier files. If the process ends before that, its next start finds the damage,
+//! storage then removes all earlier files. If the process ends before that, its next start finds the corruption,
 //! and the server withholds its vote as after any other loss. A server that still replays its log lacks the entries
 //! that it can't read, so it stops.
 
@@ -16,22 +16,22 @@ use atomix_raft::Raft;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Longest wait for the entries of the damaged files before the first snapshot. Their commit may need a
+/// Longest wait for the entries of the corrupt files before the first snapshot. Their commit may need a
 /// follower that waits for this snapshot.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest pause between the starts of two repairs in a row.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
-/// Passes of the scrub without damage that end a row of repairs. The first one follows a repair at once, and
+/// Passes of the scrub without corruption that end a row of repairs. The first one follows a repair at once, and
 /// says little about the disk.
 const CLEAN_PASSES: u32 = 2;
 /// Repairs in a row from which the disk counts as unreliable.
 const UNRELIABLE: u32 = 3;
 /// Pause between two attempts to hand over the leadership. Commands wait during each.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(30);
-/// Maximum number of descriptions of damage in the status.
+/// Maximum number of descriptions of corruption in the status.
 const DESCRIPTIONS: usize = 8;
 
-/// What a server was reading when it met damage.
+/// What a server was reading when it met corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// Entries for a follower.
@@ -63,7 +63,7 @@ pub enum Reading {
     Received(EntryId),
     /// A step of the scrub.
     Scrub,
-    /// Nothing: the storage has noticed the damage by itself.
+    /// Nothing: the storage has noticed the corruption by itself.
     Nothing,
 }
 
@@ -83,7 +83,7 @@ impl Output {
     }
 }
 
-/// The damage that was found since the start, and how far its repair has come.
+/// The corruption that was found since the start, and how far its repair has come.
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
     stage: Stage,
@@ -93,7 +93,7 @@ pub(crate) struct Repair {
     covered: Index,
     /// Repairs that have begun since the disk was last found sound.
     in_a_row: u32,
-    /// Passes of the scrub since the last damage.
+    /// Passes of the scrub since the last corruption.
     clean_passes: u32,
     /// Earliest start of the next repair.
     pause_until: LocalTime,
@@ -105,12 +105,12 @@ pub(crate) struct Repair {
     pub(crate) finished: u64,
 }
 
-/// `through` is the last entry that may be in a damaged file.
+/// `through` is the last entry that may be in a corrupt file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Idle,
-    /// Damage is known, and the repair waits for its start.
+    /// Corruption is known, and the repair waits for its start.
     Due,
     /// The first snapshot waits until `through` is applied, at most until this time.
     Applying { through: Index, until: LocalTime },
@@ -118,7 +118,7 @@ enum Stage {
     Writing { through: Index },
     /// A snapshot serves the followers, but ends before `through`. The next one waits for that entry.
     Uncovered { through: Index },
-    /// Storage removes the damaged files.
+    /// Storage removes the corrupt files.
     Removing,
 }
 
@@ -127,7 +127,7 @@ impl Repair {
         self.stage != Stage::Idle
     }
 
-    /// Returns whether the newest snapshot is from before the damage, and so may be damaged itself.
+    /// Returns whether the newest snapshot is from before the corruption, and so may be corrupted itself.
     pub(crate) fn distrusts_snapshot(&self) -> bool {
         matches!(self.stage, Stage::Due | Stage::Applying { .. } | Stage::Writing { .. })
     }
@@ -175,26 +175,26 @@ impl Repair {
     }
 
     /// Counts one more repair in a row, and returns the pause that must follow its start. The pause begins at
-    /// `unit` and doubles, so a disk that damages all it gets is not kept busy.
+    /// `unit` and doubles, so a disk that corrupts all it gets is not kept busy.
     pub(crate) fn back_off(&mut self, unit: Duration) -> Duration {
         let pause = unit.saturating_mul(2u32.saturating_pow(self.in_a_row)).min(MAX_PAUSE);
         self.in_a_row = self.in_a_row.saturating_add(1);
         pause
     }
 
-    /// Returns whether this damage is beyond what the present or the last repair replaces.
+    /// Returns whether this corruption is beyond what the present or the last repair replaces.
     fn is_new(&self, reading: Reading) -> bool {
         let is_needed = match reading {
             Reading::Entries { from, .. } => from > self.covered,
             Reading::Chunk { last, .. } | Reading::Backup { last, .. } => last.index >= self.covered,
             Reading::Received(_) => true,
-            // Both find new damage again after the repair.
+            // Both find new corruption again after the repair.
             Reading::Scrub | Reading::Nothing => !self.is_pending(),
         };
         is_needed && !self.distrusts_snapshot()
     }
 
-    /// Returns the part of the status's notice about damaged files.
+    /// Returns the part of the status's notice about corrupt files.
     pub(crate) fn notice(&self) -> Option<String> {
         let progress = match self.stage {
             Stage::Idle => return None,
@@ -219,7 +219,7 @@ fn covers(raft: &Raft, index: Index, through: Index) -> bool {
     index >= through.min(raft.last().index)
 }
 
-/// Records damage. The caller answers the read that has met it.
+/// Records corruption. The caller answers the read that has met it.
 pub(crate) fn on_damaged(node: &mut Node, reading: Reading, damage: String) {
     let repair = &mut node.disk.repair;
     if node.raft.is_some() && repair.is_new(reading) {

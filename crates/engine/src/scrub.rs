@@ -1,4 +1,4 @@
-//! Paces the scrub, which reads all stored data in the background. So damage is found while the state is still
+//! Paces the scrub, which reads all stored data in the background. So corruption is found while the state is still
 //! in memory, and before a restart or a follower needs the data.
 
 use core::time::Duration;
@@ -65,7 +65,7 @@ impl Scrub {
         }
     }
 
-    /// The step has met damage, which ends the pass.
+    /// The step has met corruption, which ends the pass.
     pub(crate) fn on_damaged(&mut self, now: LocalTime) {
         self.began = None;
         self.is_outdated = false;
@@ -73,7 +73,7 @@ impl Scrub {
     }
 }
 
-/// Returns the pace, unless the scrub waits. During a repair it would only find the known damage.
+/// Returns the pace, unless the scrub waits. During a repair it would only find the known corruption.
 fn pace(node: &Node) -> Option<ScrubPace> {
     let is_sound = node.raft.as_ref()?.repair_until().is_none() && !node.disk.repair.is_pending();
     node.options.scrub.filter(|_| is_sound)
@@ -96,7 +96,7 @@ pub(crate) fn on_time(node: &mut Node, newest: Option<&SnapshotMeta>) {
     }
 }
 
-/// A step has read this many bytes without damage. Zero ends the pass.
+/// A step has read this many bytes without corruption. Zero ends the pass.
 pub(crate) fn on_scrubbed(node: &mut Node, bytes: u64) {
     let Some(pace) = node.options.scrub else { return };
     let scrub = &mut node.disk.scrub;

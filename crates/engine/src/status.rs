@@ -245,7 +245,7 @@ fn why_not_elected(node: &Node) -> String {
         "no leader is known, though a majority of the members is reached: none is elected yet".into()
     } else {
         format!(
-            "no leader is known; no vote for this server from {refused}: the log there is more up to date, or was damaged and has no vote until it is repaired"
+            "no leader is known; no vote for this server from {refused}: the log there is more up to date, or was corrupted and has no vote until it is repaired"
         )
     }
 }

@@ -33,7 +33,7 @@ pub struct Recovered {
     pub older: OlderEntries,
     /// The entries after those. Invariant: not empty if there are older ones.
     pub entries: Vec<Entry>,
-    /// Descriptions of damage, for operators. Empty if there is none.
+    /// Descriptions of corruption, for operators. Empty if there is none.
     pub damage: Vec<String>,
     /// Whether the disk may have been restored from an older copy since a process last used it.
     pub may_be_a_copy: bool,
@@ -75,9 +75,9 @@ impl RecoveredLog {
 /// What is known of the disk.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
-    /// Damage found at the start.
+    /// Corruption found at the start.
     pub(crate) damage: Vec<String>,
-    /// Damage found since, and its repair.
+    /// Corruption found since, and its repair.
     pub(crate) repair: Repair,
     pub(crate) scrub: Scrub,
     /// Set if the disk may have been restored from a copy before this process started.

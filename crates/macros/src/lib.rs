@@ -28,7 +28,7 @@ use crate::definition::Definition;
 /// | `kind = "theatre/hall"` | name of the kind, unique in the cluster; it never changes |
 /// | `handle = DistributedHall` | name of the client's type; a visibility such as `pub(crate)` may stand before it |
 /// | `event = Expired` | type of the events; without it, there are none |
-/// | `revision = 2` | revision of the code, 1 by default: raise it for a change behind `cx.revision()`, or when you have mended the cause of a panic |
+/// | `revision = 2` | revision of the code, 1 by default: raise it for a change behind `cx.revision()`, or when you have fixed the cause of a panic |
 /// | `right = Own` | the right that creates the resource and sends its commands, `Write` by default |
 /// | `readers = [3, 4]`, `frees = [5]` | the same as the flags `for_readers` and `frees` at these commands |
 ///

@@ -65,7 +65,7 @@ pub enum ChangeRefused {
     /// could overlap (§4.1, the single-server bug of 2015).
     #[error("the leader has committed nothing in its term yet")]
     NotEstablished,
-    /// Another change is under way.
+    /// Another change is in progress.
     #[error("the change at index {0} is not complete yet")]
     Pending(Index),
     /// Another change came first: the expected configuration is no longer the latest one.
@@ -165,11 +165,11 @@ pub enum TransferRefused {
     /// No other voter responds.
     #[error("no other voter responds, so no server can take over")]
     Nobody,
-    /// Another transfer is under way.
-    #[error("another transfer of leadership is under way")]
+    /// Another transfer is in progress.
+    #[error("another transfer of leadership is in progress")]
     Pending,
     /// The latest configuration is not committed yet. The leader that proposed it must complete it.
-    #[error("a membership change is under way")]
+    #[error("a membership change is in progress")]
     Changing,
     /// The chosen server did not take over in time. It may still do so, because it may have received the
     /// request to campaign.

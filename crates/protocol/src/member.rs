@@ -48,7 +48,7 @@ pub struct Configuration {
     pub index: Index,
     /// Members in ascending order of id, each id once.
     pub members: Vec<Member>,
-    /// Voters of the old configuration while a change is under way (joint consensus, §4.3).
+    /// Voters of the old configuration while a change is in progress (joint consensus, §4.3).
     pub outgoing_voters: Option<Vec<ServerId>>,
     /// Id of the next new member. It is greater than every id assigned so far.
     pub next_server_id: u64,

@@ -54,7 +54,7 @@ pub struct Status {
     pub counters: Counters,
     /// Address for clients.
     pub client_address: Address,
-    /// Whether the current configuration is joint: a change is under way that needs a quorum of the old and
+    /// Whether the current configuration is joint: a change is in progress that needs a quorum of the old and
     /// of the new voters (§4.3).
     pub joint: bool,
     /// Index of the latest configuration that this server knows to be committed.
@@ -63,7 +63,7 @@ pub struct Status {
     /// again. The value is `REACH_UNKNOWN`, the greatest index, if the length of the lost
     /// part is unknown.
     pub abstains_until: Option<Index>,
-    /// Damage that the server has found on its disk, at its start or since, with the places, in words.
+    /// Corruption that the server has found on its disk, at its start or since, with the places, in words.
     pub damage: Vec<String>,
     /// Whether the disk has only its reserve left. The server then accepts no commands.
     pub full: bool,
@@ -78,7 +78,8 @@ impl Status {
     pub const DISK_HANGS: &str = "the disk hangs";
     /// First words of the part of [`Status::notice`] that reports a slow disk.
     pub const DISK_IS_SLOW: &str = "the disk is slow";
-    /// First words of the part of [`Status::notice`] that reports damage that a running server has found.
+    /// First words of the part of [`Status::notice`] that reports corruption that a running server has found.
+    /// Released clients look for these words, so they can't change.
     pub const FILES_DAMAGED: &str = "files are damaged";
     /// Beginning of the notice of a server at which the code of a resource does not return.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
@@ -122,7 +123,7 @@ impl Status {
         self.reports(Self::DISK_IS_SLOW)
     }
 
-    /// Returns whether the running server has found damage in its files, and has not replaced them yet. It
+    /// Returns whether the running server has found corruption in its files, and has not replaced them yet. It
     /// serves and votes meanwhile, but a restart would lose data.
     #[must_use]
     pub fn has_damaged_files(&self) -> bool {

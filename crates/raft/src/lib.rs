@@ -20,7 +20,7 @@
 //! | `rpc` | one file per RPC: how a server receives it and replies |
 //! | `commit`, `snapshot` | committed entries, and snapshots that replace them |
 //! | `log`, `durability` | the log in memory, and what the disk holds of it |
-//! | `repair` | repair of a damaged log, during which the server does not vote |
+//! | `repair` | repair of a corrupt log, during which the server does not vote |
 //! | `membership`, `quorum` | what a change makes of a configuration, and majorities of its voters |
 //! | `progress`, `pipeline`, `chunks` | what a leader knows of one follower, and what is in flight to it |
 //! | `ack_timer`, `patience` | slow disks: how fast those of followers are, and how elections wait for them |

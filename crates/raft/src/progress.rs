@@ -34,7 +34,7 @@ pub(crate) struct Progress {
     /// Last index through which the follower holds the leader's log durably.
     ///
     /// Invariant: at most what was sent. It decreases only to zero, when the follower reports a shorter log
-    /// because its log was damaged.
+    /// because its log was corrupted.
     match_index: Index,
     /// Next entry to send. Invariant: greater than `match_index`.
     next_index: Index,
@@ -53,7 +53,7 @@ pub(crate) struct Progress {
     heartbeat_prev: Option<Index>,
     /// First index of the entries that storage is reading for this follower.
     pub(crate) fetching: Option<Index>,
-    /// Storage lacked those entries, and no snapshot covers them. The next heartbeat tries again.
+    /// Storage lacked those entries, and no snapshot covers them. The next heartbeat retries.
     pub(crate) unavailable: bool,
     /// When the follower last answered in this term.
     pub(crate) contact: LocalTime,
@@ -67,7 +67,7 @@ pub(crate) struct Progress {
     pub(crate) acks: AckTimer,
     /// Whether its disk has free space, according to its last reply.
     pub(crate) room: bool,
-    /// Whether it is repairing a damaged log and does not vote, according to its last reply.
+    /// Whether it is repairing a corrupt log and does not vote, according to its last reply.
     pub(crate) repairing: bool,
     /// Set if the configuration in use has no log for this server.
     pub(crate) removal: Option<Removal>,

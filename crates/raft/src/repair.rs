@@ -1,4 +1,4 @@
-//! Repair of a damaged log. Until it is complete the server does not vote.
+//! Repair of a corrupt log. Until it is complete the server does not vote.
 //!
 //! The server acknowledged entries that it has lost, and a leader may have counted those copies. So for
 //! elections it counts as down: it neither votes nor campaigns. Otherwise it acts as a follower: it
@@ -31,7 +31,7 @@ impl Server {
         *known = (*known).max(Some(last));
     }
 
-    /// Whether the damaged log is whole again.
+    /// Whether the corrupt log is whole again.
     pub(crate) fn is_repaired(&self) -> bool {
         let (Some(until), Some(last)) = (self.repair_until, self.leader_view.leaders_last) else {
             return false;

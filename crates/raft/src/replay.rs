@@ -13,7 +13,7 @@ const SLICES_AHEAD: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
-    /// First index of the read that is under way.
+    /// First index of the read that is in progress.
     fetching: Option<Index>,
     /// The slice that was read. It is handed out only by a drain, because a snapshot may replace it before.
     read: Vec<Entry>,

@@ -206,7 +206,7 @@ impl Raft {
         leader.replace_state(to)
     }
 
-    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the damage.
+    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the corruption.
     /// Each loss is returned once.
     ///
     /// One cause is an older copy of its data directory. Entries that were committed with its copy may be

@@ -57,7 +57,7 @@ pub(crate) struct Server {
     pub(crate) last_write: Duration,
     /// Why this server last began to give up its leadership, until the caller asks.
     pub(crate) resignation: Option<Resignation>,
-    /// Set while a damaged log is repaired: this server does not vote until its log is whole through this
+    /// Set while a corrupt log is repaired: this server does not vote until its log is whole through this
     /// index.
     ///
     /// Invariant: set at the start only, and cleared only after the disk has recorded the end of the repair.
@@ -309,7 +309,7 @@ impl Server {
         bound.saturating_add(bound / RESERVE)
     }
 
-    /// Whether a configuration change is under way: the latest configuration is uncommitted or joint.
+    /// Whether a configuration change is in progress: the latest configuration is uncommitted or joint.
     pub(crate) fn is_change_pending(&self) -> bool {
         !self.is_configuration_committed() || self.log.configuration().outgoing_voters.is_some()
     }

@@ -148,7 +148,7 @@ impl Server {
         }
     }
 
-    /// Asks the leader to send a snapshot again that was damaged after its verification.
+    /// Asks the leader to send a snapshot again that was corrupted after its verification.
     pub(crate) fn on_not_installed(&mut self, last: EntryId) {
         let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
         if let Some(receiver) = self.snapshots.receiver.take_if(ours) {

@@ -54,9 +54,9 @@ pub struct Stats {
     pub priority_hand_over: u64,
     /// A leader handed over because its disk was full.
     pub full_hand_over: u64,
-    /// A server did not vote because it was repairing a damaged log.
+    /// A server did not vote because it was repairing a corrupt log.
     pub vote_abstained: u64,
-    /// A damaged log was repaired.
+    /// A corrupt log was repaired.
     pub abstention_ended: u64,
     /// A follower held less than it had acknowledged.
     pub match_went_back: u64,
@@ -78,7 +78,7 @@ pub struct Stats {
     pub change_refused: u64,
     /// A change was refused because the leader had not committed an entry of its term yet (§4.1).
     pub change_refused_early: u64,
-    /// A change was refused because another one was under way.
+    /// A change was refused because another one was in progress.
     pub change_refused_pending: u64,
     /// A change was refused because it expected another configuration.
     pub change_refused_changed: u64,

@@ -165,7 +165,7 @@ impl Raft {
         self.as_leader().map_or(tail, |leader| leader.compactable_index(&self.server))
     }
 
-    /// Returns the last index that must be repaired before this server votes, if part of its log was damaged.
+    /// Returns the last index that must be repaired before this server votes, if part of its log was corrupted.
     ///
     /// If the leader's log ends earlier, the repair ends there.
     #[must_use]
@@ -183,7 +183,7 @@ impl Raft {
     /// Returns the voters that refused this server's pre-vote although they know no leader. They may have
     /// fallen silent since.
     ///
-    /// Either their log is longer than the own one, or they are repairing a damaged log.
+    /// Either their log is longer than the own one, or they are repairing a corrupt log.
     pub fn refused_by(&self) -> impl Iterator<Item = ServerId> + '_ {
         let refused = match &self.state {
             State::PreCandidate(ballot) => Some(&ballot.refused),
@@ -288,7 +288,7 @@ impl Raft {
         self.server.log.configuration()
     }
 
-    /// Whether a configuration change is under way: the latest configuration is uncommitted or joint.
+    /// Whether a configuration change is in progress: the latest configuration is uncommitted or joint.
     #[must_use]
     pub fn is_change_pending(&self) -> bool {
         self.server.is_change_pending()

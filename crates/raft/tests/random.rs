@@ -170,7 +170,7 @@ impl Run {
         self.cluster.crash(id, kept);
     }
 
-    /// Damages the log of a server that restarts. A leader can still be elected as long as a quorum votes.
+    /// Corrupts the log of a server that restarts. A leader can still be elected as long as a quorum votes.
     fn damage(&mut self) {
         let id = self.any();
         let up = self.cluster.up();

@@ -315,36 +315,36 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 term,
                 damage,
                 until,
-                "part of the log is damaged; this server does not vote until a leader has sent the lost entries again"
+                "part of the log is corrupt; this server does not vote until a leader has sent the lost entries again"
             );
         }
         Notice::Damaged { damage, repair_until: None } => {
-            warn!(server, term, damage = damage.join("; "), "a file is damaged, but no data is lost")
+            warn!(server, term, damage = damage.join("; "), "a file is corrupt, but no data is lost")
         }
         Notice::Repaired(index) => {
-            info!(server, term, index = index.0, "the damaged log is repaired; this server votes again")
+            info!(server, term, index = index.0, "the corrupt log is repaired; this server votes again")
         }
         Notice::FilesDamaged { damage, repeats: 0 } => warn!(
             server,
             term,
             damage,
-            "stored data is damaged; this server has it in memory, and replaces the files by a snapshot: check the disk"
+            "stored data is corrupt; this server has it in memory, and replaces the files by a snapshot: check the disk"
         ),
         Notice::FilesDamaged { damage, repeats } => error!(
             server,
             term,
             damage,
             repeats,
-            "stored data is damaged again soon after a repair; this server repairs it at growing intervals: replace the disk"
+            "stored data is corrupt again soon after a repair; this server repairs it at growing intervals: replace the disk"
         ),
-        Notice::FilesReplaced => info!(server, term, "the damaged files are replaced"),
+        Notice::FilesReplaced => info!(server, term, "the corrupt files are replaced"),
         Notice::Forgetful { server: follower, address } => {
             warn!(
                 server,
                 term,
                 follower = follower.0,
                 address = %brief(address),
-                "a member lacks entries that it had acknowledged, although no file is damaged there; if its data directory was replaced by an older copy, start it with an empty directory and `--join`"
+                "a member lacks entries that it had acknowledged, although no file is corrupt there; if its data directory was replaced by an older copy, start it with an empty directory and `--join`"
             );
         }
         Notice::Full(true) => {

@@ -53,7 +53,7 @@ fn open(
     machine: Box<dyn StateMachine>,
     mut log: RecoveredLog,
 ) -> Result<OpenStorage, ServerError> {
-    // The storage does not know yet whether these bytes are damaged, so they go into another state machine.
+    // The storage does not know yet whether these bytes are corrupt, so they go into another state machine.
     let mut early = None;
     let found = storage.recover_streaming(
         &mut |meta, bytes| {

@@ -27,7 +27,7 @@ pub(crate) struct Spans {
     open: BTreeMap<(LinkId, Sequence), (SessionId, Span)>,
     /// The link on which each command with an open span arrived last.
     links: BTreeMap<(SessionId, Sequence), LinkId>,
-    /// Commands in the write that is under way. The engine requests one write at a time.
+    /// Commands in the write that is in progress. The engine requests one write at a time.
     writing: Vec<(CommandHeader, Index)>,
 }
 

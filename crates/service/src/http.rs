@@ -173,7 +173,7 @@ async fn answer(State(site): State<&'static Site>, request: Request) -> Response
     }
     match api {
         Some((_, router)) => router.clone().call(request).await.into_response(),
-        None => unavailable(&request, "this server recovers its data: try again, or use another one"),
+        None => unavailable(&request, "this server recovers its data: retry, or use another one"),
     }
 }
 

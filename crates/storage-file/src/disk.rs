@@ -168,7 +168,7 @@ pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> Storag
     move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
 }
 
-/// Like [`failed`], for operations that change nothing on a full disk. Their caller may try again when there
+/// Like [`failed`], for operations that change nothing on a full disk. Their caller may retry when there
 /// is room.
 pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| {

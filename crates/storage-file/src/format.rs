@@ -2,7 +2,7 @@
 //! little-endian.
 //!
 //! Three fields have the same place in every version: the magic number, the version after it, and the CRC in
-//! the last four of the first 64 bytes. So an older program can distinguish a newer format from damage.
+//! the last four of the first 64 bytes. So an older program can distinguish a newer format from corruption.
 
 use atomix_protocol::{ClusterTime, EntryId, GroupId, Identity, Index, Term};
 
@@ -78,7 +78,7 @@ pub(crate) enum Decoded<T> {
     Valid(T),
     /// The header is valid, but belongs to another version, checksum algorithm or group.
     Foreign,
-    /// The header is damaged, or not a header.
+    /// The header is corrupt, or not a header.
     Invalid,
 }
 
@@ -144,7 +144,7 @@ pub(crate) struct SegmentHeader {
     /// Number of the segment, as in its name. It is greater than that of the previous segment.
     pub(crate) segment: u64,
     /// Number of the previous segment; zero if the log starts here. Segments with numbers between the two
-    /// were damaged, and are no longer part of the log.
+    /// were corrupted, and are no longer part of the log.
     pub(crate) follows: u64,
     /// Offset at which the last batch in the previous segment ends. Bytes behind it are not part of the log.
     pub(crate) at: u64,

@@ -13,7 +13,7 @@
 //! | `mark` | the file that records how far the log was synced |
 //! | `spares` | segment files outside the log: a spare one, and the reserve for a full disk |
 //! | `batch` | the bytes of a batch |
-//! | `recovery` | decides what the files mean after a crash or damage, without changing them |
+//! | `recovery` | decides what the files mean after a crash or corruption, without changing them |
 //! | `snapshot` | writes, publishes and verifies snapshot files |
 //! | `reader` | reads log ranges and parts of snapshots on another thread |
 //! | `scrub` | verifies all files of a running server in small steps |
@@ -24,7 +24,7 @@
 //! | `disk` | [`Disk`], the interface to a directory |
 //! | `folder` | [`FolderDisk`], a real directory; [`UnfinishedDirectory`], one that a restore fills |
 //! | `read_only` | [`ReadOnlyStorage`], the source of a restore |
-//! | [`inspect`] | reports content and damage of a data directory, without changing it |
+//! | [`inspect`] | reports content and corruption of a data directory, without changing it |
 //!
 //! ```
 //! use atomix_protocol::{Identity, Incarnation, WriteBatch};

@@ -37,18 +37,18 @@ pub(crate) type Segments = Arc<Mutex<VecDeque<Extent>>>;
 pub(crate) struct Log {
     pub(crate) spares: Spares,
     catalog: Arc<Mutex<Catalog>>,
-    /// `None` if the next batch starts the log, or restarts it after damage.
+    /// `None` if the next batch starts the log, or restarts it after corruption.
     tail: Option<Tail>,
     next_segment: u64,
     /// Number of the next batch, if that batch starts the log.
     first_batch: u64,
     pub(crate) segments: Segments,
-    /// Segments with a lower number may be damaged, so their files are not reused.
+    /// Segments with a lower number may be corrupted, so their files are not reused.
     trusted_from: u64,
-    /// Damaged segments. They are kept until a leader has sent their entries again.
+    /// Corrupt segments. They are kept until a leader has sent their entries again.
     abandoned: Vec<(u64, u64)>,
-    /// Whether nothing was written since recovery found a damaged end. Then the next start would find the
-    /// damage again.
+    /// Whether nothing was written since recovery found a corrupt end. Then the next start would find the
+    /// corruption again.
     ends_damaged: bool,
     /// The newest segment whose file was lost under a write, and how. A copy may have taken its name.
     lost: Option<(u64, String)>,
@@ -77,7 +77,7 @@ impl Log {
             if restarts { Catalog::after(survey.usable_snapshot()) } else { survey.scanned.catalog.clone() };
         let mut tail = if restarts { None } else { survey.scanned.tail };
         if damaged && let Some(tail) = &mut tail {
-            // A damaged segment gets no more batches, and no number that a batch behind the damage may have
+            // A corrupt segment gets no more batches, and no number that a batch behind the corruption may have
             // had is used again.
             tail.length = tail.offset;
             tail.next_batch = survey.ending.batches + 1;
@@ -255,12 +255,12 @@ impl Log {
         self.is_sound() && self.tail.is_some_and(is_worth)
     }
 
-    /// Whether the next start would find the same damage again.
+    /// Whether the next start would find the same corruption again.
     pub(crate) fn ends_damaged(&self) -> bool {
         self.ends_damaged
     }
 
-    /// Removes damaged segments after a leader has sent their entries again.
+    /// Removes corrupt segments after a leader has sent their entries again.
     ///
     /// # Errors
     /// If the device refused.
@@ -443,7 +443,7 @@ impl Log {
     }
 
     /// Removes the oldest segments, as long as all their entries are at or before `through`. Does nothing
-    /// while damaged segments are kept, because the numbers of the segments between show which segment
+    /// while corrupt segments are kept, because the numbers of the segments between show which segment
     /// follows which.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The manifest: all durable data of a server except its log and its state, in two copies.
 //!
 //! A change is written to the first copy and synced, then written to the second and synced. So a crash leaves
-//! at least one copy intact. If one copy is damaged, nothing is lost, because the other one contains every
+//! at least one copy intact. If one copy is corrupt, nothing is lost, because the other one contains every
 //! acknowledged change.
 
 use std::sync::Arc;
@@ -208,7 +208,7 @@ impl Manifests {
         Ok(())
     }
 
-    /// Replaces each copy that is missing or damaged.
+    /// Replaces each copy that is missing or corrupt.
     ///
     /// # Errors
     /// [`StorageError::Full`] if there was no room. Otherwise the device refused.

@@ -1,4 +1,4 @@
-//! The file that records how far the log was synced. Without it, a damaged last batch would look like a write
+//! The file that records how far the log was synced. Without it, a corrupt last batch would look like a write
 //! that a crash has torn.
 
 use atomix_storage::StorageError;

@@ -18,7 +18,7 @@ pub(crate) const RESERVE: &str = "reserve.seg";
 pub(crate) const MARK: &str = "mark";
 /// A snapshot that is being written, or that is finished but not published.
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
-/// The next content of a manifest copy or of the mark, while a damaged one is replaced.
+/// The next content of a manifest copy or of the mark, while a corrupt one is replaced.
 pub(crate) const REPLACEMENT: &str = "replacement.tmp";
 /// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
 /// directory too.

@@ -53,7 +53,7 @@ impl FileReader {
         while request.next <= through {
             let Some(record) = window.record(at, from.seed)? else {
                 let there = self.catalog.lock().locate(request.next);
-                // A compaction or a truncation may have removed the entry during the read. That is no damage.
+                // A compaction or a truncation may have removed the entry during the read. That is no corruption.
                 let is_gone = there.is_none_or(|there| there.segment != from.segment);
                 if is_gone {
                     return Ok(false);
@@ -102,7 +102,7 @@ impl StorageReader for FileReader {
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError> {
         let Some(pieces) = self.list.lock().pieces(last) else { return Ok(None) };
         let Some(left) = pieces.size.checked_sub(offset) else { return Ok(None) };
-        // Read whole pieces, because only those can be verified. Bytes that were damaged after they were
+        // Read whole pieces, because only those can be verified. Bytes that were corrupted after they were
         // written must never be returned.
         let before = offset % PIECE as u64;
         let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(bytes);
@@ -115,7 +115,7 @@ impl StorageReader for FileReader {
         let read = self.disk.read_at(&name, data_at(offset - before), &mut buffer);
         if !read.as_ref().is_ok_and(|read| *read == buffer.len() && pieces.hold(offset - before, &buffer)) {
             let mut list = self.list.lock();
-            // Another snapshot may have replaced this one during the read. That is no damage.
+            // Another snapshot may have replaced this one during the read. That is no corruption.
             if !list.has(&(last, Some(pieces))) {
                 return Ok(None);
             }

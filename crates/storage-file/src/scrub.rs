@@ -1,4 +1,4 @@
-//! Finds damage in the files of a running server, by reading all of them from the device in small steps.
+//! Finds corruption in the files of a running server, by reading all of them from the device in small steps.
 //!
 //! The storage thread changes and removes files meanwhile. So the scrub verifies only what is durable, and an
 //! error counts only if the storage still has the same file afterwards.

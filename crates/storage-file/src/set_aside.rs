@@ -1,7 +1,7 @@
 //! Sets the data of a removed member aside, so that its directory counts as empty.
 //!
 //! The files stay in the directory under other names. A marker makes the step atomic: a directory with some of
-//! its files would look damaged.
+//! its files would look corrupt.
 
 use atomix_storage::StorageError;
 

@@ -1,6 +1,6 @@
 //! Snapshot files: a header of 64 bytes, the data, and the description.
 //!
-//! A snapshot is synced before it gets its final name. So a file with such a name is complete or damaged, but
+//! A snapshot is synced before it gets its final name. So a file with such a name is complete or corrupt, but
 //! never torn. The names show which snapshot is the newest. The manifest names it too, so that recovery
 //! notices if it is lost.
 
@@ -77,7 +77,7 @@ pub(crate) type Published = (EntryId, Option<Arc<Pieces>>);
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
     /// Published snapshots, the newest last. One without pieces was not verified by recovery. It is kept in
-    /// case the newest one gets damaged. Invariant: at most two, ascending.
+    /// case the newest one gets corrupted. Invariant: at most two, ascending.
     published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<Pieces>)>,
@@ -117,7 +117,7 @@ pub(crate) struct Snapshots {
     pub(crate) newest: Option<SnapshotMeta>,
     /// All snapshot files, valid or not, ascending by index.
     files: Vec<EntryId>,
-    /// Damaged snapshots, newest first.
+    /// Corrupt snapshots, newest first.
     pub(crate) damaged: Vec<EntryId>,
     /// A snapshot that another version wrote.
     pub(crate) foreign: Option<EntryId>,

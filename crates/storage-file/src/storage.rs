@@ -178,8 +178,8 @@ impl OpenFiles {
         self.version_mark.before_batch(disk, batch)?;
         let batch = &*self.log.with_deferred(batch);
         if batch.abstention == Some(None) && self.log.ends_damaged() {
-            // The leader has confirmed the log without any write behind the damage. Write a truncation there,
-            // so that the next start does not report the same damage again.
+            // The leader has confirmed the log without any write behind the corruption. Write a truncation there,
+            // so that the next start does not report the same corruption again.
             let last = self.log.catalog().lock().last();
             self.write(disk, &WriteBatch { truncate_after: Some(last), ..WriteBatch::default() })?;
             self.log.mark(disk)?;
@@ -235,7 +235,7 @@ impl OpenFiles {
         }
     }
 
-    /// Replaces damaged copies of the manifest and a damaged mark. Returns false if there was no room.
+    /// Replaces corrupt copies of the manifest and a corrupt mark. Returns false if there was no room.
     fn repair_small_files(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         match self.manifests.repair(disk).and_then(|()| self.log.repair_mark(disk)) {
             Err(StorageError::Full(_)) => Ok(false),
@@ -265,7 +265,7 @@ impl OpenFiles {
     fn compact(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         match self.snapshots.oldest() {
             Some(oldest) => self.log.compact(disk, self.compactable.min(oldest.index)),
-            // A damaged segment without entries needs no snapshot.
+            // A corrupt segment without entries needs no snapshot.
             None if self.log.has_distrusted() => self.log.compact(disk, Index::ZERO),
             None => Ok(()),
         }

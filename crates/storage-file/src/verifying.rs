@@ -51,7 +51,7 @@ struct Data<'a, 'r> {
     meta: &'a SnapshotMeta,
     /// Of the bytes so far.
     pieces: Pieces,
-    /// Whether nothing is known to be damaged.
+    /// Whether nothing is known to be corrupted.
     is_valid: Result<bool, StorageError>,
 }
 
@@ -67,6 +67,6 @@ impl Read for Data<'_, '_> {
         if wanted == left && self.is_valid == Ok(true) {
             self.is_valid = Ok(self.pieces.crc() == self.meta.checksum);
         }
-        if self.is_valid == Ok(true) { Ok(wanted) } else { Err(io::Error::other("the snapshot is damaged")) }
+        if self.is_valid == Ok(true) { Ok(wanted) } else { Err(io::Error::other("the snapshot is corrupt")) }
     }
 }

@@ -40,11 +40,11 @@ impl VersionMark {
         self.exists = exists;
         self.is_in_snapshot = mark::is_in_snapshot(head);
         if !self.is_needed() {
-            // The damaged data may have had the mark.
+            // The corrupt data may have had the mark.
             return if is_damaged { Ok(()) } else { self.remove(disk) };
         }
         match self.create(disk) {
-            // The next snapshot tries again.
+            // The next snapshot retries.
             Err(StorageError::Full(_)) => Ok(()),
             created => created,
         }

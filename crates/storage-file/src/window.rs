@@ -48,7 +48,7 @@ impl<'a, 'b> Window<'a, 'b> {
     }
 
     /// Returns `length` bytes at `offset`, or `None` if the file ends before. Memory grows only with bytes
-    /// that exist, not with a length that a damaged header claims.
+    /// that exist, not with a length that a corrupt header claims.
     pub(crate) fn bytes(&mut self, offset: u64, length: usize) -> Result<Option<&[u8]>, StorageError> {
         match self.place(offset, length) {
             Some(at) => Ok(Some(&self.held[at..at + length])),
@@ -111,7 +111,7 @@ impl<'a, 'b> Window<'a, 'b> {
     }
 
     /// Finds all valid record headers from an offset on, and calls `found` for each until it returns
-    /// [`ControlFlow::Break`]. The payloads may be damaged.
+    /// [`ControlFlow::Break`]. The payloads may be corrupted.
     pub(crate) fn search(
         &mut self,
         from: u64,

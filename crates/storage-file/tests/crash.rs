@@ -234,7 +234,7 @@ fn failures_are_final() {
     }
 }
 
-/// Checks that the vote survives damage to the first copy of the manifest, together with the loss of all
+/// Checks that the vote survives corruption of the first copy of the manifest, together with the loss of all
 /// unsynced data.
 fn keeps_its_vote_without_the_first_copy(disk: &CrashDisk, text: &str) {
     let mut image = disk.crash(disk.operations().len(), |_| Fate::Dropped);
@@ -348,7 +348,7 @@ fn a_full_disk_takes_the_older_snapshot() {
     assert_eq!(snapshots(&disk), 1);
 }
 
-/// A start on a full disk succeeds, and continues when there is room. This also holds with damage, a lost
+/// A start on a full disk succeeds, and continues when there is room. This also holds with corruption, a lost
 /// copy of the manifest, a shortened mark, or a log that ends before the snapshot.
 #[test]
 fn a_start_on_a_full_disk() {

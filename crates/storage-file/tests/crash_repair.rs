@@ -1,5 +1,5 @@
 //! Rare combinations that could lose data: crashes during repairs, a disk that fills up at the wrong moment,
-//! and damage to repaired data.
+//! and corruption of repaired data.
 
 use std::io::ErrorKind;
 
@@ -126,7 +126,7 @@ fn a_snapshot_without_room_leaves_nothing_behind() {
     assert!(probe > 4, "{probe} operations");
 }
 
-/// The second copy of the manifest is created only after the first is complete. If both are damaged, an
+/// The second copy of the manifest is created only after the first is complete. If both are corrupt, an
 /// identity existed and is lost.
 #[test]
 fn two_damaged_manifests_are_no_fresh_directory() {

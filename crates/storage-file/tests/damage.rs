@@ -1,7 +1,7 @@
-//! Damage that no crash causes: flipped bits, lost files, misdirected writes, foreign files. The storage must
-//! detect it, unless it changed nothing. Damaged data is never returned, and never taken for a torn batch.
+//! Corruption that no crash causes: flipped bits, lost files, misdirected writes, foreign files. The storage must
+//! detect it, unless it changed nothing. Corrupt data is never returned, and never taken for a torn batch.
 //!
-//! Data before the damage is returned. The server does not vote until a leader has sent the rest again. Then
+//! Data before the corruption is returned. The server does not vote until a leader has sent the rest again. Then
 //! everything must be as before.
 
 use crate::support::workload::{
@@ -34,7 +34,7 @@ fn written(steps: &[Step]) -> Written {
     Written { image: after(Image::default(), steps).image(), model, ever }
 }
 
-/// The usual log, on a server that has no vote because of earlier damage.
+/// The usual log, on a server that has no vote because of earlier corruption.
 fn log() -> Vec<Step> {
     let mut log = workload::log();
     log.insert(4, repair_until(Some(index(3))));
@@ -55,7 +55,7 @@ enum Found {
     Refused,
     /// Some entries are missing, and the server has no vote until they are repaired.
     NeedsRepair,
-    /// All data is found, and damage is reported.
+    /// All data is found, and corruption is reported.
     Mended,
     Unchanged,
 }
@@ -100,7 +100,7 @@ fn repair(before: &Image, written: &Written, text: &str) {
     };
     let found = open(&disk, SEGMENT).unwrap();
     assert!(whole(&found), "{text}: repaired: {:?} {:?}", found.recovered, found.entries);
-    assert_eq!(found.recovered.damage, [] as [&str; 0], "{text}: the damage is repaired");
+    assert_eq!(found.recovered.damage, [] as [&str; 0], "{text}: the corruption is repaired");
     for prefix in (0..repaired).step_by(3) {
         for fate in [Fate::Kept, Fate::Dropped, Fate::FirstSectors(1)] {
             let image = disk.crash(prefix, |_| fate);
@@ -118,8 +118,8 @@ fn recovered_index(found: &OpenStorage) -> atomix_protocol::Index {
     found.recovered.snapshot.as_ref().map_or(index(0), |meta| meta.last.index)
 }
 
-/// Opens a damaged directory. Checks that only entries that were written are returned, that every loss is
-/// reported, and that damaged files are not changed.
+/// Opens a corrupt directory. Checks that only entries that were written are returned, that every loss is
+/// reported, and that corrupt files are not changed.
 fn find(image: Image, written: &Written, text: &str) -> Found {
     let disk = CrashDisk::new(image.clone());
     let found = match open(&disk, SEGMENT) {
@@ -203,7 +203,7 @@ impl Tally {
     }
 }
 
-/// Flips each bit of the log in turn. All damage in the middle is detected and repaired.
+/// Flips each bit of the log in turn. All corruption in the middle is detected and repaired.
 #[test]
 fn flipped_bits_in_the_log() {
     let written = written(&log());
@@ -250,7 +250,7 @@ fn damage_of_several_bytes_in_the_log() {
     }
 }
 
-/// Without a mark, a damaged last batch looks like one that a crash has torn. Damage before it is still
+/// Without a mark, a corrupt last batch looks like one that a crash has torn. Corruption before it is still
 /// detected.
 #[test]
 fn flipped_bits_without_a_mark() {
@@ -288,7 +288,7 @@ fn a_damaged_mark_is_no_mark() {
     assert_eq!(find(missing, &written, "no mark"), Found::Unchanged);
 }
 
-/// Recovery writes the mark again after its sync. So later damage is not taken for a torn batch, even if no
+/// Recovery writes the mark again after its sync. So later corruption is not taken for a torn batch, even if no
 /// batch was written since.
 #[test]
 fn recovery_renews_the_mark() {
@@ -344,7 +344,7 @@ fn damaged_manifests() {
     assert_eq!(find(lost, &written, "none"), Found::Refused);
 }
 
-/// On a full disk, the first copy may be the only one, and still change. If it is then damaged, the loss must
+/// On a full disk, the first copy may be the only one, and still change. If it is then corrupt, the loss must
 /// be detected.
 #[test]
 fn the_only_copy_of_the_manifest_is_missed() {
@@ -451,13 +451,13 @@ fn a_damaged_snapshot_falls_back_to_the_older_one() {
         damaged.file_mut(&names[0])[at] ^= 0x04;
         assert_eq!(find(damaged, &written, &format!("older at {at}")), Found::Unchanged, "it is not needed");
     }
-    // A newer snapshot replaces the damaged one.
+    // A newer snapshot replaces the corrupt one.
     let mut damaged = written.image.clone();
     damaged.file_mut(&names[1])[100] ^= 1;
     let disk = CrashDisk::new(damaged);
     let mut found = open(&disk, SEGMENT).unwrap();
     run(&mut found.storage, &Step::Publish(id(term(2), index(9)))).unwrap();
-    assert!(!disk.image().names().contains(&names[1]), "the damaged one remains");
+    assert!(!disk.image().names().contains(&names[1]), "the corrupt one remains");
     drop(found);
     let mut model = written.model.clone();
     model.apply(&Step::Publish(id(term(2), index(9))));
@@ -495,7 +495,7 @@ fn a_damaged_snapshot_that_nothing_covers() {
     }
 }
 
-/// Damage that a snapshot covers is reported, but all data is found.
+/// Corruption that a snapshot covers is reported, but all data is found.
 #[test]
 fn damage_before_a_snapshot() {
     let mut steps = with_snapshots(false);
@@ -526,7 +526,7 @@ fn snapshots_without_a_log() {
     repair(&written.image, &written, "no log");
 }
 
-/// More damage comes during a repair, to valid data and to repaired data.
+/// More corruption comes during a repair, to valid data and to repaired data.
 #[test]
 fn damage_during_a_repair() {
     let written = written(&log());
@@ -560,7 +560,7 @@ fn damage_during_a_repair() {
     assert!(needs_repair > 300, "{needs_repair}");
 }
 
-/// The damaged part may have contained no missing entry. After a leader has confirmed that, no later start
+/// The corrupt part may have contained no missing entry. After a leader has confirmed that, no later start
 /// reports a loss.
 #[test]
 fn a_repair_that_ended_without_a_write_does_not_come_back() {
@@ -627,7 +627,7 @@ fn newer_versions() {
     }
 }
 
-/// A client sends bytes that look like records of the log. They can't make a torn batch look like damage.
+/// A client sends bytes that look like records of the log. They can't make a torn batch look like corruption.
 #[test]
 fn payloads_that_look_like_records() {
     let Written { image, .. } = written(&log());
@@ -652,7 +652,7 @@ fn payloads_that_look_like_records() {
     assert_eq!(find(written.image.clone(), &written, "feigned"), Found::Unchanged);
 }
 
-/// A snapshot is damaged while it is in use. No damaged piece of it is returned.
+/// A snapshot is corrupt while it is in use. No corrupt piece of it is returned.
 #[test]
 fn a_snapshot_damaged_in_use() {
     let data: Vec<u8> = (0..200_000u32).map(|at| (at * 7) as u8).collect();

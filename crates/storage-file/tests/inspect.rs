@@ -66,7 +66,7 @@ fn check(image: &Image, text: &str) -> Report {
     assert_eq!((&report.configuration, report.abstains_until), (&configuration, abstention), "{text}");
     assert!(damage.len() <= report.findings.len(), "{text}: {damage:?}");
     for (finding, damage) in report.findings.iter().zip(&damage) {
-        // The status of the running server reports the missing vote and the progress, so the recovered damage
+        // The status of the running server reports the missing vote and the progress, so the recovered corruption
         // lacks this part.
         let reported = finding.to_string();
         let rest = reported
@@ -180,7 +180,7 @@ fn row_torn() {
     assert_eq!(
         (report.findings.len(), report.log_last.index),
         (0, index(9)),
-        "a torn batch is not damage: {report:#?}"
+        "a torn batch is not corruption: {report:#?}"
     );
     assert_eq!(report.torn.unwrap().file, name);
 }
@@ -262,7 +262,7 @@ fn row_a_gap() {
     assert!(report.segments.iter().any(|segment| segment.part == Part::GivenUp), "{report:#?}");
 }
 
-/// Damage to a file that a start does not need is found too. The row follows from the files that it needs.
+/// Corruption of a file that a start does not need is found too. The row follows from the files that it needs.
 #[test]
 fn damage_is_found_in_files_that_a_start_does_not_need() {
     let image = written(&with_snapshots());
@@ -299,7 +299,7 @@ fn damage_is_found_in_files_that_a_start_does_not_need() {
     assert_eq!((repairing.findings.len(), repairing.verdict), (1, Verdict::Serve));
 }
 
-/// Damages one byte at each place in turn, in a directory with snapshots and one without, with the mark and
+/// Corrupts one byte at each place in turn, in a directory with snapshots and one without, with the mark and
 /// without it.
 #[test]
 fn flipped_bytes() {
@@ -331,7 +331,7 @@ fn flipped_bytes() {
     }
 }
 
-/// The traces of a crash are not damage.
+/// The traces of a crash are not corruption.
 #[test]
 fn the_remains_of_a_crash_are_no_damage() {
     let disk = CrashDisk::new(Image::default());
@@ -387,7 +387,7 @@ fn records_and_their_state() {
     assert_eq!(kinds.iter().filter(|kind| *kind == "truncate-after").count(), 1);
     assert_eq!(kinds.iter().filter(|kind| *kind == "trailer").count(), 4, "one for each batch: {kinds:?}");
     assert_eq!(kinds.iter().filter(|kind| *kind == "no-op").count(), 1);
-    // Records behind damage are found too, and are marked as not served.
+    // Records behind corruption are found too, and are marked as not served.
     let first = &image.named("log-")[0];
     let damaged = flipped(&image, first, 64 + 64 + 3);
     assert_eq!(state(&damaged, index(1)), [(1, RecordState::NotServed)]);

@@ -1,4 +1,4 @@
-//! A running storage finds damage in its files, and a snapshot replaces them (D11).
+//! A running storage finds corruption in its files, and a snapshot replaces them (D11).
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +37,7 @@ impl Running {
         self.model.apply(step);
     }
 
-    /// Does what a server does about damage. Entry 11 arrives meanwhile.
+    /// Does what a server does about corruption. Entry 11 arrives meanwhile.
     fn repair(&mut self) -> bool {
         self.storage.begin_repair().unwrap();
         self.run(&append(entries(2, 11..=11, 30)));
@@ -122,7 +122,7 @@ fn d11_a_repair_replaces_any_damaged_file_and_a_crash_in_it_loses_nothing_unnoti
         let begin = disk.operations().len();
         assert!(running.repair() && !running.finds_damage(), "{text}");
         let image = disk.image();
-        assert!(image.named("spare").is_empty(), "{text}: a damaged segment may be used again");
+        assert!(image.named("spare").is_empty(), "{text}: a corrupt segment may be used again");
         let found = open(&CrashDisk::new(image), SEGMENT).unwrap();
         assert!(
             running.model.is(&found) && found.recovered.damage.is_empty(),

@@ -29,7 +29,7 @@ fn check(image: Image, text: &str) -> u64 {
     last
 }
 
-/// Checks the directory with each segment lost, and with each damaged at its end. Returns how often the whole
+/// Checks the directory with each segment lost, and with each corrupt at its end. Returns how often the whole
 /// log was found.
 fn check_losses(image: &Image, last: u64) -> usize {
     let mut whole = 0;
@@ -40,7 +40,7 @@ fn check_losses(image: &Image, last: u64) -> usize {
         let mut damaged = image.clone();
         let end = image.used(&name) - 1;
         damaged.file_mut(&name)[end] ^= 1;
-        whole += usize::from(check(damaged, &format!("{name} damaged")) == last);
+        whole += usize::from(check(damaged, &format!("{name} corrupt")) == last);
     }
     whole
 }
@@ -78,7 +78,7 @@ fn entries_follow_each_other_after_a_truncation_and_a_loss() {
             whole += check_losses(&after(Image::default(), &steps).image(), kept + 25);
         }
     }
-    // Most of the damage is in replaced segments, and loses nothing.
+    // Most of the corruption is in replaced segments, and loses nothing.
     assert!(whole > 600, "{whole}");
 }
 

@@ -177,7 +177,7 @@ impl Shared {
 
     fn with<T>(&self, run: impl FnOnce(&Database) -> Result<T, Problem>) -> Result<T, StorageError> {
         let open = self.open.read();
-        // The database could not be opened again, because there was no room. The next call tries again.
+        // The database could not be opened again, because there was no room. The next call retries.
         let Some(open) = &*open else {
             return Err(StorageError::Full("the database is closed until the disk has room".into()));
         };
@@ -235,7 +235,7 @@ fn check_format(database: &Database) -> Result<(), Problem> {
             "the database has version {version}, but this program reads only versions up to {MARKED_VERSION}; start a later release"
         )))),
         Some(FORMAT_VERSION | MARKED_VERSION) if unseal(FORMAT.as_bytes(), found.value()).is_some() => Ok(()),
-        _ => Err(Problem::Ours(StorageError::Corrupt("the version of the database is damaged".into()))),
+        _ => Err(Problem::Ours(StorageError::Corrupt("the version of the database is corrupt".into()))),
     }
 }
 

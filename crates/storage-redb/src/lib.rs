@@ -4,11 +4,11 @@
 //! batch complete or not at all. redb takes care of torn writes, the order of writes, and checksums of pages.
 //! This crate adds what redb leaves to its users:
 //!
-//! - **Two-phase commits.** With a one-phase commit, redb takes a damaged page of the newest transaction for
+//! - **Two-phase commits.** With a one-phase commit, redb takes a corrupt page of the newest transaction for
 //!   a crash, and silently returns to the previous transaction. An acknowledged write would be lost. With two
-//!   phases, redb reports the damage.
+//!   phases, redb reports the corruption.
 //! - **Verification.** redb verifies every page when it opens the file, but not when it reads a page later.
-//!   So each value also has a CRC, and damaged values are never returned. A running server replaces a damaged
+//!   So each value also has a CRC, and corrupt values are never returned. A running server replaces a corrupt
 //!   entry or snapshot by a new snapshot. A read that the device refuses is final, like a failed write.
 //! - **Full disks.** redb accepts nothing after an I/O error. This crate then opens the file again; the
 //!   interrupted transaction has no effect. It also keeps some space in reserve.
@@ -19,7 +19,7 @@
 //! | module | what it holds |
 //! |---|---|
 //! | `storage` | [`RedbStorage`], which the storage thread uses |
-//! | `recovery` | finds out after a start what the database contains, and what is damaged |
+//! | `recovery` | finds out after a start what the database contains, and what is corrupt |
 //! | `snapshot` | writes and publishes snapshots |
 //! | `reader` | reads log ranges and parts of snapshots on another thread |
 //! | `tables` | the tables and the encoding of their values |

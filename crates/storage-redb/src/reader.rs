@@ -38,7 +38,7 @@ impl StorageReader for RedbReader {
                 }
                 let entry = decode_entry(Index(index), value.value())?;
                 let entry =
-                    entry.ok_or_else(|| StorageError::Corrupt(format!("entry {index} is damaged")))?;
+                    entry.ok_or_else(|| StorageError::Corrupt(format!("entry {index} is corrupt")))?;
                 if !taken.take(entry) {
                     break;
                 }
@@ -71,14 +71,14 @@ pub(crate) fn stored(
     let Some(value) = transaction.open_table(SNAPSHOTS)?.get((index, term))? else { return Ok(None) };
     match decode::<StoredSnapshot>(&key_of(index, term), value.value()) {
         Some(stored) => Ok(Some(stored)),
-        None => Err(StorageError::Corrupt(format!("the description of snapshot {last} is damaged")).into()),
+        None => Err(StorageError::Corrupt(format!("the description of snapshot {last} is corrupt")).into()),
     }
 }
 
 /// Passes `bytes` of a snapshot to `take`, piece by piece from `offset` on.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if a piece is missing or damaged.
+/// [`StorageError::Corrupt`] if a piece is missing or corrupt.
 pub(crate) fn read_pieces(
     transaction: &ReadTransaction,
     generation: u64,
@@ -91,7 +91,7 @@ pub(crate) fn read_pieces(
     let mut skip = usize::try_from(offset % PIECE_BYTES as u64).unwrap_or(usize::MAX);
     let mut left = bytes;
     while left > 0 {
-        let damaged = || StorageError::Corrupt(format!("piece {number} of a snapshot is damaged"));
+        let damaged = || StorageError::Corrupt(format!("piece {number} of a snapshot is corrupt"));
         let value = table.get((generation, number))?.ok_or_else(damaged)?;
         let piece = unseal(&key_of(generation, number), value.value()).ok_or_else(damaged)?;
         let piece = piece.get(skip..).filter(|piece| !piece.is_empty()).ok_or_else(damaged)?;

@@ -1,7 +1,7 @@
-//! Finds out after a start what the database contains, and what is damaged.
+//! Finds out after a start what the database contains, and what is corrupt.
 //!
-//! redb has already verified every page. If a value is damaged nevertheless, the log counts as damaged from
-//! there on. Entries before the damage are returned, and the entries behind it are removed. The server does
+//! redb has already verified every page. If a value is corrupt nevertheless, the log counts as corrupt from
+//! there on. Entries before the corruption are returned, and the entries behind it are removed. The server does
 //! not vote until a leader has sent them again.
 
 use atomix_protocol::peer::SnapshotMeta;
@@ -30,7 +30,7 @@ pub(crate) struct Found {
 /// Repairs that must be durable before the first entry is returned.
 #[derive(Debug, Default)]
 struct Repair {
-    /// Damaged snapshots, by index and term.
+    /// Corrupt snapshots, by index and term.
     snapshots: Vec<(u64, u64)>,
     /// Generations of pieces that belong to no published snapshot.
     pieces: Vec<u64>,
@@ -84,11 +84,11 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
     let mut end = EntryId::new(start.term, last);
     let there = id_at(transaction, base, start.index)?;
     if there != Some(Some(start)) {
-        // A log that conflicts with the snapshot, or ends before it, is useless. If the cause is a damaged
-        // newer snapshot or a damaged entry, acknowledged entries may be lost.
+        // A log that conflicts with the snapshot, or ends before it, is useless. If the cause is a corrupt
+        // newer snapshot or a corrupt entry, acknowledged entries may be lost.
         let damaged = there == Some(None);
         if damaged {
-            recovered.damage.push(format!("log entry {} is damaged", start.index));
+            recovered.damage.push(format!("log entry {} is corrupt", start.index));
         }
         if damaged || lost.is_some() {
             recovered.abstention = recovered.abstention.max(lost.max(Some(last)));
@@ -99,7 +99,7 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
     Ok((Found { recovered, last: end, list }, repair))
 }
 
-/// Finds the newest snapshot that verifies. Also returns the last index of the newest damaged one.
+/// Finds the newest snapshot that verifies. Also returns the last index of the newest corrupt one.
 fn examine_snapshots(
     transaction: &ReadTransaction,
     recovered: &mut Recovered,
@@ -158,7 +158,7 @@ fn verifies(transaction: &ReadTransaction, meta: &SnapshotMeta, generation: u64)
 }
 
 /// Returns the id of the log entry at an index. `None` means that there is no entry, and `Some(None)` that it
-/// is damaged.
+/// is corrupt.
 fn id_at(
     transaction: &ReadTransaction,
     base: EntryId,
@@ -176,7 +176,7 @@ fn field<T: DeserializeOwned>(transaction: &ReadTransaction, name: &str) -> Resu
     let Some(value) = transaction.open_table(META)?.get(name)? else { return Ok(None) };
     match decode(name.as_bytes(), value.value()) {
         Some(field) => Ok(Some(field)),
-        None => Err(StorageError::Corrupt(format!("the field `{name}` is damaged")).into()),
+        None => Err(StorageError::Corrupt(format!("the field `{name}` is corrupt")).into()),
     }
 }
 
@@ -200,7 +200,7 @@ fn apply_repair(
     Ok(())
 }
 
-/// Passes all entries after `intact` to `take`, and updates `intact`. Returns a description of the damage if
+/// Passes all entries after `intact` to `take`, and updates `intact`. Returns a description of the corruption if
 /// it does not reach the end of the log.
 fn return_entries(
     transaction: &ReadTransaction,
@@ -223,7 +223,7 @@ fn return_entries(
             Some(entry) => {
                 return Ok(Some(format!("log entry {} has a lower term than {intact} before it", entry.id)));
             }
-            None => return Ok(Some(format!("log entry {next} is damaged"))),
+            None => return Ok(Some(format!("log entry {next} is corrupt"))),
         }
     }
     Ok((intact.index < last.index).then(|| format!("log entry {} is missing", intact.index.next())))

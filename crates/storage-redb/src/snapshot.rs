@@ -14,7 +14,7 @@ use crate::tables::{PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, enco
 use crate::version_mark;
 
 /// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
-/// damaged.
+/// corrupt.
 const KEPT: usize = 2;
 
 /// Snapshots as the storage thread and the snapshot writer share them.
@@ -114,7 +114,7 @@ pub(crate) fn remove(
     let stored = removed.and_then(|value| decode::<StoredSnapshot>(&key_of(index, term), value.value()));
     match stored {
         Some((_, generation)) if Some(generation) != stays => remove_pieces(transaction, generation),
-        // The description is damaged, so the pieces can't be found here. The next recovery removes them.
+        // The description is corrupt, so the pieces can't be found here. The next recovery removes them.
         _ => Ok(()),
     }
 }

@@ -144,14 +144,14 @@ fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };
     let base = decode(BASE.as_bytes(), value.value());
     Ok(base
-        .ok_or_else(|| StorageError::Corrupt("the field `base`, where the log starts, is damaged".into()))?)
+        .ok_or_else(|| StorageError::Corrupt("the field `base`, where the log starts, is corrupt".into()))?)
 }
 
 fn id_at(log: &impl ReadableTable<u64, &'static [u8]>, index: Index) -> Result<Option<EntryId>, Problem> {
     let Some(value) = log.get(index.0)? else { return Ok(None) };
     match decode_entry(index, value.value())? {
         Some(entry) => Ok(Some(entry.id)),
-        None => Err(StorageError::Corrupt(format!("log entry {index} is damaged")).into()),
+        None => Err(StorageError::Corrupt(format!("log entry {index} is corrupt")).into()),
     }
 }
 
@@ -196,7 +196,7 @@ fn compact_some(
         Ok(Some(base)) => base,
         // If the log ends before that index, a truncation empties it later, not this function.
         Ok(None) => return Ok(begin),
-        // The term of a damaged entry is unknown, but that of the snapshot's last entry is known.
+        // The term of a corrupt entry is unknown, but that of the snapshot's last entry is known.
         Err(Problem::Ours(StorageError::Corrupt(_))) if through == snapshot.index => snapshot,
         Err(Problem::Ours(StorageError::Corrupt(_))) => return Ok(begin),
         Err(problem) => return Err(problem),

@@ -1,5 +1,5 @@
 //! The tables, and the encoding of their values. Every value has a CRC-32C that also covers its key. So a
-//! value under a wrong key counts as damaged.
+//! value under a wrong key counts as corrupt.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index, Term, codec};
@@ -103,7 +103,7 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
     out.extend_from_slice(&entry.payload);
 }
 
-/// Decodes the entry at an index. Returns `None` if the value is damaged.
+/// Decodes the entry at an index. Returns `None` if the value is corrupt.
 ///
 /// # Errors
 /// If this version does not know the kind of the entry.

@@ -17,7 +17,7 @@ pub enum StorageError {
     /// No space left. The failed call had no effect, and the caller may repeat it.
     #[error("no space left: {0}")]
     Full(String),
-    /// The data is damaged in a way that a crash can't explain. Such data is never truncated.
+    /// The data is corrupt in a way that a crash can't explain. Such data is never truncated.
     #[error("corrupt: {0}")]
     Corrupt(String),
     /// Another process uses the data directory.

@@ -10,7 +10,7 @@ use crate::{StorageError, StorageReader};
 /// Bytes of a snapshot that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// Reads a published snapshot and verifies it, so that bytes damaged after publication are never returned.
+/// Reads a published snapshot and verifies it, so that bytes corrupt after publication are never returned.
 ///
 /// # Errors
 /// If the device refused, or the snapshot does not match its description.
@@ -33,7 +33,7 @@ pub fn stream<T>(
 ) -> Result<T, StorageError> {
     let mut pieces = Pieces { reader, meta, piece: Bytes::new(), offset: 0, crc: 0, failure: None };
     let consumed = consume(&mut pieces);
-    // Damage further on may be why the consumer has given up.
+    // Corruption further on may be why the consumer has given up.
     while pieces.fill()? {
         pieces.piece.clear();
     }

@@ -18,12 +18,12 @@ pub struct Recovered {
     /// Configuration as last written.
     pub configuration: Option<Configuration>,
     /// The server must not vote before its log reaches this index. It is the value last written, unless that
-    /// was cleared. If the log is found damaged, it is at least the highest index that the server may have
+    /// was cleared. If the log is found corrupt, it is at least the highest index that the server may have
     /// acknowledged.
     pub abstention: Option<Index>,
     /// Newest published snapshot that verifies.
     pub snapshot: Option<SnapshotMeta>,
-    /// What is damaged, and where, in plain words for an operator; empty without damage. If acknowledged
+    /// What is corrupt, and where, in plain words for an operator; empty without corruption. If acknowledged
     /// entries may be lost, [`abstention`](Recovered::abstention) is set, and durable, before `recover`
     /// returns.
     pub damage: Vec<String>,
@@ -70,13 +70,13 @@ pub trait Storage: Send {
     /// that index. Then its entries are not returned and leave the log, which continues right after the
     /// snapshot.
     ///
-    /// If the log or a snapshot is damaged, everything before the damage is returned. Entries behind the
-    /// damage are never returned again; a leader sends them again. Before this call returns,
+    /// If the log or a snapshot is corrupt, everything before the corruption is returned. Entries behind the
+    /// corruption are never returned again; a leader sends them again. Before this call returns,
     /// [`Recovered::abstention`] is durable. On a full disk it may become durable later, but before anything
-    /// else is written; until then the next start finds the damage again.
+    /// else is written; until then the next start finds the corruption again.
     ///
-    /// Damage is what a crash can't explain. A batch that was being written during a power cut may be missing
-    /// or incomplete, and that is not damage. An implementation that can't tell how much of its data is sound
+    /// Corruption is what a crash can't explain. A batch that was being written during a power cut may be missing
+    /// or incomplete, and that is not corruption. An implementation that can't tell how much of its data is sound
     /// must refuse all of it.
     ///
     /// Repairs made by this call are durable. A crash during or after the call does not change what the next
@@ -94,7 +94,7 @@ pub trait Storage: Send {
     /// start reads the snapshot only once. The server calls this method in place of `recover`.
     ///
     /// `snapshot` gets the description and the bytes of a snapshot, before any entry is passed on. Reading them
-    /// must fail before their end if they are damaged. `snapshot` may stop early, and may be called again with an
+    /// must fail before their end if they are corrupt. `snapshot` may stop early, and may be called again with an
     /// older snapshot.
     ///
     /// The default never calls it, which suits a storage that verifies nothing at its start. The server then reads
@@ -149,7 +149,7 @@ pub trait Storage: Send {
     ///
     /// The log does not change. [`Storage::compact`] removes the entries that the snapshot covers, and
     /// [`WriteBatch::truncate_after`] those that conflict with it. An implementation should keep the previous
-    /// snapshot and the log behind it: if the newest snapshot is damaged, nothing is lost.
+    /// snapshot and the log behind it: if the newest snapshot is corrupt, nothing is lost.
     ///
     /// If the reader has failed to read a newer snapshot, an implementation should drop that one and accept
     /// this one. The server has never used the newer one then, and would stop after a refusal.
@@ -226,7 +226,7 @@ pub trait Storage: Send {
         Ok(false)
     }
 
-    /// Describes a file that is missing or too short, or other damage that the storage has met and has worked
+    /// Describes a file that is missing or too short, or other corruption that the storage has met and has worked
     /// around. The server then begins a repair.
     ///
     /// The server calls this method about twice a second, so it should not read the stored data:
@@ -235,7 +235,7 @@ pub trait Storage: Send {
         None
     }
 
-    /// Begins the repair of damage that a running server has found. The stored state does not change.
+    /// Begins the repair of corruption that a running server has found. The stored state does not change.
     ///
     /// The server then publishes a snapshot that covers the present log, permits its compaction, and calls
     /// [`finish_repair`](Storage::finish_repair). So the storage only restores what a snapshot does not
@@ -329,7 +329,7 @@ pub trait SnapshotWriter: Send {
 /// One thread calls it. A call may block, but does not delay the storage thread. All data that one call
 /// returns existed together at some moment during the call: consecutive entries of one log, or bytes of one
 /// snapshot. `None` means that the data is not there, or was removed during the call. That is a normal
-/// result; damage is an error.
+/// result; corruption is an error.
 ///
 /// [`StorageError::Corrupt`] and [`StorageError::Failed`] are not final, because a read changes nothing. A
 /// running server replaces the unreadable data by a snapshot ([`Storage::begin_repair`]), and goes on
@@ -339,7 +339,7 @@ pub trait StorageReader: Send {
     /// Returns `None` if `from` was compacted or does not exist. The leader then sends a snapshot instead.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the entries are damaged; damaged entries are never returned. Otherwise
+    /// [`StorageError::Corrupt`] if the entries are corrupt; corrupt entries are never returned. Otherwise
     /// the device refused.
     fn entries(
         &mut self,
@@ -355,7 +355,7 @@ pub trait StorageReader: Send {
     /// one is published.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the bytes are damaged; damaged bytes are never returned. Otherwise the
+    /// [`StorageError::Corrupt`] if the bytes are corrupt; corrupt bytes are never returned. Otherwise the
     /// device refused.
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError>;
 
@@ -369,7 +369,7 @@ pub trait StorageReader: Send {
     /// the other two methods.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if data is damaged or missing. Otherwise the device refused.
+    /// [`StorageError::Corrupt`] if data is corrupt or missing. Otherwise the device refused.
     fn scrub(&mut self, _bytes: u64) -> Result<Option<u64>, StorageError> {
         Ok(None)
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! magic    u32 LE   detects foreign protocols, and a stream that lost its frame boundary
 //! length   u32 LE   length of the payload
-//! crc      u32 LE   CRC-32C of the payload: TCP's own checksum misses one damaged segment in some millions
+//! crc      u32 LE   CRC-32C of the payload: TCP's own checksum misses one corrupt segment in some millions
 //! payload
 //! ```
 
@@ -111,7 +111,7 @@ mod tests {
         for bit in 0..8 * whole.len() {
             let mut damaged = whole.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            // A damaged length may also ask for more than there is.
+            // A corrupt length may also ask for more than there is.
             let taken = check(&damaged);
             assert!(!matches!(taken, Ok(Front::Frame(_))), "bit {bit}: {taken:?}");
         }

@@ -11,7 +11,7 @@ use tracing::{debug, warn};
 
 use crate::transport::{TcpOptions, connection};
 
-/// Pause after the system ran out of file descriptors or memory. Without it the listener would try again at
+/// Pause after the system ran out of file descriptors or memory. Without it the listener would retry at
 /// once, in an endless loop.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 /// Shortest time between two warnings of that.
@@ -40,7 +40,7 @@ impl Listener for TcpFrameListener {
                 Err(error) => {
                     if self.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
                         self.warned = Some(Instant::now());
-                        warn!(address = %self.address, %error, "can't accept connections; trying again. If this continues, raise the limit of open files");
+                        warn!(address = %self.address, %error, "can't accept connections; retrying. If this continues, raise the limit of open files");
                     }
                     tokio::time::sleep(EXHAUSTED_PAUSE).await;
                 }

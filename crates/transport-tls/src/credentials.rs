@@ -39,7 +39,7 @@ impl Credentials {
         let provider = provider.checked()?;
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {
-            roots.add(root).map_err(|_| ca.error("one of its certificates is damaged. Copy it again"))?;
+            roots.add(root).map_err(|_| ca.error("one of its certificates is corrupt. Copy it again"))?;
         }
         let roots = Arc::new(roots);
         let webpki = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
@@ -143,7 +143,7 @@ pub(crate) fn pair(
         rustls::Error::InconsistentKeys(_) => {
             key.error(format!("the key does not match the {}. Use the key that the certificate was issued for", certificate.file))
         }
-        _ => key.error("the key is damaged or not supported. Use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"),
+        _ => key.error("the key is corrupt or not supported. Use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"),
     })
 }
 

@@ -193,7 +193,7 @@ impl Pem {
         let sections: Result<Vec<T>, _> = T::pem_slice_iter(lines.join("\n").as_bytes()).collect();
         Err(self.error(match (sections, &self.bytes[..]) {
             (Ok(sections), _) if !sections.is_empty() => return Ok(sections),
-            (Err(_), _) => "its PEM is damaged or cut off. Copy it again".into(),
+            (Err(_), _) => "its PEM is corrupt or cut off. Copy it again".into(),
             (_, [0x30, ..]) => format!(
                 "it looks like DER, not PEM. Convert it with `openssl {tool} -inform DER -in FILE -out NEW`"
             ),

@@ -59,7 +59,7 @@ impl ClientCa {
 fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let mut roots = RootCertStore::empty();
     for root in pem.certificates()? {
-        roots.add(root).map_err(|_| pem.error("one of its certificates is damaged. Copy it again"))?;
+        roots.add(root).map_err(|_| pem.error("one of its certificates is corrupt. Copy it again"))?;
     }
     let built = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build();
     built.map_err(|error| pem.error(error.to_string()))

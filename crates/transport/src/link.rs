@@ -209,7 +209,7 @@ pub(crate) async fn finish(mut link: Link) {
     let _ = (&mut link.task.0).await;
 }
 
-/// Waits for the end of the write that is under way. Returns the sender, unless the connection is lost.
+/// Waits for the end of the write that is in progress. Returns the sender, unless the connection is lost.
 async fn free_sender(outgoing: Outgoing) -> Option<Box<dyn FrameSender>> {
     let sent = match outgoing {
         Outgoing::Dialing => return None,

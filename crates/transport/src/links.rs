@@ -146,7 +146,7 @@ impl Links {
         }
     }
 
-    /// Limits the total of bytes that wait because other ends do not read. A write under way counts in full.
+    /// Limits the total of bytes that wait because other ends do not read. A write in progress counts in full.
     ///
     /// After 5 s above the limit, or at four times the limit, the links with most waiting bytes are closed.
     /// A link is also closed if one write takes 60 s.
@@ -408,7 +408,7 @@ impl Links {
         self.flush_with(link, None);
     }
 
-    /// Begins to write the queued frames of a link, unless a write is under way. Then enforces the limits.
+    /// Begins to write the queued frames of a link, unless a write is in progress. Then enforces the limits.
     fn flush_with(&mut self, link: u64, delegated: Option<&mut DelegatedWrites>) {
         let share = if self.serving.is_some() { ALL_DELEGATED_BYTES / self.links.len().max(1) } else { 0 };
         let Some(entry) = self.links.get_mut(&link) else { return };

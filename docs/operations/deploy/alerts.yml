@@ -35,7 +35,7 @@ groups:
         expr: atomix_files_damaged == 1 or increase(atomix_damage_found_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has found damage in its files. Check the device, and read `atomix status` before a restart."
+          summary: "{{ $labels.instance }} has found corruption in its files. Check the device, and read `atomix status` before a restart."
       - alert: AtomixCopiesDiffer
         expr: atomix_differing_copies > 0
         labels: {severity: warning}

@@ -61,7 +61,7 @@ async fn a_map_survives_its_leader() {
 async fn commands_take_effect_in_the_order_of_calls() {
     let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let map = map(cluster.running(0)).await;
-    // All under way at once; only the first future is awaited last.
+    // All in progress at once; only the first future is awaited last.
     let calls: Vec<_> = (0..500_u64).map(|value| map.put("counter", &value)).collect();
     let mut previous = None;
     for call in calls {

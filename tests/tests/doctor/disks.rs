@@ -58,7 +58,7 @@ async fn a_disk_fills_is_full_fails_and_has_lost_entries() {
     disk.set(Condition::Damaged);
     servers.start_one(follower).await;
     let damage = finding(&doctor, Warning, Subject::DamagedDisk).await;
-    says(&damage, "part of the log was damaged", "keep the other servers running");
+    says(&damage, "part of the log was corrupted", "keep the other servers running");
     servers.start_one(other).await;
     says(&finding(&doctor, Advice, Subject::DamagedDisk).await, "repaired: a bad sector", "check the device");
 }

@@ -1,10 +1,10 @@
-//! A resource whose code is mended after it has panicked, while the servers are replaced one by one (M5).
+//! A resource whose code is fixed after it has panicked, while the servers are replaced one by one (M5).
 
 use atomix::{Cluster, Index, ResourceError, Resumed};
 use atomix_tests::ClusterExt as _;
 use tokio::sync::watch;
 
-/// The first release of a program, and the second, in which the cause of the panic is mended.
+/// The first release of a program, and the second, in which the cause of the panic is fixed.
 macro_rules! release {
     ($name:ident, $revision:literal, $divide:ident) => {
         mod $name {

@@ -144,7 +144,7 @@ async fn each_execution_ends_once_and_no_task_runs_twice() {
             }
         }
     }
-    // All calls that are under way end: their members are there, or their sessions expire.
+    // All calls that are in progress end: their members are there, or their sessions expire.
     let is_over = || tally.ends.lock().expect("no panic").len();
     let mut ended = (is_over(), Instant::now());
     while ended.1.elapsed() < Duration::from_secs(5) {

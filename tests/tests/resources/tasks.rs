@@ -58,7 +58,7 @@ async fn submit(client: Atomix, tally: Arc<Tally>, count: u64) {
                     if task >= count {
                         return;
                     }
-                    // After *not done*, it tries again. After *unknown*, the task may be there.
+                    // After *not done*, it retries. After *unknown*, the task may be there.
                     let mut submitted = queue.submit(&task).await;
                     while matches!(&submitted, Err(QueueError::Resource(error)) if error.is_not_done()) {
                         sleep(Duration::from_millis(10)).await;

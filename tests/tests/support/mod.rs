@@ -7,7 +7,7 @@ use atomix::{Atomix, Cluster};
 use atomix_tests::Cable;
 use tokio::task::JoinHandle;
 
-/// Time of a frame between a client and a server. Kills hit requests that are under way.
+/// Time of a frame between a client and a server. Kills hit requests that are in progress.
 const LATENCY: Duration = Duration::from_millis(20);
 
 /// A program with a client.

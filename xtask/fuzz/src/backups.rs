@@ -73,7 +73,7 @@ fn file_of(input: &[u8]) -> Option<Vec<u8>> {
     Some([FORMAT, &length.to_le_bytes(), &description, &checksum.to_le_bytes(), &state].concat())
 }
 
-/// Checks that a restored directory has no damage.
+/// Checks that a restored directory has no corruption.
 fn check_directory(directory: &Path) {
     let mut inspected = atomix::inspect::directory(directory).expect("the new directory opens");
     let findings = inspected.report().expect("the new directory can be read").findings;

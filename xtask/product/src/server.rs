@@ -47,13 +47,13 @@ pub(crate) fn segment_number(file: &str) -> Option<u64> {
     u64::from_str_radix(file.strip_prefix("log-")?.strip_suffix(".seg")?, 16).ok()
 }
 
-/// Checks that no server reports damage, since the servers were only interrupted. An interrupted write may
-/// leave one of two copies incomplete: that is no damage, since the other copy is whole.
+/// Checks that no server reports corruption, since the servers were only interrupted. An interrupted write may
+/// leave one of two copies incomplete: that is no corruption, since the other copy is whole.
 pub(crate) async fn check_undamaged(cluster: &Cluster) -> Result<()> {
     for (server, status) in (1..).zip(cluster.statuses().await) {
         let Some(Status { damage, abstains_until, .. }) = status else { continue };
         let harmless = damage.iter().all(|damage| damage.contains("the other copy is whole"));
-        ensure!(harmless, "server {server} reports damage: {damage:?}");
+        ensure!(harmless, "server {server} reports corruption: {damage:?}");
         ensure!(abstains_until.is_none(), "server {server} does not vote before {abstains_until:?}");
     }
     Ok(())

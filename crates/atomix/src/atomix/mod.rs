@@ -189,7 +189,7 @@ impl Atomix {
         self.open_with(|session| open(session, path, configuration, sharing)).await
     }
 
-    /// Opens a resource with `open`. If the session ends meanwhile, tries again in the next one.
+    /// Opens a resource with `open`. If the session ends meanwhile, retries in the next one.
     pub(crate) async fn open_with<R, F: Future<Output = Result<R, ResourceError>>>(
         &self,
         open: impl Fn(&Arc<dyn Session>) -> F,

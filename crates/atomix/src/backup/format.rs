@@ -44,7 +44,7 @@ impl Header {
     /// Reads the first bytes of a backup, and leaves its state unchecked.
     ///
     /// # Errors
-    /// If they are not those of a backup, or are damaged.
+    /// If they are not those of a backup, or are corrupt.
     pub fn read(mut backup: impl Read) -> Result<Self, BackupError> {
         read_header(&mut backup)
     }
@@ -114,7 +114,7 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<He
 fn read_header(source: &mut dyn Read) -> Result<Header, BackupError> {
     let format = up_to(source, FORMAT.len() as u32)?;
     check_format(&format)?;
-    let wrong = || BackupError::Damaged("the description of the backup is damaged".into());
+    let wrong = || BackupError::Damaged("the description of the backup is corrupt".into());
     let length = number(source)?;
     if length > DESCRIPTION_BYTES {
         return Err(wrong());
@@ -161,7 +161,7 @@ fn cut_in_header() -> BackupError {
 }
 
 fn damaged(how: &str) -> BackupError {
-    BackupError::Damaged(format!("the backup is damaged: {how}"))
+    BackupError::Damaged(format!("the backup is corrupt: {how}"))
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ fn summarize(remains: Remains, header: Header, mut registry: Registry) -> Result
 /// `register` adds the program's own kinds of resources. The call blocks while it reads and writes.
 ///
 /// # Errors
-/// [`Error::DataDirectory`] if the source is damaged, in use, or neither a backup nor a data directory, or if
+/// [`Error::DataDirectory`] if the source is corrupt, in use, or neither a backup nor a data directory, or if
 /// the new directory can't be written. [`Error::Settings`] if the new directory is not empty. For a backup,
 /// [`restore_from`] has more exact errors.
 pub fn restore(

@@ -158,7 +158,7 @@ impl Atomix {
             match copy(backup, server, draft.file.try_clone()?).await {
                 Ok(_) => return Ok((blocking(move || target.publish(&draft)).await?, cluster)),
                 Err(Fault::Server(_)) if servers.len() > 0 => {}
-                // The last server gets a second attempt. If its snapshot was damaged, it now takes another.
+                // The last server gets a second attempt. If its snapshot was corrupted, it now takes another.
                 Err(fault @ Fault::Server(_)) if first_fault.is_none() => {
                     first_fault = Some(fault);
                     servers = std::slice::from_ref(server).iter();

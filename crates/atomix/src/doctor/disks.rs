@@ -46,7 +46,7 @@ fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
 fn repaired_damage(server: &ServerReport, status: &Status) -> Option<Finding> {
     let first =
         status.damage.first().filter(|_| status.abstains_until.is_none() && !status.has_damaged_files())?;
-    let problem = format!("{} has found damage, which is repaired: {first}", server.address);
+    let problem = format!("{} has found corruption, which is repaired: {first}", server.address);
     let remedy = "check the device and the kernel's log; this finding stays until the server's next start";
     Some(Finding::new(Severity::Advice, Subject::DamagedDisk, &problem, remedy))
 }

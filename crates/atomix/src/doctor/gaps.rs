@@ -48,7 +48,7 @@ impl Gaps {
                     "use the certificate or the token of a manager; `atomix permit add NAME manage /` makes one",
                 ),
                 Cause::Other(error) => {
-                    (error.as_str(), "mend the other findings first; if there are none, raise the timeout")
+                    (error.as_str(), "fix the other findings first; if there are none, raise the timeout")
                 }
             };
             let problem = format!("not examined: {}; {cause}", parts.join(", "));

@@ -84,7 +84,7 @@ fn no_leader(evidence: &Evidence) -> Finding {
     let remedy = if answering > all / 2 || all == 0 {
         "the findings about the servers say what each one waits for"
     } else {
-        "start the missing voters, or mend the way to them; if they are lost for good, make a new cluster with `atomix restore`"
+        "start the missing voters, or fix the network between them; if they are lost for good, make a new cluster with `atomix restore`"
     };
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
@@ -115,7 +115,8 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
     let address = &server.address;
     let Some(id) = server.member.as_ref().map(|member| member.id) else {
         let problem = format!("{address} does not answer, and is no member's address: {reason}");
-        let remedy = "remove it from the list of servers that clients use, or mend the way to it";
+        let remedy =
+            "remove it from the list of servers that clients use, or fix the network connection to it";
         return Finding::new(Severity::Warning, Subject::Unreachable, &problem, remedy);
     };
     let problem = format!("{address} (server {id}) does not answer: {reason}");

@@ -30,7 +30,7 @@ Examples:
   atomix log inspect data/1
   atomix log inspect data/1 --json
 
-Exits with 0 even if the content is damaged: see `atomix log verify`.")]
+Exits with 0 even if the content is corrupt: see `atomix log verify`.")]
     Inspect(LogDirectory),
     /// Prints the records of the log, one a line, including those that are not served
     #[command(after_help = "\
@@ -40,7 +40,7 @@ Examples:
 
 A line has these fields, with tabs between them: index, term, kind, whether the record is served, cluster time in milliseconds, length of the
 payload, its first bytes, batch, file and offset. The records come in the order of the files. `replaced` marks what a later truncation removed,
-`torn` what a crash left incomplete, and `not served` what lies behind damage. A trailer ends a batch, and names its last entry.")]
+`torn` what a crash left incomplete, and `not served` what lies behind corruption. A trailer ends a batch, and names its last entry.")]
     Dump {
         #[command(flatten)]
         directory: LogDirectory,

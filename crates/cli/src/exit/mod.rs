@@ -110,7 +110,7 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
         Err(error) if changes::is_expected() => {
             bail!(
                 OutcomeUnknown,
-                "can't write to standard output: {error}; the command may have taken effect, so check before you try again"
+                "can't write to standard output: {error}; the command may have taken effect, so check before you retry"
             )
         }
         Err(error) => bail!("can't write to standard output: {error}; make room, or choose another target"),
@@ -255,7 +255,7 @@ from!(
 fn by_effect(effect: Effect) -> (Exit, &'static str) {
     match effect {
         Effect::NotDone => (Exit::Refused, "nothing was changed"),
-        Effect::Unknown => (Exit::OutcomeUnknown, "check whether it was done before you try again"),
+        Effect::Unknown => (Exit::OutcomeUnknown, "check whether it was done before you retry"),
         Effect::Done => (Exit::OutcomeUnknown, "do not repeat it"),
     }
 }
@@ -299,7 +299,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {
             "nothing was changed"
         }
-        ResourceError::NotDone(_) => "try again",
+        ResourceError::NotDone(_) => "retry",
         _ => "nothing was changed",
     };
     (Exit::Refused, advice)

@@ -118,7 +118,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));
     // The grant may have expired unnoticed while this process was paused.
     if grant.valid_for() <= job.grace {
-        return lost("before the command was started: try again");
+        return lost("before the command was started: retry");
     }
     let interrupt = async || Interrupt::PassOn(signals.next().await);
     let result = match watch(job, || grant.valid_for(), grant.lost(), interrupt).await {

@@ -274,7 +274,7 @@ fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> St
         if !status.notice.is_empty() {
             notes += &format!("{address}: {}\n", message(&status.notice));
         }
-        let found = if is_repaired(status) { "found damaged, and repaired" } else { "damaged" };
+        let found = if is_repaired(status) { "found corrupt, and repaired" } else { "corrupt" };
         notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));
     }
     if let Some(note) = too_few_votes(answers) {
@@ -285,7 +285,7 @@ fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> St
     format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
 }
 
-/// Returns whether all that a server has found damaged is repaired. Only an active member can be repaired.
+/// Returns whether all that a server has found corrupt is repaired. Only an active member can be repaired.
 fn is_repaired(status: &Status) -> bool {
     let takes_part = !["forming", "joiner", "removed", "failed"].contains(&status.role.as_str());
     takes_part && !status.damage.is_empty() && status.abstains_until.is_none() && !status.has_damaged_files()
@@ -362,7 +362,7 @@ mod tests {
 
     const DAMAGE: &str = "log-0000000000000001.seg at 64: batch 1 fails";
 
-    /// Answers of three voters: role, end of the repair, and whether the server found damage.
+    /// Answers of three voters: role, end of the repair, and whether the server found corruption.
     fn servers(states: [(&str, Option<u64>, bool); 3]) -> Vec<Answer> {
         let address = |place: usize| format!("127.0.0.1:{place}");
         let members: Vec<Member> = (1..=3)
@@ -396,7 +396,7 @@ mod tests {
             ("follower", Some(7), true),
             ("follower", None, true),
         ]));
-        assert!(text.contains(&format!("127.0.0.1:2: damaged: {DAMAGE}\n")), "{text}");
+        assert!(text.contains(&format!("127.0.0.1:2: corrupt: {DAMAGE}\n")), "{text}");
         assert!(text.contains(&format!("repaired: {DAMAGE}\n")), "{text}");
         assert_eq!(text.matches(DAMAGE).count(), 2, "{text}");
         assert!(!text.contains("votes"), "one of three is no majority: {text}");

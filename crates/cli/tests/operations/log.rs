@@ -1,4 +1,4 @@
-//! `atomix log`: the data directory of a real server, whole and damaged, and one that a server runs in.
+//! `atomix log`: the data directory of a real server, whole and corrupt, and one that a server runs in.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -44,7 +44,7 @@ async fn a_replacement_may_be_asked_for_again() {
     let mut cluster = cluster(3).await;
     let (_, address) = newcomer(&mut cluster).await;
     member(&cluster, &["add", &address, "--replace", "9"]).await.check(1, &["there has been no server 9"]);
-    // Under way: it is a learner.
+    // In progress: it is a learner.
     json(&cluster, &["add", &address, "--learner"]).await;
     member(&cluster, &["add", &address, "--replace", "5"]).await.check(1, &["there has been no server 5"]);
     member(&cluster, &["add", &address, "--replace", "4"]).await.check(1, &["replace itself"]);

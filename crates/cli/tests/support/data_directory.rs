@@ -1,4 +1,4 @@
-//! A copy of a data directory, to be damaged.
+//! A copy of a data directory, to be corrupted.
 
 use std::fs;
 use std::path::{Path, PathBuf};

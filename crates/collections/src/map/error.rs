@@ -209,7 +209,7 @@ impl WatchEnd {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether calls that were under way may have taken effect, as after the end of a session.
+    /// Returns whether calls that were in progress may have taken effect, as after the end of a session.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
@@ -220,7 +220,7 @@ impl HasEffect for WatchEnd {
     fn effect(&self) -> Effect {
         match self {
             WatchEnd::Lagged | WatchEnd::Deleted => Effect::NotDone,
-            // As for each end of a session: commands that were under way may have taken effect.
+            // As for each end of a session: commands that were in progress may have taken effect.
             WatchEnd::SessionEnded => Effect::Unknown,
             WatchEnd::Undecodable => ResourceError::Undecodable.effect(),
             WatchEnd::Unreadable(entry) => entry.effect(),

@@ -56,7 +56,7 @@ impl Serialize for CandidateData {
     }
 }
 
-/// A state without data ends before this field, which postcard reports as an error. Damaged data is still
+/// A state without data ends before this field, which postcard reports as an error. Corrupt data is still
 /// refused, because a restored state must encode to the bytes from which it was read.
 impl<'de> Deserialize<'de> for CandidateData {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -27,7 +27,7 @@ pub fn replace(token: u64) -> [Step; 5] {
     [Step::Clear, Step::Create(encode(token)), Step::Sync, Step::Rename, Step::SyncFolder]
 }
 
-/// The token and its complement: no other file of this length, and no damage to a digit, reads as one.
+/// The token and its complement: no other file of this length, and no corruption of a digit, reads as one.
 #[must_use]
 pub fn encode(token: u64) -> String {
     format!("{MAGIC} {token:016x} {:016x}\n", !token)

@@ -56,8 +56,8 @@ pub enum FenceError {
     /// Another `Fence` has this file open.
     #[error("the fence in {0} is in use")]
     InUse(PathBuf),
-    /// The file was not written by a fence, or is damaged. It is left unchanged.
-    #[error("{0} is not the file of a fence, or was damaged")]
+    /// The file was not written by a fence, or is corrupt. It is left unchanged.
+    #[error("{0} is not the file of a fence, or was corrupted")]
     Damaged(PathBuf),
     /// The file can't be read or written. After a failed write, the fence refuses all tokens until it is
     /// opened again, because it is unknown what the disk holds.

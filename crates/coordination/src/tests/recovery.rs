@@ -32,7 +32,7 @@ fn s14_no_session_opens_while_a_guard_is_held() {
     assert_eq!(*client.guards().borrow(), 2);
     loopback.expire(client.id());
     assert_eq!(guard.valid_for(), Duration::ZERO);
-    // Trying again does not help: the program has to drop the guards first.
+    // Retrying does not help: the program has to drop the guards first.
     assert_eq!(ready(lock.lock()).unwrap_err(), not_done(NotDone::SessionEnded));
     drop((guard, permit));
     assert_eq!(ready(lock.lock()).unwrap_err(), not_done(NotDone::Recovering));

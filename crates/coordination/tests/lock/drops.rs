@@ -78,7 +78,7 @@ fn check(name: &str, holds: bool, call: impl Fn(&DistributedLock, Option<LockGua
                 session.meets(Trouble::Slow);
             }
             let future = call(&lock, guard);
-            // Whoever is under way keeps what it needs alive.
+            // Whoever is in progress keeps what it needs alive.
             drop(lock);
             poll_and_drop(future, polls, meanwhile, &session, &loopback, &mut held);
             drop(held);

@@ -90,7 +90,7 @@ fn l4_a_wait_ends_when_its_time_is_up_also_if_no_word_comes_from_the_cluster() {
     let bob = session.lock();
     session.meets(Trouble::Slow);
     let mut waiting = Box::pin(bob.try_lock_for(SECOND));
-    drop(guard); // The grant is under way, and is not heard of.
+    drop(guard); // The grant is in progress, and is not heard of.
     assert_eq!(ready(ada.holder()).unwrap().unwrap().session, session.id());
     assert!(poll(&mut waiting).is_pending());
     loopback.advance(SECOND);

@@ -90,7 +90,7 @@ fn may_go(node: &mut Node, members: &mut Members, server: ServerId) -> bool {
         return false;
     }
     take_step(node, members);
-    // A change that is under way may need the member's vote, or give it one.
+    // A change that is in progress may need the member's vote, or give it one.
     is_idle(node, members) && view(node, &members.presences).is_some_and(|view| view.may_go(server))
 }
 

@@ -187,7 +187,7 @@ impl Connections {
 
     /// Takes the answer to a probe. If a later process with the same directory waits for it, that one is the
     /// duplicate. If the later process has another directory, it is not known yet which of them has the id,
-    /// so it may try again.
+    /// so it may retry.
     pub(crate) fn on_pong(&mut self, node: &mut Node, id: LinkId, token: u64) {
         let Some(newer) = self.contests.get(&token).copied() else { return };
         let (Some(peer), Some(LinkStage::Contested(hello))) = (node.links.peer(id), node.links.stage(newer))

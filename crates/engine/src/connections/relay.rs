@@ -79,7 +79,7 @@ impl Relays {
                 if self.may_call(server) {
                     self.call(node, id, server, address.clone());
                 } else {
-                    decline(node, id, "too many calls to new servers are under way");
+                    decline(node, id, "too many calls to new servers are in progress");
                 }
             }
             _ => {

@@ -26,7 +26,7 @@ impl Engine {
             if let Some(index) = raft.unreadable_from() {
                 return self.node.stop(StopReason::Restore(format!(
                     "the log from entry {index} on has become unreadable since this server started; check the disk, \
-                     and restart the server, which then reports the damage and its remedy"
+                     and restart the server, which then reports the corruption and its remedy"
                 )));
             }
             let outputs = raft.drain(self.node.now);

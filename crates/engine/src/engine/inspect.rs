@@ -47,7 +47,7 @@ impl Engine {
         self.autopilot.is_departing() || self.members.is_handing_over()
     }
 
-    /// Returns whether a snapshot is due after a panic, or to replace damaged files. This server should not
+    /// Returns whether a snapshot is due after a panic, or to replace corrupt files. This server should not
     /// be shut down before that is done.
     #[must_use]
     pub fn owes_snapshot(&mut self) -> bool {

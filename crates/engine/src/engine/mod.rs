@@ -305,7 +305,7 @@ impl Engine {
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }
 
-    /// Stored data is damaged. To the follower or client that needs it, the data is gone, as after a
+    /// Stored data is corrupt. To the follower or client that needs it, the data is gone, as after a
     /// compaction.
     fn on_damaged(&mut self, reading: Reading, damage: String) {
         use atomix_raft::Input as Consensus;

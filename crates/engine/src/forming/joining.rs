@@ -94,7 +94,7 @@ pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
 
 /// Returns whether the directory shows that this server never had the role that it was started to have. Then
 /// it was interrupted while joining, and goes on. If it once had the role, an operator has changed it since.
-/// If a snapshot or damage hides the earlier configurations, the server does not ask again.
+/// If a snapshot or corruption hides the earlier configurations, the server does not ask again.
 pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let below = |configuration: &Configuration| {
         node.own_record(configuration).is_none_or(|record| wants_more_than(node, record.kind))

@@ -31,7 +31,7 @@ impl Leader {
     /// Logs a description right behind the entry that opens a session, so that both need one write.
     pub(super) fn describe_opening(&mut self, node: &mut Node, id: LinkId, opening: Index) {
         let session = SessionId(opening.0);
-        // After a refusal, `describe_clients` tries again.
+        // After a refusal, `describe_clients` retries.
         if may_log(node)
             && let Some(description) = description(node, id, session)
             && let Ok(index) = node.propose(description.encode(), None)

@@ -23,7 +23,7 @@ use crate::output::Notice;
 /// timeout.
 const GRACE: u32 = 10;
 
-/// Changes of members that are under way.
+/// Changes of members that are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) presences: Presences,

@@ -129,7 +129,7 @@ impl Node {
     pub(crate) fn consensus(&mut self, input: atomix_raft::Input) {
         let Some(raft) = &mut self.raft else { return };
         raft.step(self.now, input);
-        // A follower has lost entries that it had acknowledged, without a sign of damage on its disk.
+        // A follower has lost entries that it had acknowledged, without a sign of corruption on its disk.
         if let Some(server) = raft.take_forgetful() {
             let address = self.record(server).map(|member| member.peer_address.clone()).unwrap_or_default();
             self.notice(Notice::Forgetful { server, address });

@@ -1,5 +1,5 @@
 //! Backups: a client reads a published snapshot in parts. If the disk has no room for one, or keeps
-//! damaging it, the client reads it from memory.
+//! corrupting it, the client reads it from memory.
 
 use core::time::Duration;
 
@@ -127,7 +127,7 @@ impl Snapshots {
     }
 }
 
-/// Sends a part that storage has read. `None` if that snapshot is replaced or damaged.
+/// Sends a part that storage has read. `None` if that snapshot is replaced or corrupt.
 pub(crate) fn on_backup_read(node: &mut Node, link: LinkId, offset: u64, data: Option<Bytes>) {
     if node.links.client(link).is_none() {
         return;

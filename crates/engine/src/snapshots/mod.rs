@@ -162,7 +162,7 @@ impl Snapshots {
         node.push(Output::TakeSnapshot(meta, source));
     }
 
-    /// Returns whether a snapshot is due after a panic, or to replace damaged files. During a call, only its
+    /// Returns whether a snapshot is due after a panic, or to replace corrupt files. During a call, only its
     /// end can tell.
     pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
         if node.is_lent() {
@@ -264,7 +264,7 @@ impl Snapshots {
         }
     }
 
-    /// A received snapshot was damaged after its verification. The present state is unchanged.
+    /// A received snapshot was corrupted after its verification. The present state is unchanged.
     pub(crate) fn on_unreadable(&mut self, node: &mut Node, last: EntryId) {
         if matches!(&self.work, Work::Loading(meta) if meta.last == last) {
             self.unreadable = last.index;

@@ -1,4 +1,4 @@
-//! A running server that finds its files damaged replaces them, and goes on (D11).
+//! A running server that finds its files corrupt replaces them, and goes on (D11).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A server that finds its log damaged, as operators and clients see it (D4).
+//! A server that finds its log corrupt, as operators and clients see it (D4).
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
         );
         assert_eq!(status.damage, [DAMAGE]);
         let notice = format!(
-            "no vote: part of the log was damaged; repaired through 2 of {until}; no leader is known"
+            "no vote: part of the log was corrupted; repaired through 2 of {until}; no leader is known"
         );
         assert!(status.notice.starts_with(&notice), "{}", status.notice);
         let told = Notice::Damaged { damage: vec![DAMAGE.into()], repair_until: Some(until) };
@@ -101,9 +101,9 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
             panic!("{:?}", world.servers[0].stopped);
         };
         let what = match damage.len() {
-            0 => "the log is damaged:".into(),
-            1 => format!("the log is damaged ({DAMAGE}):"),
-            _ => "the log is damaged (x; x; x; and 6 more):".into(),
+            0 => "the log is corrupt:".into(),
+            1 => format!("the log is corrupt ({DAMAGE}):"),
+            _ => "the log is corrupt (x; x; x; and 6 more):".into(),
         };
         assert!(
             why.starts_with(&format!(
@@ -128,7 +128,7 @@ fn d4_the_notice_describes_a_loss_of_unknown_length() {
     world.start(server);
     let status = world.status(server);
     assert_eq!(status.abstains_until, Some(REACH_UNKNOWN));
-    let notice = "no vote: part of the log was damaged; repaired through 2, and has to be as far as a leader's log reaches";
+    let notice = "no vote: part of the log was corrupted; repaired through 2, and has to be as far as a leader's log reaches";
     assert!(status.notice.starts_with(notice), "{}", status.notice);
     world.until("its vote", |world| world.status(server).votes);
     let through = world.servers[server].notices.iter().find_map(|notice| match notice {
@@ -138,7 +138,7 @@ fn d4_the_notice_describes_a_loss_of_unknown_length() {
     assert!(through.is_some_and(|through| (Index(6)..=Index(50)).contains(&through)), "{through:?}");
 }
 
-/// Two of three servers are damaged, and all three are up. The third can't lead, and its notice names the
+/// Two of three servers are corrupt, and all three are up. The third can't lead, and its notice names the
 /// servers without a vote.
 #[test]
 fn d4_the_notice_names_the_servers_without_a_vote() {
@@ -156,7 +156,7 @@ fn d4_the_notice_names_the_servers_without_a_vote() {
         let notice = world.status(third).notice;
         notice.starts_with("no leader is known; no vote for this server from ")
             && [&first, &second].iter().all(|address| notice.contains(address.as_str()))
-            && notice.contains("damaged and has no vote until it is repaired")
+            && notice.contains("corrupt and has no vote until it is repaired")
     });
     world.run(Duration::from_secs(5));
     assert_eq!(world.leader(), None, "{}", world.describe());
@@ -189,7 +189,7 @@ fn d4_a_follower_whose_directory_is_an_older_copy_is_named() {
         });
         named.collect::<Vec<_>>()
     };
-    // This server knows of its damage and is repairing, so no other one has to report it.
+    // This server knows of its corruption and is repairing, so no other one has to report it.
     world.start(server);
     world.until("its vote", |world| world.status(server).votes);
     // The leader has the entries itself.
@@ -231,7 +231,7 @@ fn d4_only_the_only_voter_stops() {
     }
 }
 
-/// Damage does not change what a directory is that was removed, or never was a member's.
+/// Corruption does not change what a directory is that was removed, or never was a member's.
 #[test]
 fn d4_damage_does_not_turn_a_non_member_into_a_member() {
     let damage = || vec![DAMAGE.to_owned()];

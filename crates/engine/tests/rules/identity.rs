@@ -213,7 +213,7 @@ fn i5_a_server_that_answers_elsewhere_is_reached_there() {
 }
 
 /// Until the configuration is known here, it is open which of two directories has an id. The later one may
-/// try again.
+/// retry.
 #[test]
 fn i5_of_two_directories_under_an_unknown_id_none_is_a_duplicate() {
     let contested = || {

@@ -210,10 +210,8 @@ impl From<PoolError> for Refusal {
             PoolError::Full(most) => {
                 Problem::new(Code::Limit, format!("this server serves {most} callers: try another"))
             }
-            PoolError::Crowded => Problem::new(Code::Unavailable, "too many new callers wait: try again"),
-            PoolError::Connecting => {
-                Problem::new(Code::Unavailable, "no leader was reached in time: try again")
-            }
+            PoolError::Crowded => Problem::new(Code::Unavailable, "too many new callers wait: retry"),
+            PoolError::Connecting => Problem::new(Code::Unavailable, "no leader was reached in time: retry"),
         })
     }
 }

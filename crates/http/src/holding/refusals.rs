@@ -21,7 +21,7 @@ pub(super) fn foreign() -> Problem {
 }
 
 pub(super) fn unconfirmed() -> Problem {
-    let detail = "no leader confirms the session: try again, and use grants only within their validity";
+    let detail = "no leader confirms the session: retry, and use grants only within their validity";
     Problem::new(Code::Unavailable, detail)
 }
 

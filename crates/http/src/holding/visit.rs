@@ -78,10 +78,7 @@ impl Sessions {
         let is_available =
             match timeout(patience, delegation::is_available::<LockState>(&*connection.cluster)).await {
                 Ok(Err(ResourceError::UnknownKind(_))) => {
-                    return Err(Problem::new(
-                        Code::Unavailable,
-                        "the new cluster waits for a server: try again",
-                    ));
+                    return Err(Problem::new(Code::Unavailable, "the new cluster waits for a server: retry"));
                 }
                 answer => answer.map_err(|_| refusals::unconfirmed())??,
             };

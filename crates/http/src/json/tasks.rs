@@ -12,7 +12,7 @@ use super::milliseconds;
 /// What has happened to a task.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TaskFacts {
-    /// Attempts so far, with one that is under way.
+    /// Attempts so far, with one that is in progress.
     attempts: u32,
     /// Why the task has last returned to its queue.
     reason: Option<&'static str>,

@@ -34,7 +34,7 @@ struct DoctorReport {
 ))]
 async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorReport>> {
     let turn = timeout(caller.shared.limits.operation_time, caller.shared.examinations.acquire()).await;
-    let _turn = turn.map_err(|_| Problem::new(Code::Limit, "other examinations are under way: try again"))?;
+    let _turn = turn.map_err(|_| Problem::new(Code::Limit, "other examinations are in progress: retry"))?;
     let report = caller.doctor()?.label("HTTP doctor").examine().await?;
     Ok(Json(DoctorReport {
         findings: report.findings.iter().map(Into::into).collect(),

@@ -95,7 +95,7 @@ impl Revoke {
     }
 }
 
-/// A revocation that is under way.
+/// A revocation that is in progress.
 #[derive(Serialize, ToSchema)]
 struct ClusterHandover {
     holders: Vec<ClusterRevokedHolder>,

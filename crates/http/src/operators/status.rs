@@ -30,7 +30,7 @@ struct ClusterStatus {
     #[schema(required)]
     leader: Option<u64>,
     term: u64,
-    /// Whether a change of the voters is under way.
+    /// Whether a change of the voters is in progress.
     joint: bool,
     members: Vec<ClusterMember>,
     /// Whether this gateway has the routes below `/v1/dev`.

@@ -124,7 +124,7 @@ impl From<TaskInfo<Any>> for Task {
             error: info.errors.last().map(|error| error.text.clone()),
             delay_ms: milliseconds(info.delay),
             facts: TaskFacts::from(&info),
-            // One damaged task must not hide the others.
+            // One corrupt task must not hide the others.
             data: Data(info.task.unwrap_or_else(|error| Any::Text(format!("unreadable: {error}")))),
         }
     }

@@ -123,7 +123,7 @@ async fn put_task_settings(
     caller.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Hands out no further task. Attempts that are under way go on, and clients can submit.
+/// Hands out no further task. Attempts that are in progress go on, and clients can submit.
 #[utoipa::path(post, path = "/v1/tasks/pause/{*path}", tag = "tasks", params(At),
     responses((status = 204, description = "The queue is paused")))]
 async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {

@@ -161,7 +161,7 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
         Finding::Full => {
             let (minutes, mebibytes) = (KEPT_FOR.as_secs() / 60, MOST_BYTES >> 20);
             let detail =
-                format!("the receipts of the last {minutes} minutes have {mebibytes} MiB: try again later");
+                format!("the receipts of the last {minutes} minutes have {mebibytes} MiB: retry later");
             Err(Problem::new(Code::Limit, detail))
         }
         Finding::Unsupported => Err(Problem::new(

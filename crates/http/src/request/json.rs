@@ -116,7 +116,7 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
             }
             let permit = shared.arriving.try_acquire_many(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
             let permit =
-                permit.map_err(|_| Problem::new(Code::Limit, "too many bodies arrive at once: try again"))?;
+                permit.map_err(|_| Problem::new(Code::Limit, "too many bodies arrive at once: retry"))?;
             match &mut room {
                 Some(earlier) => earlier.merge(permit),
                 None => room = Some(permit),

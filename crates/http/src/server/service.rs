@@ -68,7 +68,7 @@ pub(super) fn no_room(activity: &Activity, request: &Request<Incoming>) -> Respo
         return refusal(request.headers());
     }
     let most = activity.context.places.most_requests;
-    let detail = format!("this server has room for {most} requests and streams: try again, or use another");
+    let detail = format!("this server has room for {most} requests and streams: retry, or use another");
     RefusalForm::of(request).refuse(Problem::new(Code::Limit, detail))
 }
 

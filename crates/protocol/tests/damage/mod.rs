@@ -1,7 +1,7 @@
 //! Decoders accept any input.
 //!
 //! Random bytes fail at the group or the length of a frame, before the decoder of any kind sees them. So
-//! these tests damage valid messages, and check that the damage has reached every kind.
+//! these tests corrupt valid messages, and check that the corruption has reached every kind.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -18,7 +18,7 @@ use proptest::test_runner::TestRunner;
 
 use super::{GROUP, entries, envelopes, frames};
 
-/// Damaged copies of each message.
+/// Corrupt copies of each message.
 const COPIES: usize = 200;
 /// Bytes before the header of a frame: kind, group, and the length of the header.
 const FIXED: usize = 9;
@@ -58,7 +58,7 @@ fn edited(bytes: &[u8], edits: &[Edit]) -> Vec<u8> {
     bytes
 }
 
-/// Damages the header of a frame, and corrects the length of the header.
+/// Corrupts the header of a frame, and corrects the length of the header.
 fn damage_header(frame: &[u8], edits: &[Edit]) -> Vec<u8> {
     let length = u32::from_le_bytes(frame[5..FIXED].try_into().expect("four bytes"));
     let (header, tail) = frame[FIXED..].split_at(length as usize);
@@ -66,12 +66,12 @@ fn damage_header(frame: &[u8], edits: &[Edit]) -> Vec<u8> {
     [&frame[..5], &(header.len() as u32).to_le_bytes(), &header, tail].concat()
 }
 
-/// Damages all after the tag.
+/// Corrupts all after the tag.
 fn damage_body(message: &[u8], edits: &[Edit]) -> Vec<u8> {
     [&message[..1], &edited(&message[1..], edits)].concat()
 }
 
-/// Decodes damaged copies of messages, whose first byte is their kind. `empty` follows that byte in a message
+/// Decodes corrupt copies of messages, whose first byte is their kind. `empty` follows that byte in a message
 /// without content.
 ///
 /// The decoder of each kind must have refused a copy. If its messages have content, it must have accepted a
@@ -104,7 +104,7 @@ fn check<T: Debug + PartialEq>(
     // The decoder itself says which kinds there are. So a new kind without a sample fails here.
     let without_content = |kind: u8| decode(&[&[kind], empty].concat().into());
     let known = (0..=u8::MAX).filter(|kind| without_content(*kind) != Err(DecodeError::UnknownKind(*kind)));
-    assert_eq!(refused, known.clone().collect(), "kinds whose decoder has refused damage");
+    assert_eq!(refused, known.clone().collect(), "kinds whose decoder has refused corruption");
     let missed =
         Vec::from_iter(known.filter(|kind| without_content(*kind).is_err() && !accepted.contains(kind)));
     assert_eq!(missed, [0; 0], "kinds whose decoder has never reached the end of a changed message");
@@ -121,7 +121,7 @@ fn decoding_never_panics() {
     check(&messages(envelopes()), &[], damage_body, Envelope::encode, Envelope::decode);
 }
 
-/// This also damages kinds, groups, lengths and tails.
+/// This also corrupts kinds, groups, lengths and tails.
 #[test]
 fn a_flipped_bit_gives_an_error_or_another_frame() {
     for (name, frame) in frames() {

@@ -134,7 +134,7 @@ impl Durability {
     ///
     /// - Term and vote are written with the entries of their term or before them.
     /// - `committed` is the latest committed configuration. Later ones are in the log.
-    /// - `repaired` ends the repair of a damaged log. Everything that this depends on is durable already.
+    /// - `repaired` ends the repair of a corrupt log. Everything that this depends on is durable already.
     /// - The size is limited, so that term and vote never wait long. Without `room` the limit is lower, to
     ///   spare the disk's reserve.
     pub(crate) fn next_write(

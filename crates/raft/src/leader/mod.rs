@@ -34,7 +34,7 @@ pub(crate) struct Leader {
     /// Index of the no-op that begins its term.
     pub(crate) first: Index,
     pub(crate) progress: BTreeMap<ServerId, Progress>,
-    /// A follower that lost acknowledged entries without noticing the damage.
+    /// A follower that lost acknowledged entries without noticing the corruption.
     pub(crate) forgetful: Option<ServerId>,
     pub(crate) reads: Reads,
     pub(crate) lease: Lease,
@@ -48,7 +48,7 @@ pub(crate) struct Leader {
     since: LocalTime,
     /// The leader that handed over to this one (§3.10).
     predecessor: Option<ServerId>,
-    /// The transfer of leadership under way.
+    /// The transfer of leadership in progress.
     pub(crate) transfer: Option<Transfer>,
     /// Time without an answer after which a follower counts as silent.
     silence: Duration,

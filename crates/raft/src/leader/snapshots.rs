@@ -33,7 +33,7 @@ impl LeaderContext<'_> {
     /// Begins to send the newest snapshot to a follower that needs entries which are gone.
     ///
     /// If the follower already has everything in that snapshot, storage has lost entries. The next heartbeat
-    /// then tries again.
+    /// then retries.
     pub(super) fn send_snapshot(&mut self, to: ServerId) {
         let Some(sender) = self.new_sender() else { return };
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };

@@ -26,7 +26,7 @@ const BETTER: u32 = 10;
 /// Writes of a slow successor for which a transfer waits: the rest of the log, and then term and vote.
 const SUCCESSOR_WRITES: u32 = 5;
 
-/// A transfer of leadership under way.
+/// A transfer of leadership in progress.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     to: ServerId,
@@ -229,7 +229,7 @@ impl LeaderContext<'_> {
         self.begin_transfer(best.id, ElectionCause::FullDisk, false);
     }
 
-    /// Whether nothing else is under way that a hand-over would disturb.
+    /// Whether nothing else is in progress that a hand-over would disturb.
     fn may_yield(&self) -> bool {
         self.leader.transfer.is_none() && self.leader.stalled.is_none() && !self.server.is_change_pending()
     }

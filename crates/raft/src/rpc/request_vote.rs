@@ -70,7 +70,7 @@ impl Raft {
         let vote_is_free = server.hard_state.voted_for.is_none_or(|candidate| candidate == from);
         let log_is_current = server.is_up_to_date(message.last);
         let deserves_vote = same_term && vote_is_free && log_is_current && !bound;
-        // A damaged log may have held entries that the candidate lacks, so the comparison proves nothing.
+        // A corrupt log may have held entries that the candidate lacks, so the comparison proves nothing.
         let granted = deserves_vote && !server.is_repairing();
         server.stats.vote_abstained += u64::from(deserves_vote && !granted);
         if granted {

@@ -1,4 +1,4 @@
-//! A single server with a damaged log: what it must not do before the log is repaired, and when the repair
+//! A single server with a corrupt log: what it must not do before the log is repaired, and when the repair
 //! ends.
 
 use atomix_protocol::peer::{
@@ -33,7 +33,7 @@ fn send(term: u64, prev: EntryId, terms: &[u64], commit: u64, last: u64) -> Peer
     PeerMessage::AppendEntries(AppendEntries { last_index: Index(last), ..message })
 }
 
-/// Whether the write under way records the end of the repair.
+/// Whether the write in progress records the end of the repair.
 fn ends(machine: &Machine) -> bool {
     machine.write.as_ref().is_some_and(|(_, batch)| batch.abstention == Some(None))
 }

@@ -1,4 +1,4 @@
-//! Consensus with damaged, full, failed and slow disks.
+//! Consensus with corrupt, full, failed and slow disks.
 
 mod damaged;
 mod failed;

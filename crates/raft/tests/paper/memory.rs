@@ -51,7 +51,7 @@ fn r5_entries_that_memory_dropped_are_fetched_and_if_gone_replaced_by_a_snapshot
     let fetch = Output::Fetch { to: server(3), from: Index(1), through: Index(2), bytes: 1 << 20 };
     assert!(outputs.contains(&fetch), "{outputs:?}");
     let gone = machine.input(Input::Fetched { to: server(3), from: Index(1), entries: None });
-    assert_eq!(gone, [], "without a snapshot, the next heartbeat tries again");
+    assert_eq!(gone, [], "without a snapshot, the next heartbeat retries");
     assert!(machine.pass(50).contains(&fetch));
     machine.input(Input::SnapshotPublished { meta: meta.clone() });
     let outputs = machine.input(Input::Fetched { to: server(3), from: Index(1), entries: None });

@@ -173,7 +173,7 @@ fn r6_a_follower_that_never_puts_it_in_place_does_not_hold_the_log_for_ever() {
     assert!(sender.leader.raft.may_take_snapshot());
 }
 
-/// The follower installs a snapshot whose transfer was given up, while another transfer is under way.
+/// The follower installs a snapshot whose transfer was given up, while another transfer is in progress.
 #[test]
 fn r6_a_snapshot_that_is_put_in_place_late_counts_whichever_is_on_its_way() {
     let mut sender = Sender::new();
@@ -185,7 +185,7 @@ fn r6_a_snapshot_that_is_put_in_place_late_counts_whichever_is_on_its_way() {
     let round = sender.leader.raft.round().0;
     sender.leader.hear(FOLLOWER, mismatch(2, round, id(1, 5), EntryId::ZERO));
     assert!(sender.read().iter().all(|chunk| chunk.meta.last == id(2, 7)));
-    assert!(!sender.leader.raft.may_take_snapshot(), "another transfer is under way");
+    assert!(!sender.leader.raft.may_take_snapshot(), "another transfer is in progress");
     assert_eq!(sender.leader.matched(FOLLOWER), 0);
     sender.answer(InstallOutcome::Installed);
     assert_eq!((sender.leader.matched(FOLLOWER), sender.leader.raft.may_take_snapshot()), (5, true));

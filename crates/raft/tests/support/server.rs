@@ -91,7 +91,7 @@ impl Server {
         Recovered { hard_state, configuration: configuration.unwrap(), snapshot, entries, abstention }
     }
 
-    /// Damages the log of a stopped server after the index `keep`. The storage then reports up to which index
+    /// Corrupts the log of a stopped server after the index `keep`. The storage then reports up to which index
     /// entries may be missing. Returns `false` if the log has no later entries.
     pub(crate) fn damage(&mut self, keep: Index) -> bool {
         assert!(self.raft.is_none(), "the server is up");

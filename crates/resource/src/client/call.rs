@@ -86,7 +86,7 @@ impl UntypedCall {
         if outcome == Err(SessionError::NotDone(NotDone::UnknownKind))
             && let Some(deferred) = self.instance.as_ref().and_then(|instance| instance.deferred.as_ref())
         {
-            // No server has seen the key, so the request may try again.
+            // No server has seen the key, so the request may retry.
             self.attempt
                 .iter()
                 .for_each(|attempt| _ = attempt.settle(Err(SessionError::NotDone(NotDone::Busy))));

@@ -137,7 +137,7 @@ impl InstanceRef {
     }
 
     /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that
-    /// is under way.
+    /// is in progress.
     pub(crate) fn continues_as(&self, later: &InstanceRef) -> bool {
         let instance = self.current();
         let later = later.current();

@@ -140,7 +140,7 @@ impl UntypedOpening {
     }
 }
 
-/// The request is under way, so the servers will open an instance. The client waits for it in the background,
+/// The request is in progress, so the servers will open an instance. The client waits for it in the background,
 /// and closes it.
 impl Drop for UntypedOpening {
     fn drop(&mut self) {

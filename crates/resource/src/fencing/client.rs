@@ -42,7 +42,7 @@ enum Progress {
 }
 
 impl Announcement {
-    /// Submits the announcement, unless it was accepted or is under way. Call this before each fenced
+    /// Submits the announcement, unless it was accepted or is in progress. Call this before each fenced
     /// command. The command need not wait for the reply, because it follows the announcement in the log.
     ///
     /// So the client must not give the announcement up when a server is busy or full: the command behind it

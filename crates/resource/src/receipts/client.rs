@@ -189,7 +189,7 @@ fn inner_outcome(verdict: &Verdict, index: Index, body: Bytes) -> Result<Outcome
         Verdict::Noted(_) => "an earlier request with this key has ended without a write".into(),
         Verdict::Applied | Verdict::Reused => "the key belongs to another request".into(),
         Verdict::Full => format!(
-            "the receipts of the last {} minutes have {} MiB; try again later",
+            "the receipts of the last {} minutes have {} MiB; retry later",
             KEPT_FOR.as_secs() / 60,
             MOST_BYTES >> 20
         ),

@@ -279,7 +279,7 @@ mod tests {
     }
 
     thread_local! {
-        /// Whether the code that runs now is mended.
+        /// Whether the code that runs now is fixed.
         static IS_MENDED: Cell<bool> = const { Cell::new(false) };
     }
 

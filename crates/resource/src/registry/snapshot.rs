@@ -192,7 +192,7 @@ impl State {
     }
 
     /// Adds the resources of Atomix's own kinds, and returns those of the program. The program's code gets its
-    /// bytes only after the end of the snapshot, because damage may show only there.
+    /// bytes only after the end of the snapshot, because corruption may show only there.
     fn read_resources<'k>(
         &mut self,
         kinds: &'k BTreeMap<&'static str, Kind>,

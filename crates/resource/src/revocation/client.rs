@@ -98,7 +98,7 @@ pub struct RevokedHolder {
     pub session_timeout: Duration,
 }
 
-/// A revocation that is under way. It goes on if this is dropped.
+/// A revocation that is in progress. It goes on if this is dropped.
 #[derive(Clone)]
 pub struct Handover {
     caller: Arc<dyn Session>,

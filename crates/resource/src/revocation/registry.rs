@@ -25,7 +25,7 @@ const DESCRIBED: usize = 100;
 /// Longest grace period. Its timer stays until the end, also after a release.
 const MAX_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 
-/// The revocations and expulsions that are under way. It stays empty until the first order, at which an
+/// The revocations and expulsions that are in progress. It stays empty until the first order, at which an
 /// earlier server stops.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Revocations {

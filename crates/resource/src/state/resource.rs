@@ -46,7 +46,7 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Revision of the code. Raise it when a released operation does more than before, and guard the change
     /// with [`Context::revision`]. Once all servers have had a revision, a server with an earlier one stops.
     ///
-    /// Also raise it when you have mended what stopped the resource. A stopped resource goes on when all
+    /// Also raise it when you have fixed what stopped the resource. A stopped resource goes on when all
     /// servers have a later revision than when it stopped, and an operator resumes it.
     const REVISION: u16 = 1;
 

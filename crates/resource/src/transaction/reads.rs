@@ -86,7 +86,7 @@ enum SnapshotPolicy {
     Never,
 }
 
-/// What the request that is under way has asked for.
+/// What the request that is in progress has asked for.
 struct Asked {
     /// Its reads, in order.
     keys: Vec<Key>,

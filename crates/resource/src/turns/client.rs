@@ -40,7 +40,7 @@ pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
     type End: Operation + From<Sequence>;
 }
 
-/// The updates of one resource that are under way in one client.
+/// The updates of one resource that are in progress in one client.
 #[derive(Debug, Default)]
 pub struct Updates(Mutex<Queues>);
 
@@ -156,7 +156,7 @@ impl Updates {
     }
 }
 
-/// An update that is under way. Dropping it lets the next one run.
+/// An update that is in progress. Dropping it lets the next one run.
 pub struct Update<'a> {
     updates: &'a Updates,
     session: &'a Arc<dyn Session>,

@@ -1,6 +1,6 @@
 //! Turns for updates that read a key, compute its next value, and write it if the key is unchanged.
 //!
-//! Of n such updates at a time only one succeeds. If the others just tried again, the writes would grow with
+//! Of n such updates at a time only one succeeds. If the others just retried, the writes would grow with
 //! n², and a slow caller might never succeed. So updates wait in two queues, both in order of arrival:
 //!
 //! - The updates of one client wait for each other at the client ([`Updates`]).

@@ -61,7 +61,7 @@ impl Turns {
         self.requests.is_empty()
     }
 
-    /// Reads the last field of a state, which a snapshot may have left out. Damaged bytes are still refused,
+    /// Reads the last field of a state, which a snapshot may have left out. Corrupt bytes are still refused,
     /// because a restored state must give the same bytes again.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use atomix_resource::management::{Resumed, delete, resume};
 use atomix_resource::prelude::*;
 use atomix_testkit::loopback::{Loopback, ready};
 
-/// The first release of a program, and the second, in which the cause is mended.
+/// The first release of a program, and the second, in which the cause is fixed.
 macro_rules! release {
     ($name:ident, $revision:literal, $check:expr) => {
         mod $name {

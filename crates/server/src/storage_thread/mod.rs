@@ -219,7 +219,7 @@ impl StorageLoop {
             match self.storage.publish(meta) {
                 Ok(()) => self.report(Input::Published(meta.last)),
                 Err(StorageError::Full(detail)) => {
-                    debug!(detail, "no space left to publish a snapshot; trying again in a second");
+                    debug!(detail, "no space left to publish a snapshot; retrying in a second");
                     return Ok(());
                 }
                 Err(error) => return Err(error),

@@ -100,7 +100,7 @@ pub trait StateMachine: Send {
     /// Does the same as [`StateMachine::restore`] while it reads the snapshot. Implement it so that a start needs no
     /// memory for the snapshot beside the state. The default reads the whole snapshot first.
     ///
-    /// Damaged bytes may make a read fail only at the end. The server then drops this state machine.
+    /// Corrupt bytes may make a read fail only at the end. The server then drops this state machine.
     ///
     /// # Errors
     /// As [`StateMachine::restore`], and if a read fails.

@@ -111,7 +111,7 @@ impl Replica {
 }
 
 /// Truncates a snapshot at every byte, extends it, and flips each bit. A truncated or extended snapshot must
-/// be refused. A damaged one must be refused or restore to a different state, without a panic.
+/// be refused. A corrupt one must be refused or restore to a different state, without a panic.
 pub(crate) fn check_damage(bytes: &Bytes, fresh: impl Fn() -> Replica) {
     let restore = |bytes: &[u8]| {
         let mut replica = fresh();

@@ -68,7 +68,7 @@ impl State {
         None
     }
 
-    /// Lets the held packets try again.
+    /// Lets the held packets retry.
     pub(crate) fn release(&mut self) {
         for (order, packet) in mem::take(&mut self.network.held) {
             self.events.insert((self.now, order), Event::Packet(packet));

@@ -33,7 +33,7 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
     }
     let follows = match survey.mark {
         Some(mark) => format!("the other slot applies, which names batch {}", mark.batch),
-        None => "damage in the last batch would look like a batch that a crash has torn".to_owned(),
+        None => "corruption in the last batch would look like a batch that a crash has torn".to_owned(),
     };
     for slot in [0, MARK_BYTES / 2] {
         let mut bytes = [0; HEADER];
@@ -46,11 +46,11 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
     Ok(findings)
 }
 
-/// Reports damage that an earlier start found and that is not repaired yet.
+/// Reports corruption that an earlier start found and that is not repaired yet.
 pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
     let until = survey.manifest().repair_until.filter(|_| survey.verdict != Verdict::Abstain)?;
     let what = format!(
-        "an earlier start found damage: the server has no vote until a leader has sent again {}",
+        "an earlier start found corruption: the server has no vote until a leader has sent again {}",
         up_to(until)
     );
     let follows = "while the server runs, `atomix status` reports the progress".to_owned();
@@ -102,7 +102,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
             let place = torn(survey).map(|place| place.to_string()).unwrap_or_default();
             vec![format!("removes the torn batch, {place}"), "serves the rest".to_owned()]
         }
-        Verdict::Abstain => vec!["serves what is whole, and leaves damaged files unchanged".to_owned()],
+        Verdict::Abstain => vec!["serves what is whole, and leaves corrupt files unchanged".to_owned()],
     };
     does.extend(survey.repair_until().map(no_vote));
     if survey.is_conflicting() {

@@ -1,4 +1,4 @@
-//! Reports what a data directory contains, what is damaged, and what the next start will do. It changes
+//! Reports what a data directory contains, what is corrupt, and what the next start will do. It changes
 //! nothing.
 //!
 //! Not in here: repairs and decisions. The server makes both when it starts. This module runs the same code

@@ -85,7 +85,7 @@ pub enum RecordState {
     Replaced,
     /// A crash interrupted its batch. The next start removes it.
     Torn,
-    /// The record is behind damage or in a segment that is no longer part of the log, or no server can start
+    /// The record is behind corruption or in a segment that is no longer part of the log, or no server can start
     /// here.
     NotServed,
 }

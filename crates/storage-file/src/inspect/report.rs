@@ -51,7 +51,7 @@ pub struct Report {
     pub segments: Vec<SegmentFile>,
     /// All published snapshots, the oldest first.
     pub snapshots: Vec<SnapshotFile>,
-    /// Start of a batch that a crash interrupted. The next start removes it. This is not damage.
+    /// Start of a batch that a crash interrupted. The next start removes it. This is not corruption.
     pub torn: Option<Place>,
     /// What is wrong; empty if nothing is.
     pub findings: Vec<Finding>,
@@ -115,7 +115,7 @@ pub struct SegmentFile {
     /// Purpose of the file.
     pub part: Part,
     /// Number of the previous segment, and the offset at which the log leaves it. `None` if the log starts
-    /// here, or if the header is damaged.
+    /// here, or if the header is corrupt.
     pub follows: Option<(u64, u64)>,
     /// First and last batch in it.
     pub batches: Option<(u64, u64)>,
@@ -129,9 +129,9 @@ pub struct SegmentFile {
 pub enum Part {
     /// It is part of the log.
     Log,
-    /// It was part of the log, but the log is damaged before it.
+    /// It was part of the log, but the log is corrupt before it.
     BehindDamage,
-    /// It is no longer part of the log. It was damaged, or entries before it are missing.
+    /// It is no longer part of the log. It was corrupted, or entries before it are missing.
     GivenUp,
     /// It has lost its header.
     Headless,
@@ -149,7 +149,7 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Part::Log => "log",
-            Part::BehindDamage => "behind damage",
+            Part::BehindDamage => "behind corruption",
             Part::GivenUp => "given up",
             Part::Headless => "headless",
             Part::Prepared => "prepared",

@@ -1,4 +1,4 @@
-//! Describes damage in words for operators.
+//! Describes corruption in words for operators.
 
 use std::fmt;
 
@@ -65,7 +65,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Finds damage outside the log.
+/// Finds corruption outside the log.
 pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots) -> Vec<Finding> {
     let mut findings = Vec::new();
     let other = "the other copy is whole, and replaces it at the next start";
@@ -107,7 +107,7 @@ pub(super) fn headerless<'a>(
     segments.iter().filter(lost).map(|segment| segment.number)
 }
 
-/// Describes damage in a part of the log that only older snapshots need.
+/// Describes corruption in a part of the log that only older snapshots need.
 pub(super) fn of_covered(tail: Tail) -> Finding {
     let what = format!("batch {} does not verify", tail.next_batch);
     let follows = "a snapshot covers it, so nothing is lost; the next start removes it";
@@ -165,7 +165,7 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
     let what = match survey.facts.fit {
         Fit::Joined | Fit::Conflicting => return findings,
         Fit::Short => {
-            format!("the log ends with {last}, but a snapshot that ended at {newest} is damaged or lost")
+            format!("the log ends with {last}, but a snapshot that ended at {newest} is corrupt or lost")
         }
         Fit::Gap if base.index > start.index => {
             format!(
@@ -173,7 +173,7 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
             )
         }
         Fit::Gap => format!(
-            "a snapshot that ended at {newest} is damaged or lost, and entries after {start} are missing"
+            "a snapshot that ended at {newest} is corrupt or lost, and entries after {start} are missing"
         ),
     };
     let file = scanned.tail.map(|tail| {

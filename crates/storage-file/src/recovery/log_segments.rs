@@ -1,7 +1,7 @@
 //! Finds the segments that form the log.
 //!
 //! Each segment names the previous one, so the log is found from its newest segment backwards. Other segments
-//! were damaged, and a newer segment has taken their place.
+//! were corrupted, and a newer segment has taken their place.
 
 use atomix_storage::StorageError;
 

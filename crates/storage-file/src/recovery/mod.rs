@@ -1,14 +1,14 @@
-//! Decides what the files of a data directory mean after a crash or damage. It only reads them.
+//! Decides what the files of a data directory mean after a crash or corruption. It only reads them.
 //!
 //! A batch is accepted as a whole or not at all. A batch without its trailer was never acknowledged, so none
 //! of its entries is returned.
 //!
 //! A batch is written only after the sync of the previous one. So a crash can leave at most the last batch
-//! incomplete. An invalid batch is **torn** if nothing shows that it was ever synced. It is **damaged** if
+//! incomplete. An invalid batch is **torn** if nothing shows that it was ever synced. It is **corrupt** if
 //! something does: the mark, the manifest, or any record of a later batch.
 //!
 //! - A torn batch is removed.
-//! - A damaged batch stays on the disk, but its entries are not returned. The log continues in a new segment
+//! - A corrupt batch stays on the disk, but its entries are not returned. The log continues in a new segment
 //!   behind the last valid batch. The server does not vote until a leader has sent again all entries that may
 //!   have been there.
 //!

@@ -27,7 +27,7 @@ pub(crate) struct Survey {
     pub(crate) copies: Copies,
     pub(crate) mark: Option<Mark>,
     pub(crate) segments: Vec<Segment>,
-    /// Segments that form the log. Damaged segments that only older snapshots need are left out.
+    /// Segments that form the log. Corrupt segments that only older snapshots need are left out.
     pub(crate) log_segments: Vec<Segment>,
     pub(crate) scanned: Scan,
     pub(crate) ending: Ending,
@@ -38,7 +38,7 @@ pub(crate) struct Survey {
     pub(crate) verdict: Verdict,
     /// No truncation in the log removes entries up to this index, according to the manifest.
     pub(crate) lasting: Index,
-    /// What is damaged, where, and what follows from it.
+    /// What is corrupt, where, and what follows from it.
     pub(crate) findings: Vec<Finding>,
     /// Number of findings that do not influence the decision. They come first.
     pub(crate) undeciding: usize,
@@ -89,7 +89,7 @@ impl Survey {
         let newest = newest_of(&snapshots, &manifest);
         let format = format_of(&copies, &segments, &snapshots);
         // Entries whose fate is uncertain are kept until the whole log is read. While the server has no vote
-        // because of damage, its snapshot may be older than the one after which the log was restarted.
+        // because of corruption, its snapshot may be older than the one after which the log was restarted.
         let certain = usable == newest
             && format == Format::Ours
             && copies.newest().is_some()
@@ -155,7 +155,7 @@ impl Survey {
         self.snapshots.usable().unwrap_or(EntryId::ZERO)
     }
 
-    /// Whether the log is damaged. Then the segment at its end gets no more batches, and no later segment
+    /// Whether the log is corrupt. Then the segment at its end gets no more batches, and no later segment
     /// number is used again.
     pub(crate) fn is_log_damaged(&self) -> bool {
         self.verdict == Verdict::Abstain && self.facts.is_log_damaged()
@@ -187,7 +187,7 @@ impl Survey {
         self.manifest().repair_until.into_iter().chain(missing).max()
     }
 
-    /// Returns what is damaged, for the status of a starting server. The status itself reports the progress
+    /// Returns what is corrupt, for the status of a starting server. The status itself reports the progress
     /// of repairs.
     pub(crate) fn damage(&self) -> Vec<String> {
         let (harmless, log) = self.findings.split_at(self.undeciding);
@@ -239,7 +239,7 @@ fn scan_needed(
 ) -> Result<Scan, StorageError> {
     loop {
         let scanned = scan(log_segments, wanted, read)?;
-        // Behind the damage, a later segment may continue from an entry that the snapshot covers. The newest
+        // Behind the corruption, a later segment may continue from an entry that the snapshot covers. The newest
         // such segment has everything after the snapshot, because it replaced the segments before it.
         let covers = |segment: &Segment| {
             let base = segment.header().map(|header| header.base.index);

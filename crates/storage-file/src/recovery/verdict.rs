@@ -48,15 +48,15 @@ pub(crate) enum Behind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
     /// The log contains the last entry of the newest valid snapshot, or starts right after it. The same is
-    /// true for a newer, damaged snapshot.
+    /// true for a newer, corrupt snapshot.
     Joined,
     /// The log conflicts with the snapshot or ends before it. A crash came between publishing a snapshot of
     /// the leader and truncating the log. The log is emptied, and continues after the snapshot.
     Conflicting,
     /// The log fits the newest valid snapshot. But it does not reach the last entry of a newer snapshot that
-    /// was damaged or lost.
+    /// was corrupted or lost.
     Short,
-    /// Entries between snapshot and log are missing. A snapshot or the start of the log was damaged or lost.
+    /// Entries between snapshot and log are missing. A snapshot or the start of the log was corrupted or lost.
     Gap,
 }
 
@@ -128,7 +128,7 @@ impl Facts {
         }
     }
 
-    /// Whether the log itself is damaged. Then nothing is written or erased at its end.
+    /// Whether the log itself is corrupt. Then nothing is written or erased at its end.
     pub(crate) fn is_log_damaged(&self) -> bool {
         self.evidence != Evidence::Nothing || self.behind == Behind::Later || self.fit == Fit::Gap
     }

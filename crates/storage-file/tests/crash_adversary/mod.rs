@@ -1,4 +1,4 @@
-//! Random sequences of server operations with restarts, power cuts, full disks, changed options and damage in
+//! Random sequences of server operations with restarts, power cuts, full disks, changed options and corruption in
 //! between. Everything acknowledged must be found; otherwise the server has no vote until a leader has sent
 //! the rest again. Entries that were never written must never be returned.
 

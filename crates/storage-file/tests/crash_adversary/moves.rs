@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use crate::support::Image;
 
-/// Files that stay undamaged while the mark is lost.
+/// Files that stay intact while the mark is lost.
 pub(crate) const BESIDE_THE_MARK: &[&str] = &["log", "snap", "manifest"];
 
 #[derive(Clone, Debug)]
@@ -112,8 +112,8 @@ pub(crate) fn moves() -> impl Strategy<Value = Vec<Move>> {
     vec(one, 1..50)
 }
 
-/// Damages a file. Returns false if there is nothing to damage. Some combinations can't be detected, so they
-/// never happen together: damage to both copies of the manifest, and damage to the mark and another file.
+/// Corrupts a file. Returns false if there is nothing to corrupt. Some combinations can't be detected, so they
+/// never happen together: corruption of both copies of the manifest, and corruption of the mark and another file.
 pub(crate) fn inflict(image: &mut Image, damage: &Damage, spared: &mut Vec<&'static str>) -> bool {
     let mut names: Vec<String> = image.names();
     if lacks_a_copy(image) {

@@ -48,7 +48,7 @@ impl Player {
                 found.recovered,
                 found.entries
             );
-            // If the loss of the vote is not durable yet, more damage may reduce or end it.
+            // If the loss of the vote is not durable yet, more corruption may reduce or end it.
             let owed = acknowledged.as_ref().filter(|_| damaged);
             let allowed = owed.map_or(allowed, std::slice::from_ref);
             self.weigh(&found, allowed);
@@ -65,7 +65,7 @@ impl Player {
         self.storage = Some(found.storage);
     }
 
-    /// Checks what is found after damage, and while it is being repaired.
+    /// Checks what is found after corruption, and while it is being repaired.
     fn weigh(&mut self, found: &OpenStorage, allowed: &[Model]) {
         let recovered = &found.recovered;
         let entries = &found.entries;

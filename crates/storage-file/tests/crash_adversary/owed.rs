@@ -1,5 +1,5 @@
-//! A full disk that has lost a copy of the manifest, with a damaged log. There is no room to store that the
-//! server must not vote. It must not vote all the same, as long as the damage is still visible. When there is
+//! A full disk that has lost a copy of the manifest, with a corrupt log. There is no room to store that the
+//! server must not vote. It must not vote all the same, as long as the corruption is still visible. When there is
 //! room, this becomes durable.
 
 use crate::crash_adversary::check;
@@ -22,7 +22,7 @@ fn damage<const N: usize>(damages: [Damage; N]) -> Move {
 /// The first file of a directory, which is a segment.
 const FIRST: usize = 0;
 
-/// A truncation to an empty log removes the damaged part. Then nothing is missing.
+/// A truncation to an empty log removes the corrupt part. Then nothing is missing.
 #[test]
 fn the_abstention_ends_when_a_truncation_covers_the_damage() {
     let moves = [
@@ -42,7 +42,7 @@ fn the_abstention_ends_when_a_truncation_covers_the_damage() {
 }
 
 /// A directory with a segment, both copies of the manifest, the mark and the reserve. The second copy is
-/// lost, then the log is damaged.
+/// lost, then the log is corrupt.
 fn owing() -> Player {
     let mut player = Player::new(3_408);
     let moves = [
@@ -57,7 +57,7 @@ fn owing() -> Player {
     player
 }
 
-/// The visible damage must not get damaged too while nothing else shows the loss.
+/// The visible corruption must not get corrupted too while nothing else shows the loss.
 #[test]
 fn the_abstention_rests_on_the_files_that_show_the_damage() {
     for lost in [&[Full(false)][..], &[]] {
@@ -85,7 +85,7 @@ fn the_abstention_is_durable_at_the_next_start_with_room() {
     player.ends();
 }
 
-/// The loss of the vote becomes durable during a repair. When that repair is interrupted, the damaged files
+/// The loss of the vote becomes durable during a repair. When that repair is interrupted, the corrupt files
 /// are no longer part of the log.
 #[test]
 fn the_abstention_outlives_an_interrupted_repair() {

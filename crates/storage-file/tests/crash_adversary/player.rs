@@ -20,9 +20,9 @@ pub(crate) struct Player {
     pub(crate) disk: CrashDisk,
     pub(crate) storage: Option<FileStorage>,
     pub(crate) segment_bytes: u64,
-    /// Data of this server. While it has no vote because of damage, the most that it can have.
+    /// Data of this server. While it has no vote because of corruption, the most that it can have.
     pub(crate) held: Model,
-    /// Data that this server has acknowledged. While it has no vote because of damage, the data of the
+    /// Data that this server has acknowledged. While it has no vote because of corruption, the data of the
     /// leader.
     pub(crate) truth: Model,
     pub(crate) ever: Vec<Entry>,
@@ -31,7 +31,7 @@ pub(crate) struct Player {
     pub(crate) covered: BTreeMap<Index, Entry>,
     pub(crate) term: u64,
     pub(crate) full: bool,
-    /// Data that was acknowledged before the damage. Set while there was no room to store that the server
+    /// Data that was acknowledged before the corruption. Set while there was no room to store that the server
     /// must not vote. Until then, only the remains of the log show it.
     pub(crate) owed: Option<Model>,
     pub(crate) before: Before,
@@ -109,7 +109,7 @@ impl Player {
         lengths.iter().zip(after.index.0 + 1..).map(|(length, at)| entry(of, index(at), *length)).collect()
     }
 
-    /// Runs a step. On a server without a vote because of damage, only the leader's log changes.
+    /// Runs a step. On a server without a vote because of corruption, only the leader's log changes.
     fn step_or_truth(&mut self, step: &Step) {
         if self.is_repairing() { self.truth.apply(step) } else { self.step(step) }
     }
@@ -251,7 +251,7 @@ impl Player {
         lacks_a_copy(&self.disk.image())
     }
 
-    /// Returns files that must not be damaged now, because earlier damage could then not be detected.
+    /// Returns files that must not be corrupted now, because earlier corruption could then not be detected.
     fn spared(&self, image: &Image) -> Vec<&'static str> {
         if self.owed.is_some() {
             vec!["mark"]

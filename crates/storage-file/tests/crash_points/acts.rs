@@ -65,7 +65,7 @@ pub(crate) fn after(begin: &Begin, steps: &[Step]) -> CrashDisk {
 }
 
 impl Begin {
-    /// Starts with a directory as it is, damaged or not.
+    /// Starts with a directory as it is, corrupt or not.
     pub(crate) fn with(image: Image) -> Begin {
         let OpenStorage { recovered, entries, .. } = open(&CrashDisk::new(image.clone()), SEGMENT).unwrap();
         let base = recovered.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
@@ -134,7 +134,7 @@ pub(crate) fn ran(workload: &Workload) -> Ran {
     Ran { disk, states }
 }
 
-/// Whether the model matches. While a server has no vote because of damage, the remains of a torn repair may
+/// Whether the model matches. While a server has no vote because of corruption, the remains of a torn repair may
 /// prolong that.
 pub(crate) fn found(model: &Model, found: &OpenStorage) -> bool {
     let put_off =

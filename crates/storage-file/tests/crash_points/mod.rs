@@ -79,7 +79,7 @@ fn the_workloads_are_not_vacuous() {
         let renamed = |done: &Operation| matches!(done, Operation::Rename { from: a, to: b } if a.starts_with(from) && b.starts_with(to));
         assert!(ran(&named(name)).disk.operations().iter().any(renamed), "{name}: {from} never became {to}");
     }
-    // After damage to its end, a segment remains part of the log.
+    // After corruption of its end, a segment remains part of the log.
     for workload in workloads::repairs::all().iter().filter(|workload| workload.name != "repair of the end") {
         let operations = ran(workload).disk.operations();
         let gone = |done: &Operation| match done {

@@ -1,4 +1,4 @@
-//! Damaged data is detected and never returned.
+//! Corrupt data is detected and never returned.
 
 use atomix_protocol::{HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, Storage, StorageError};
@@ -53,7 +53,7 @@ const NEWEST: u64 = 1;
 fn a_flipped_bit_anywhere_is_never_handed_out() {
     let (closed, sound) = used();
     let (killed, _) = used();
-    // With one-phase commits, redb would drop the last acknowledged write because of a damaged page.
+    // With one-phase commits, redb would drop the last acknowledged write because of a corrupt page.
     let (mut storage, ..) = start(&killed);
     storage.write(&batch(entries(21..=22))).expect("writes");
     let snapshots = vec![Bytes::from(vec![10; 130_000]), Bytes::from(vec![5; 130_000])];
@@ -106,7 +106,7 @@ fn a_damaged_entry_ends_the_log_and_the_vote() {
         assert_eq!(recovered.damage.len(), 1, "{recovered:?}");
         assert!(recovered.damage[0].contains(&at.to_string()), "{recovered:?}");
         let gone = storage.reader().expect("a reader").entries(Index(at), Index(20), u64::MAX);
-        assert_eq!(gone, Ok(None), "entries behind the damage are never returned again");
+        assert_eq!(gone, Ok(None), "entries behind the corruption are never returned again");
         // The repair: the entries that the leader has.
         storage.write(&batch(vec![entry(at, 7)])).expect("writes");
         drop(storage);
@@ -234,7 +234,7 @@ fn a_value_that_rots_while_it_is_open_is_not_handed_out() {
     let payload = entry(15, 100).payload;
     let at = image.windows(100).rposition(|window| window == payload).expect("is there");
     device.change(|file| file[at] ^= 1);
-    // A valid copy may still be in memory. The copy on the device is damaged.
+    // A valid copy may still be in memory. The copy on the device is corrupt.
     match reader.entries(Index(15), Index(15), u64::MAX) {
         Ok(found) => assert_eq!(found, Some(entries(15..=15))),
         Err(error) => assert!(matches!(error, StorageError::Corrupt(_)), "{error:?}"),

@@ -1,4 +1,4 @@
-//! Tests with a simulated device that can fail, damage data and lose power.
+//! Tests with a simulated device that can fail, corrupt data and lose power.
 
 mod crash;
 mod damage;

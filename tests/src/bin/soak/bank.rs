@@ -110,7 +110,7 @@ fn random(limit: u64) -> u64 {
     RandomState::new().hash_one(()) % limit
 }
 
-/// Runs a teller until it is killed. It has one transaction under way at a time.
+/// Runs a teller until it is killed. It has one transaction in progress at a time.
 pub(crate) async fn teller(servers: &str, pause: Duration) -> Result {
     let bank = Bank::open(&connect(servers).await?).await?;
     loop {

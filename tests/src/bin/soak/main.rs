@@ -116,7 +116,7 @@ async fn change_leader(cluster: &mut Cluster, binary: &Path, step: usize) -> Res
     transfer
         .args(["member", "transfer", &id.0.to_string()])
         .env("ATOMIX_CLUSTER", cluster.addresses().join(","));
-    // If the transfer fails, the next step tries again.
+    // If the transfer fails, the next step retries.
     tokio::task::spawn_blocking(move || transfer.output()).await??;
     Ok(false)
 }

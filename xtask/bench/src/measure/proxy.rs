@@ -16,7 +16,7 @@ use super::alarm::Alarm;
 pub(crate) const CLOSED: Duration = Duration::from_millis(500);
 /// Length of the buffer of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Maximum number of pieces that are under way in one direction of a delayed connection.
+/// Maximum number of pieces that are in progress in one direction of a delayed connection.
 const PIECES: usize = 1_024;
 
 /// Forwards connections from one loopback address to another, until it is dropped. Cuts all connections when

@@ -89,7 +89,7 @@ pub(crate) fn child(data: &Path, keeps: bool) -> Result<End> {
     })?;
     let time = begin.elapsed();
     ensure!(!keeps || kept.len() == entries, "of {entries} entries {} were kept", kept.len());
-    ensure!(found.damage.is_empty(), "the log is damaged: {:?}", found.damage);
+    ensure!(found.damage.is_empty(), "the log is corrupt: {:?}", found.damage);
     // The log begins with one more entry.
     ensure!(entries > ENTRIES && bytes == entries * ENTRY_BYTES, "found {entries} entries, {bytes} bytes");
     println!("{} {}", time.as_secs_f64() * 1e3, counter("/proc/self/io", "read_bytes")?);

@@ -50,7 +50,7 @@ impl Site {
     }
 
     /// Checks that the cluster has all acknowledged writes, that all servers run, and that none reports
-    /// damage. `each` also checks the data of every single server.
+    /// corruption. `each` also checks the data of every single server.
     async fn check(&mut self, each: bool) -> Result<()> {
         tokio::select! {
             checked = self.load.check() => checked?,

@@ -72,7 +72,7 @@ impl Servers {
         Ok(self.cluster.start_server_under(server, &Vec::from_iter(prefix.iter().map(String::as_str)))?)
     }
 
-    /// Starts all servers, and waits until they have caught up. None may report damage.
+    /// Starts all servers, and waits until they have caught up. None may report corruption.
     pub(super) async fn start_all(&mut self) -> Result<()> {
         for server in 0..self.cluster.size() {
             self.start(server)?;

@@ -118,7 +118,7 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
     Revive(DeadTasks),
     /// Removes a dead task, or all
     Discard(DeadTasks),
-    /// Hands out no further task until `resume`; attempts that are under way go on, and clients can submit
+    /// Hands out no further task until `resume`; attempts that are in progress go on, and clients can submit
     Pause(At),
     /// Ends a pause
     Resume(At),
@@ -128,7 +128,7 @@ Examples:
   atomix tasks configure /mails --attempts 10 --backoff 1s..1h --cluster 127.0.0.1:8701
   atomix tasks configure /mails --time-limit none --cluster 127.0.0.1:8701
 
-Settings that are not given stay. Creates the queue if there is none. An attempt that is under way keeps its patience and its time limit,
+Settings that are not given stay. Creates the queue if there is none. An attempt that is in progress keeps its patience and its time limit,
 and a task that waits keeps its time.")]
     #[command(mut_group("TaskSettings", |settings| settings.required(true)))]
     Configure {

@@ -103,7 +103,7 @@ fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
     }
     let mut kept = 1;
     for (_, path) in &older {
-        // A backup that was damaged on the disk must not push a whole one out.
+        // A backup that was corrupted on the disk must not push a whole one out.
         if kept < keep.get() {
             match File::open(path)
                 .map_err(Into::into)

@@ -93,7 +93,7 @@ pub(super) fn as_text(report: &Report) -> String {
     if let Some(configuration) = &report.configuration {
         line("cluster", configuration.cluster.to_string());
         let member = |of: &Member| format!("{} {} {}", of.id, kind_in_words(of.kind), of.peer_address);
-        let joint = if configuration.outgoing_voters.is_some() { " (a change is under way)" } else { "" };
+        let joint = if configuration.outgoing_voters.is_some() { " (a change is in progress)" } else { "" };
         let members = configuration.members.iter().map(member).collect::<Vec<_>>().join(", ");
         line("configuration", format!("of index {}{joint}: {members}", configuration.index));
     }

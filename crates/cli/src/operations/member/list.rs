@@ -109,7 +109,7 @@ pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
         }
     }
     let status = &view.status;
-    let joint = if status.joint { ", joint: a change is under way" } else { "" };
+    let joint = if status.joint { ", joint: a change is in progress" } else { "" };
     let cluster = status.cluster.map_or_else(String::new, |cluster| cluster.to_string());
     let stale =
         if view.leader().is_none() { "no leader has answered: the list may be out of date\n" } else { "" };

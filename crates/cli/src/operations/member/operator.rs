@@ -147,7 +147,7 @@ impl Operator {
         has_time
     }
 
-    /// Returns the members as the leader knows them. Waits while a change is under way, since its end has
+    /// Returns the members as the leader knows them. Waits while a change is in progress, since its end has
     /// another index.
     pub(super) async fn view(&mut self) -> Result<View> {
         loop {
@@ -280,7 +280,7 @@ impl Operator {
                     return Ok(view.configuration);
                 }
                 if is_lost(leader, change, self.term, &mut successor) {
-                    bail!("the leader failed before it had made the change: nothing was changed; try again");
+                    bail!("the leader failed before it had made the change: nothing was changed; retry");
                 }
             }
             if !self.may_retry().await {
@@ -333,7 +333,7 @@ fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Opti
 /// Checks that the wanted server leads after a transfer.
 fn arrived(to: Option<ServerId>, leader: ServerId) -> Result<ServerId> {
     let Some(to) = to.filter(|to| *to != leader) else { return Ok(leader) };
-    bail!("server {leader} leads now, and not server {to}; try again")
+    bail!("server {leader} leads now, and not server {to}; retry")
 }
 
 /// Returns whether the leader may accept the same change a moment later.
@@ -345,17 +345,17 @@ fn is_temporary(refused: &ChangeRefused) -> bool {
 /// Returns the failure of a refused change, with its remedy.
 pub(super) fn refusal(refused: ChangeRefused) -> Failure {
     let advice = match &refused {
-        ChangeRefused::Changed(_) => "check it with `atomix member list`, then try again",
+        ChangeRefused::Changed(_) => "check it with `atomix member list`, then retry",
         ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
         ChangeRefused::AlreadyMember(_) => {
             "see `atomix member list`; if it was removed, start it with an empty data directory"
         }
         ChangeRefused::NotALearner => "make it a learner, and wait until it has caught up",
-        ChangeRefused::NotCaughtUp { .. } => "try again when it has: see `atomix member list`",
+        ChangeRefused::NotCaughtUp { .. } => "retry when it has: see `atomix member list`",
         ChangeRefused::NoQuorum { .. } => {
             "start the servers that do not answer, or remove them instead; a server whose disk hangs counts as one of them"
         }
-        refused if is_temporary(refused) => "try again",
+        refused if is_temporary(refused) => "retry",
         _ => "nothing was changed",
     };
     failure!("{refused}; {advice}")

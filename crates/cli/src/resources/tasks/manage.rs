@@ -45,7 +45,7 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
         match state {
             TaskState::Dead => bail!("task {id} is dead: remove it with `atomix tasks discard`"),
             TaskState::InHand => bail!("task {id} is in hand: only a task that waits can be cancelled"),
-            _ => bail!("task {id} was not waiting a moment ago: try again"),
+            _ => bail!("task {id} was not waiting a moment ago: retry"),
         }
     });
     if is_cancelled.await? { Ok(()) } else { Err(absent(chosen)) }
@@ -72,7 +72,7 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
         let holder = tasks.get_by_key(&key).await.ok().flatten();
         let holder = holder.map_or("another task".into(), |task| format!("task {}", task.id));
-        let advice = "try again when that task is done, or cancel it";
+        let advice = "retry when that task is done, or cancel it";
         bail!("task {id} stays dead, because {holder} has its key `{}`: {advice}", excerpt(&key))
     });
     ensure(is_there.await?, format!("{} has no dead task {id}", at.path))

@@ -67,7 +67,7 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
             TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
             TransactionError::Conflict(_) if begin.elapsed() < timeout => continue,
             TransactionError::Conflict(_) => failure!(
-                "not done: other clients have changed its result again and again for {}; try again, or move \
+                "not done: other clients have changed its result again and again for {}; retry, or move \
                  this read into a transaction without effects",
                 exact(timeout)
             ),

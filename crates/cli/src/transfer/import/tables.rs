@@ -21,7 +21,7 @@ enum Request {
     Overwrite,
 }
 
-/// The reply to a request that is under way: the entry that the key had.
+/// The reply to a request that is in progress: the entry that the key had.
 type Reply = LocalBoxFuture<'static, Result<Option<Entry>>>;
 
 pub(super) async fn import<K: TableKind>(pass: &mut Pass<'_>) -> Result {

@@ -96,7 +96,7 @@ async fn others_join_what_was_restored_from_a_survivor() {
     for server in 0..3 {
         cluster.kill(server).await.expect("killed");
     }
-    // This damage loses nothing.
+    // This corruption loses nothing.
     std::fs::write(Path::new(&survivor).join("manifest-0"), "damaged").expect("written");
     run(&restore).await.check(0, &[]);
     run(&restore).await.check(2, &["is there already"]);
@@ -133,9 +133,9 @@ async fn an_incomplete_or_foreign_backup_is_refused_by_name() {
     let mut described = whole.clone();
     described[24] ^= 1;
     let cases = [
-        (flipped, "the backup is damaged"),
-        (described, "description of the backup is damaged"),
-        (whole[..whole.len() - 1].to_vec(), "the backup is damaged"),
+        (flipped, "the backup is corrupt"),
+        (described, "description of the backup is corrupt"),
+        (whole[..whole.len() - 1].to_vec(), "the backup is corrupt"),
         (whole[..18].to_vec(), "cut off"),
         (b"value,key\n".to_vec(), "neither a backup nor a data directory"),
         (Vec::new(), "neither a backup nor a data directory"),

@@ -17,7 +17,7 @@ use crate::map::error::MapError;
 use crate::map::table::When;
 use crate::map::table::op::Entry;
 
-/// Maximum number of writes under way.
+/// Maximum number of writes in progress.
 const OUTSTANDING: usize = 256;
 
 impl<K, V> DistributedMap<K, V>

@@ -64,7 +64,7 @@ use example;
 /// The [module](crate::map) describes its guarantees.
 ///
 /// Clones are cheap and share the open instance. A method submits its operation when it is called, not when
-/// its future is polled. So several calls can be under way at once. Writes take effect in the order of the
+/// its future is polled. So several calls can be in progress at once. Writes take effect in the order of the
 /// calls, and outcomes come in that order. A read that is not awaited may see a later write. If a future is
 /// dropped, the reply is lost, but the operation still takes effect. Only a watch ends with its future.
 ///

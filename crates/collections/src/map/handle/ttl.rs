@@ -48,7 +48,7 @@ map.put("ada", &2).await?; // stays
     #[doc = example!(r#"
 let windows = map.with_ttl(std::time::Duration::from_secs(60)).keeping_ttl();
 let calls = windows.update("ada", |calls| Some(calls.unwrap_or(0) + 1)).await?;
-assert!(calls <= Some(100), "try again in {:?}", windows.ttl("ada").await?.remaining());
+assert!(calls <= Some(100), "retry in {:?}", windows.ttl("ada").await?.remaining());
 "#)]
     #[must_use]
     pub fn keeping_ttl(&self) -> Self {

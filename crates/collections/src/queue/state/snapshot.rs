@@ -67,7 +67,7 @@ fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)>
     tasks.iter().filter_map(|(id, task)| Some((*id, Cow::Borrowed(task.additions()?)))).collect()
 }
 
-/// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a
+/// Reads the last field, which a snapshot may have left out. Corrupt bytes are still refused, because a
 /// restored state must give the same bytes again.
 fn read_last<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(deserializer).unwrap_or_default())

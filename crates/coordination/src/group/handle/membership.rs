@@ -68,7 +68,7 @@ pub(super) struct Membership {
     pub(super) dismissed: Index,
     /// How often the client has left.
     pub(super) left: u64,
-    /// Number of joins under way.
+    /// Number of joins in progress.
     pub(super) joining: usize,
     /// Whether a join was dropped, or had an unknown outcome, and may have to be taken back.
     pub(super) has_doubtful_join: bool,

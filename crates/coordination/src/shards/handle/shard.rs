@@ -53,7 +53,7 @@ impl Shard {
         Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), session, signals, runs }))
     }
 
-    /// Resolves when no call of [`Shard::run`] is under way.
+    /// Resolves when no call of [`Shard::run`] is in progress.
     pub(super) async fn runs_ended(&self) {
         self.0.runs.closed().await;
     }

@@ -21,7 +21,7 @@ let shards = DistributedShards::<String>::open(&session, "/orders", 16).await?;
 let table = shards.table().await?;
 match table.owner_of("order-4711") {
     Some(owner) => println!("send it to {}", owner.data()?),
-    None => println!("try again after `table.changed()`"),
+    None => println!("retry after `table.changed()`"),
 }
 "#)]
 pub struct ShardTable<M> {

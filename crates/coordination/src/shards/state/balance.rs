@@ -9,7 +9,7 @@ use super::quotas::{Load, quotas};
 use super::{Member, MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
-/// Time after a change of the members for which several releases count as a deployment that is under way.
+/// Time after a change of the members for which several releases count as a deployment that is in progress.
 const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
 
 impl Shards {

@@ -109,7 +109,7 @@ impl Supervision {
         *self == Supervision::default()
     }
 
-    /// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a
+    /// Reads the last field, which a snapshot may have left out. Corrupt bytes are still refused, because a
     /// restored state must give the same bytes again.
     fn read_last<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self::deserialize(deserializer).unwrap_or_default())

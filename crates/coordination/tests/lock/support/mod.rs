@@ -49,7 +49,7 @@ pub(crate) enum Trouble {
     Busy,
     /// They are carried out, and it remains unknown to their callers.
     Unknown,
-    /// They are carried out, and the answers are still under way.
+    /// They are carried out, and the answers are still in progress.
     Slow,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Disturbed {
     pub(crate) valid_until: Mutex<Option<LocalTime>>,
     /// No event arrives at sinks that are added from now on.
     pub(crate) deaf: Mutex<bool>,
-    /// Keeps the answers that are under way.
+    /// Keeps the answers that are in progress.
     slow: Mutex<Vec<Box<dyn Send>>>,
 }
 

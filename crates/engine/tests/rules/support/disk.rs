@@ -8,7 +8,7 @@ use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index,
 use atomix_raft::ChunkOutcome;
 use bytes::Bytes;
 
-/// A description of damage, as a storage writes it.
+/// A description of corruption, as a storage writes it.
 pub(crate) const DAMAGE: &str = "log segment 3 at 4096: a payload that does not verify";
 
 #[derive(Clone, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct Disk {
     pub(crate) entries: Vec<Entry>,
     pub(crate) snapshot: Option<(SnapshotMeta, Bytes)>,
     pub(crate) repair_until: Option<Index>,
-    /// Damage that the next start finds.
+    /// Corruption that the next start finds.
     pub(crate) damage: Vec<String>,
     /// Largest own snapshot that has room.
     pub(crate) snapshot_room: Option<usize>,
@@ -30,7 +30,7 @@ pub(crate) struct Disk {
     pub(crate) bad_entry: Option<Index>,
     /// Whether the published snapshot can't be read.
     pub(crate) has_bad_snapshot: bool,
-    /// How many further snapshots are damaged as soon as they are published.
+    /// How many further snapshots are corrupt as soon as they are published.
     pub(crate) spoils: u32,
     receiving: Vec<u8>,
     finished: BTreeMap<EntryId, (SnapshotMeta, Bytes)>,
@@ -59,7 +59,7 @@ impl Disk {
         }
     }
 
-    /// Damages the log after its first `keep` entries.
+    /// Corrupts the log after its first `keep` entries.
     pub(crate) fn lose(&mut self, keep: usize) {
         self.repair_until = self.repair_until.max(self.entries.last().map(|entry| entry.id.index));
         self.entries.truncate(keep);

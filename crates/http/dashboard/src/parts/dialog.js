@@ -84,7 +84,7 @@ function editor(field) {
 /** @param {Asked} asked */
 function content(asked) {
   const { question, isRunning, error } = asked;
-  const obstacle = isRunning && "The request is under way.";
+  const obstacle = isRunning && "The request is in progress.";
   return [
     h("h2", { id: "question" }, question.title),
     facts(question.subject),

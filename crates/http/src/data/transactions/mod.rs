@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
                 TransactionError::Conflict(_) if Instant::now() < give_up => continue,
                 TransactionError::Conflict(_) => Problem::new(
                     Code::Contended,
-                    "not done: other clients have changed its result again and again; try again, or move \
+                    "not done: other clients have changed its result again and again; retry, or move \
                      this read into a transaction without effects",
                 ),
                 TransactionError::Refused(_, reason) => {

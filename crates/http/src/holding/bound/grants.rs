@@ -284,7 +284,7 @@ impl SessionRequest {
 
     /// Promises the session and all its grants.
     pub(in crate::holding) async fn renew(&self) -> Result<Renewal> {
-        // An early refusal leaves the caller the time to try again.
+        // An early refusal leaves the caller the time to retry.
         self.confirmed(self.session.ttl / 4).await?;
         let mut state = self.session.open_state()?;
         state.is_promised = true;

@@ -92,8 +92,7 @@ fn listed(controls: &Controls) -> Json<DevServers> {
 /// Asks a server for its setup, which only a manager may read. The server that has applied most knows the newest
 /// rules. One that has just restarted may know none.
 async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
-    let unavailable =
-        || Problem::new(Code::Unavailable, "no server has confirmed the caller's right: try again");
+    let unavailable = || Problem::new(Code::Unavailable, "no server has confirmed the caller's right: retry");
     let running = controls.servers().into_iter().filter(Server::is_running);
     let server = running.max_by_key(Server::applied).ok_or_else(unavailable)?;
     let transport = &*caller.transport();

@@ -109,7 +109,7 @@ impl DistributedMessageBus {
     ///
     /// # Errors
     /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can try again.
+    /// the program can retry.
     pub fn find(
         session: &Arc<dyn Session>,
         path: &str,

@@ -76,7 +76,7 @@ impl<R: Resource> Handle<R> {
         self.untyped.is_deferred()
     }
 
-    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is under way, it
+    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is in progress, it
     /// is called in the next session instead, before the later calls of the program. If no session opens in
     /// time, `attach` is dropped.
     pub(crate) fn attach_in_open_session(

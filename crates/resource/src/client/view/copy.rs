@@ -141,7 +141,7 @@ impl<R: Content> LocalCopy<R> {
         }
     }
 
-    /// Lets a view try again whose client was denied. It may have the right again in a later session.
+    /// Lets a view retry whose client was denied. It may have the right again in a later session.
     pub(super) fn forget_denial(&mut self) {
         if matches!(&self.status.borrow().freshness, Freshness::Ended(reason) if reason.is_denied()) {
             self.set_freshness(Freshness::Old);

@@ -345,7 +345,7 @@ mod tests {
         assert_eq!(picks(&mut router, 9), ["c", "d", "e"].map(String::from).into(), "old, or empty");
         router.learn(told(9, &["e", "f"]));
         assert_eq!(picks(&mut router, 9), ["e", "f"].map(String::from).into());
-        // After all reported addresses have failed, the configured ones are tried again.
+        // After all reported addresses have failed, the configured ones are retried.
         for _ in 0..4 {
             let _ = router.failed(LocalTime::ZERO);
         }

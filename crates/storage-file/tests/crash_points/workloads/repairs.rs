@@ -1,4 +1,4 @@
-//! Damage, and its repair by a leader.
+//! Corruption, and its repair by a leader.
 
 use atomix_protocol::{Entry, EntryId};
 
@@ -41,7 +41,7 @@ fn behind(after: EntryId) -> Vec<Entry> {
     all.into_iter().filter(|entry| entry.id.index > after.index).collect()
 }
 
-/// Returns a directory after some steps and then some damage.
+/// Returns a directory after some steps and then some corruption.
 fn damaged(steps: &[Step], damage: impl FnOnce(&mut Image)) -> Begin {
     let mut image = after(&Begin::default(), steps).image();
     damage(&mut image);
@@ -62,7 +62,7 @@ fn newest_segment(image: &Image) -> String {
     image.named("log-").pop().unwrap()
 }
 
-/// The second batch of entries is damaged, but not the batches around it.
+/// The second batch of entries is corrupt, but not the batches around it.
 pub(crate) fn hole() -> Begin {
     let hole = damaged(&log(), |image| {
         let name = segment(image, 1);
@@ -72,7 +72,7 @@ pub(crate) fn hole() -> Begin {
     hole
 }
 
-/// The last batch of entries is damaged, and its mark is there.
+/// The last batch of entries is corrupt, and its mark is there.
 fn damaged_end() -> Begin {
     damaged(&log(), |image| {
         let name = newest_segment(image);
@@ -91,7 +91,7 @@ fn lost_snapshot() -> Begin {
     damaged(&steps, |image| image.remove("snapshot-0000000000000008-0000000000000002.snap"))
 }
 
-/// Repaired entries are damaged again, while the files with the first damage are still kept.
+/// Repaired entries are corrupt again, while the files with the first corruption are still kept.
 fn hole_in_a_repair() -> Begin {
     let first = hole();
     let rest = behind(first.model.last());

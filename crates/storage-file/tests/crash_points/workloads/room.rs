@@ -11,7 +11,7 @@ pub(crate) fn all() -> Vec<Workload> {
     let damaged = Workload {
         begin: damaged_and_lost_copy(),
         full: true,
-        ..workload("a start on a full disk with damage", owed_repair())
+        ..workload("a start on a full disk with corruption", owed_repair())
     };
     vec![
         workload("the reserve", reserve()),

@@ -1,4 +1,4 @@
-//! Starts after a power cut or harmless damage. Each disk operation of the recovery is a crash point too.
+//! Starts after a power cut or harmless corruption. Each disk operation of the recovery is a crash point too.
 
 use atomix_protocol::EntryId;
 

@@ -81,7 +81,7 @@ fn check(mut place: Place, allowed: &[Model], at: Moment) {
 fn recover(place: &mut Place) -> (Recovered, Vec<Entry>) {
     let mut entries = Vec::new();
     let mut recovered = place().recover(&mut |entry| entries.push(entry)).expect("recovers after a crash");
-    // Storages may report a torn write as damage. Only a repair without a loss would be wrong.
+    // Storages may report a torn write as corruption. Only a repair without a loss would be wrong.
     recovered.damage.clear();
     (recovered, entries)
 }

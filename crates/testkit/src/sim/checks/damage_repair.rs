@@ -1,7 +1,7 @@
-//! [`Invariant::SelfRepair`] for running servers: they find all damage that matters, replace the files, and
-//! report no other damage.
+//! [`Invariant::SelfRepair`] for running servers: they find all corruption that matters, replace the files, and
+//! report no other corruption.
 //!
-//! After a complete pass of the scrub, the directory counts as undamaged again. So if scrub or repair have
+//! After a complete pass of the scrub, the directory counts as intact again. So if scrub or repair have
 //! missed something, the next start loses data without a cause, which violates [`Invariant::DiskRecovery`].
 
 use atomix_engine::{Input, Reading};
@@ -16,7 +16,7 @@ use crate::sim::run::world::World;
 /// What the scrub of the running process has seen.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScrubRecord {
-    /// Whether the disk was damaged after the start of the last complete pass.
+    /// Whether the disk was corrupted after the start of the last complete pass.
     is_owed: bool,
     /// `None` between two passes.
     pass: Option<Pass>,
@@ -24,7 +24,7 @@ pub(crate) struct ScrubRecord {
 
 #[derive(Clone, Copy, Debug)]
 struct Pass {
-    /// Whether it began after the last damage.
+    /// Whether it began after the last corruption.
     is_after_damage: bool,
     /// Whether it reads all files that a start may need. It leaves out an unpublished snapshot, and a
     /// manifest that is being changed.
@@ -47,7 +47,7 @@ impl ScrubRecord {
 }
 
 impl World {
-    /// Follows the reports of a storage thread about damage.
+    /// Follows the reports of a storage thread about corruption.
     pub(crate) fn check_damage_report(&mut self, server: Node, report: &Input) -> Check {
         let is_foreign = self.is_foreign(server);
         let damage = &mut self.servers[server].damage;
@@ -75,7 +75,7 @@ impl World {
                 check!(
                     Invariant::SelfRepair,
                     is_harmed,
-                    "server {} finds damage, and nothing was damaged: {what}",
+                    "server {} finds corruption, and nothing was corrupted: {what}",
                     id_of(server)
                 )
             }
@@ -89,13 +89,13 @@ impl World {
         check!(Invariant::NoUnexpectedStop, is_broken, "gives up its disk, and no write has failed: {why}")
     }
 
-    /// Returns what a running member has yet to do about damage.
+    /// Returns what a running member has yet to do about corruption.
     pub(crate) fn unrepaired_damage(&self, server: &Server) -> Option<&'static str> {
         let engine =
             server.engine().filter(|engine| engine.raft().is_some() && self.belongs(server.number))?;
         if engine.status(server.clock.read(self.now)).has_damaged_files() {
-            return Some("has not replaced its damaged files");
+            return Some("has not replaced its corrupt files");
         }
-        server.damage.scrub.is_owed.then_some("has not scrubbed its files since their damage")
+        server.damage.scrub.is_owed.then_some("has not scrubbed its files since their corruption")
     }
 }

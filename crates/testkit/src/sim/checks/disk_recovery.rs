@@ -20,7 +20,7 @@ struct Recovery<'a> {
     log: LogImage,
 }
 
-/// A server finds all acknowledged data, and nothing that was never written. After damage, data may be
+/// A server finds all acknowledged data, and nothing that was never written. After corruption, data may be
 /// missing if the server notices.
 pub(crate) fn check_recovery(
     history: &mut History,
@@ -60,7 +60,7 @@ pub(crate) fn check_recovery(
 }
 
 impl Recovery<'_> {
-    /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the damage of one
+    /// Checks vote, identity and configuration. Two files have them, so neither a crash nor the corruption of one
     /// file loses them.
     fn check_settings(&self, disk: &DiskRecord) -> Check {
         if disk.is_harmed_at_birth() {
@@ -78,7 +78,7 @@ impl Recovery<'_> {
         self.is_prefix_of_write(disk) && self.base >= disk.snapshot
     }
 
-    /// Checks the log. It has only written entries, and all acknowledged ones unless data was damaged. A
+    /// Checks the log. It has only written entries, and all acknowledged ones unless data was corrupted. A
     /// repairing server may find lost data again: an old snapshot leads to it, or a power cut undoes a
     /// misplaced write.
     fn check_log(&self, disk: &DiskRecord, missing: Option<Index>) -> Check {
@@ -154,7 +154,7 @@ impl Recovery<'_> {
         let before = if asked.contains(&found) {
             found
         } else if disk.harmed {
-            // The incomplete write may have ended the repair. Later damage can begin another one that ends
+            // The incomplete write may have ended the repair. Later corruption can begin another one that ends
             // earlier.
             asked.into_iter().fold(durable, Option::min)
         } else {
@@ -172,13 +172,13 @@ impl Recovery<'_> {
         checked.context(|| {
             format!("its log ends with {last}, and the last missing index is {}", list(missing))
         })?;
-        // A server may report a torn write as damage, as long as it still votes.
+        // A server may report a torn write as corruption, as long as it still votes.
         let has_reason = found.is_none() || disk.harmed || before.is_some();
         let damage = &self.found.damage;
         check!(
             Invariant::SelfRepair,
             has_reason,
-            "repairs until {found:?} for {damage:?}, and nothing was damaged"
+            "repairs until {found:?} for {damage:?}, and nothing was corrupted"
         )
     }
 
@@ -382,8 +382,8 @@ mod tests {
         assert_eq!(
             start(false, true),
             Some(Invariant::DiskRecovery),
-            "the first damage allows no earlier end"
+            "the first corruption allows no earlier end"
         );
-        assert_eq!(start(true, false), Some(Invariant::DiskRecovery), "nothing was damaged since");
+        assert_eq!(start(true, false), Some(Invariant::DiskRecovery), "nothing was corrupted since");
     }
 }

@@ -117,7 +117,7 @@ invariants! {
     OperationLiveness
         "Without faults, every operation of a client ends in time.";
     SelfRepair
-        "Wiped, full, slow and damaged servers recover by themselves, and only damage causes a repair.";
+        "Wiped, full, slow and corrupt servers recover by themselves, and only corruption causes a repair.";
     TermStability
         "A server that receives no messages does not keep raising its term, and stops leading.";
     /// Between any two committed entries, cluster time is no faster than the fastest clock. Programs see no
@@ -144,9 +144,9 @@ invariants! {
     DivergenceRepair
         "A server that has applied an entry wrongly gets a right copy in the end.";
     FrameIntegrity
-        "A damaged frame closes its connection, and an intact one is read as it was written.";
+        "A corrupt frame closes its connection, and an intact one is read as it was written.";
     NoUnexpectedStop
-        "A server stops only for damage that cannot be repaired, a foreign directory, or its version.";
+        "A server stops only for corruption that cannot be repaired, a foreign directory, or its version.";
     StorageContract
         "A storage fails only by a fault, and is not used after it has failed.";
     NoBusyLoop

@@ -266,7 +266,7 @@ impl World {
         let map = map.map(|query| (SharedResource::Map, query));
         let locks = (0..self.settings.demand.locks).map(|lock| (SharedResource::Lock(lock), kinds.inspect()));
         'queries: for (place, query) in map.chain(locks) {
-            // A short session can end with its leader. Then the client tries again with a new one.
+            // A short session can end with its leader. Then the client retries with a new one.
             for _ in 0..SCAN_ATTEMPTS {
                 // A resource may have been deleted late.
                 self.expect_ready(client, deadline)?;

@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// Checks the change that a server has begun, if one is under way.
+    /// Checks the change that a server has begun, if one is in progress.
     pub(crate) fn check_majority_kept(&self, server: Node) -> Check {
         let Some(raft) = self.servers[server].raft().filter(|raft| raft.role() == Role::Leader) else {
             return Ok(());

@@ -133,7 +133,7 @@ impl World {
             self.start_client(visitor)?;
         }
         let before = self.history.ledger.last();
-        // The disks may have taken the entries under way before the fault began.
+        // The disks may have taken the entries in progress before the fault began.
         let under_way = self.leader().and_then(|leader| self.servers[leader].raft()).map(Raft::last);
         let has_committed = |world: &World| {
             let ledger = &world.history.ledger;

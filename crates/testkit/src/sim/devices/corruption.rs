@@ -1,8 +1,8 @@
-//! Damage of a disk without a crash: changed bytes, missing files, lost and misplaced writes, and missing
+//! Corruption of a disk without a crash: changed bytes, missing files, lost and misplaced writes, and missing
 //! room.
 //!
-//! Each damage also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could
-//! not distinguish the damage from a torn write.
+//! Each corruption also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could
+//! not distinguish the corruption from a torn write.
 
 use std::fmt;
 
@@ -23,18 +23,18 @@ pub(crate) enum FileKind {
     Mark,
 }
 
-/// When the damage happens.
+/// When the corruption happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DamageTime {
     /// While the process is down.
     Down,
-    /// While the process runs. The next start detects the damage at the latest.
+    /// While the process runs. The next start detects the corruption at the latest.
     Running,
     /// Right before the process reads the data for another server.
     Read,
 }
 
-/// Damage of a file that a running server uses.
+/// Corruption of a file that a running server uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LiveDamage {
     Bytes(ByteDamage),
@@ -92,20 +92,20 @@ pub(crate) struct StrayWrite {
     pub(crate) seed: u64,
 }
 
-/// State of a damaged disk.
+/// State of a corrupt disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Corruption {
     pub(crate) stray: Option<StrayWrite>,
     /// Describes the last write that went wrong.
     pub(crate) strayed: Option<String>,
-    /// Whether anything was damaged since the last start.
+    /// Whether anything was corrupted since the last start.
     harmed: bool,
-    /// The copy of the manifest that may be damaged. The other one must not be.
+    /// The copy of the manifest that may be corrupted. The other one must not be.
     pub(crate) manifest: Option<String>,
-    /// Whether the mark may be damaged. Then the end of the log must not be, because only the mark shows
+    /// Whether the mark may be corrupted. Then the end of the log must not be, because only the mark shows
     /// whether it is torn.
     mark: bool,
-    /// Whether the log may be damaged. Then the mark must not be.
+    /// Whether the log may be corrupted. Then the mark must not be.
     log: bool,
     /// Files and offsets of the sectors that can't be read.
     pub(crate) unreadable: Vec<(Inode, u64)>,
@@ -127,7 +127,7 @@ impl FileKind {
 }
 
 impl Image {
-    /// Damages a random file of this kind. Returns a description, or `None` if there is no such file.
+    /// Corrupts a random file of this kind. Returns a description, or `None` if there is no such file.
     pub(crate) fn rot(&mut self, part: FileKind, harm: ByteDamage, random: &mut Random) -> Option<String> {
         if !self.may_harm(part) {
             return None;
@@ -137,7 +137,7 @@ impl Image {
         Some(format!("{harm} in {name} at byte {}", self.file(&name)?.rot(harm, random)?))
     }
 
-    /// Damages a random file of this kind under a running server. Returns a description, or `None` if there is
+    /// Corrupts a random file of this kind under a running server. Returns a description, or `None` if there is
     /// no such file.
     pub(crate) fn damage_in_use(
         &mut self,
@@ -170,10 +170,10 @@ impl Image {
         Some(format!("{name} {harm}"))
     }
 
-    /// Damages all copies of the manifest.
+    /// Corrupts all copies of the manifest.
     pub(crate) fn rot_manifest(&mut self, harm: ByteDamage, random: &mut Random) -> Option<String> {
         if self.names_of(FileKind::Manifest).len() < 2 {
-            // With only one copy, a storage can't distinguish the damage from an incomplete first write.
+            // With only one copy, a storage can't distinguish the corruption from an incomplete first write.
             return None;
         }
         let mut done = String::new();
@@ -272,7 +272,7 @@ impl Image {
         matches!(&self.names_of(FileKind::Manifest)[..], [first, second, ..] if content(first) == content(second))
     }
 
-    /// Selects a file to damage. For the manifest, it is the same copy until the next start.
+    /// Selects a file to corrupt. For the manifest, it is the same copy until the next start.
     fn victim(&self, part: FileKind, random: &mut Random) -> Option<String> {
         if part == FileKind::Manifest && self.corruption.manifest.is_none() && !self.has_whole_manifest() {
             // The crash may have torn one copy just now, so the other must stay whole.
@@ -285,7 +285,7 @@ impl Image {
         all.contains(named).then(|| named.clone())
     }
 
-    /// Whether a storage could distinguish further damage of this kind from the effects of a power cut.
+    /// Whether a storage could distinguish further corruption of this kind from the effects of a power cut.
     pub(crate) fn may_harm(&self, part: FileKind) -> bool {
         match part {
             FileKind::Mark => !self.corruption.log,
@@ -303,7 +303,7 @@ impl Image {
         self.let_marks_settle();
     }
 
-    /// Files whose changes a power cut must not undo, because that would be a second loss beside the damage.
+    /// Files whose changes a power cut must not undo, because that would be a second loss beside the corruption.
     pub(crate) fn steady_files(&self) -> Vec<Inode> {
         let mark = self.names.get("mark").copied().filter(|_| self.corruption.harmed);
         mark.into_iter().chain(self.other_copy()).collect()
@@ -342,7 +342,7 @@ impl Image {
 
     /// Plans that the next write of a kind goes wrong, or cancels the plan.
     pub(crate) fn stray_next(&mut self, stray: Option<StrayWrite>) {
-        // Only one copy of the manifest may be damaged. A misplaced write may damage the log.
+        // Only one copy of the manifest may be corrupted. A misplaced write may corrupt the log.
         let is_second =
             |stray: &StrayWrite| stray.part == FileKind::Manifest && self.corruption.manifest.is_some();
         self.corruption.stray = stray.filter(|stray| self.may_harm(FileKind::Log) && !is_second(stray));

@@ -12,7 +12,7 @@ const MANIFEST_LENGTH_AT: u64 = 24;
 
 pub(crate) const SECTOR: usize = 512;
 
-/// Damage of stored bytes.
+/// Corruption of stored bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ByteDamage {
     /// One bit flips.
@@ -65,7 +65,7 @@ impl File {
         self.data.truncate(length as usize);
     }
 
-    /// Damages the content. Returns the position, or `None` if the file is empty.
+    /// Corrupts the content. Returns the position, or `None` if the file is empty.
     pub(crate) fn rot(&mut self, harm: ByteDamage, random: &mut Random) -> Option<u64> {
         let length = self.data.len() as u64;
         if length == 0 {

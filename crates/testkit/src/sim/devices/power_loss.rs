@@ -84,7 +84,7 @@ impl Image {
     /// A crash interrupts a job after a random operation, but not before number `floor`. Returns whether any
     /// is missing.
     fn cut(&mut self, job: Job, floor: u64, random: &mut Random) -> bool {
-        // If one copy of the manifest is damaged, the other one is written nevertheless.
+        // If one copy of the manifest is corrupt, the other one is written nevertheless.
         let copy = self.other_copy();
         let spared = self.of_job(job).filter(|recorded| copy.is_some_and(|copy| recorded.changes(copy)));
         let floor = spared.map(|recorded| recorded.number).fold(floor, u64::max);

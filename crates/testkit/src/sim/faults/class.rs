@@ -108,7 +108,7 @@ classes! {
     /// A client restarts with the same id and takes over its old session.
     SessionTakeover "S10" "client back under its name" FULL Rate;
     /// A connection breaks after an event.
-    CutAfterEvent "S11" "event under way cut" FULL Rate;
+    CutAfterEvent "S11" "event in progress cut" FULL Rate;
     /// A leader is paused while it confirms a read.
     LeaderPausedDuringRead "S15" "leader asleep in a read round" FULL Rate;
     /// A server that a client reads from receives no messages.
@@ -181,18 +181,18 @@ classes! {
     VoteWriteFailure "D11" "vote can't be kept" BOTH Single;
     /// A server can't read its log or a snapshot, once.
     ReadFailure "D14" "read fails" BOTH Single;
-    /// A bit or a sector of the log or its mark is damaged.
-    LogCorruption "D4" "damaged log" BOTH Single;
-    /// A snapshot is damaged.
-    SnapshotCorruption "D5" "damaged snapshot" BOTH Single;
+    /// A bit or a sector of the log or its mark is corrupt.
+    LogCorruption "D4" "corrupt log" BOTH Single;
+    /// A snapshot is corrupt.
+    SnapshotCorruption "D5" "corrupt snapshot" BOTH Single;
     /// A write is lost, misplaced or incomplete.
     MisdirectedWrite "D6" "misdirected, lost and partial writes" BOTH Single;
-    /// One copy of the manifest is damaged, sometimes both. Without a whole copy, the server has no vote and
+    /// One copy of the manifest is corrupt, sometimes both. Without a whole copy, the server has no vote and
     /// joins again.
-    ManifestCorruption "D7" "damaged manifest" BOTH Single;
+    ManifestCorruption "D7" "corrupt manifest" BOTH Single;
     /// A file of a running server gets bad or unreadable sectors, is cut short, or is removed. No crash
     /// follows.
-    DamageInUse "D22" "damage under a running server" FULL Single;
+    DamageInUse "D22" "corruption under a running server" FULL Single;
     /// A file is missing.
     FileLoss "D8" "lost file" BOTH Single;
     /// A disk is full for a while.
@@ -211,8 +211,8 @@ classes! {
     LeaderLostBeforeExpiry "C5" "leader change before an expiry" FULL Single;
     /// All election timeouts are almost equal.
     EqualElectionTimeouts "C6" "almost equal election timeouts" BOTH Rate;
-    /// Truncated, joined and damaged frames.
-    DamagedFrame "X2" "frames cut, glued, damaged" BOTH Rate;
+    /// Truncated, joined and corrupt frames.
+    DamagedFrame "X2" "frames cut, glued, corrupt" BOTH Rate;
     /// A process pretends to be a stopped member and sends invalid messages.
     InvalidMessages "X3" "hostile peer" BOTH Rate;
 }

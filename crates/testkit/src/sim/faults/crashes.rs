@@ -158,7 +158,7 @@ impl World {
             Ok(opened) => opened,
             Err(error) if self.forgets(server, &error) => return Ok(()),
             Err(StorageError::Full(_)) if self.history.owes_nothing(server) => {
-                // The operator tries again until the start succeeds.
+                // The operator retries until the start succeeds.
                 let mut random = Random::stream(
                     self.seed,
                     Component::Corruption,

@@ -1,6 +1,6 @@
-//! Decides which disks may be damaged, so that the cluster can always recover.
+//! Decides which disks may be corrupted, so that the cluster can always recover.
 //!
-//! A data directory is *sound* if it has all that its server acknowledged. It is not sound after damage until
+//! A data directory is *sound* if it has all that its server acknowledged. It is not sound after corruption until
 //! the next start or a complete pass of the scrub, nor while the server is repairing its log. In every configuration that a server may use, a
 //! majority of voters stays sound. Faults that would break this are skipped, and so are changes by operators.
 //!
@@ -42,7 +42,7 @@ impl World {
         all_up && used.all(remains) && self.can_elect(&Vec::from_iter(self.other_servers(server)))
     }
 
-    /// Whether the disk of a server may be damaged now.
+    /// Whether the disk of a server may be corrupted now.
     pub(crate) fn may_harm(&self, server: Node) -> bool {
         let possible = self.belongs(server) && self.servers[server].foreign.is_none();
         possible && (self.settings.reckless || self.may_do_without(server))

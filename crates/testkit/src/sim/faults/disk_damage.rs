@@ -1,5 +1,5 @@
-//! Faults that damage a disk, and what follows. A server that has lost data does not vote until a leader has
-//! sent the data again. Meanwhile it may crash again or lose more. A whole server that finds the damage while
+//! Faults that corrupt a disk, and what follows. A server that has lost data does not vote until a leader has
+//! sent the data again. Meanwhile it may crash again or lose more. A whole server that finds the corruption while
 //! it runs replaces the files instead.
 
 use atomix_engine::Output;
@@ -22,7 +22,7 @@ use crate::sim::run::world::World;
 use crate::sim::trace::Actor;
 
 impl World {
-    /// Damages a server's disk, now or at the next read or write.
+    /// Corrupts a server's disk, now or at the next read or write.
     pub(crate) fn damage(&mut self, class: Class, server: Node, how: Damage, down: Time, r: &mut Random) {
         let disk = self.servers[server].disk.clone();
         match how {
@@ -42,7 +42,7 @@ impl World {
             Damage::Rot { part, harm, when: DamageTime::Running, .. } => {
                 disk.lock().let_marks_settle();
                 self.note_harm(class, server, part, disk.lock().rot(part, harm, r));
-                // The process ends later, so that the next start detects the damage.
+                // The process ends later, so that the next start detects the corruption.
                 self.relapse_after(down, server, r.next());
             }
             Damage::Rot { part, harm, when: DamageTime::Down, loss } => {
@@ -76,10 +76,10 @@ impl World {
         });
     }
 
-    /// Records the damage that a disk has described. Returns whether there is any.
+    /// Records the corruption that a disk has described. Returns whether there is any.
     fn note_harm(&mut self, class: Class, server: Node, part: FileKind, what: Option<String>) -> bool {
         let Some(what) = what else { return false };
-        self.trace_change(Actor::Server(server), |_| format!("has damage on its disk: {what}"));
+        self.trace_change(Actor::Server(server), |_| format!("has corruption on its disk: {what}"));
         self.coverage.fault(class);
         self.coverage.count(Situation::RotAgain, u64::from(self.history.is_repairing(server)));
         self.history.harmed(server);
@@ -101,7 +101,7 @@ impl World {
         self.after(down, Event::Boot(server));
     }
 
-    /// A server crashes because of damage, or during its recovery. More data may be damaged then.
+    /// A server crashes because of corruption, or during its recovery. More data may be corrupted then.
     fn on_relapse(&mut self, server: Node, seed: u64) -> Check {
         if !self.faults.enabled && !self.servers[server].faults.broken {
             return Ok(());
@@ -169,7 +169,7 @@ impl World {
         true
     }
 
-    /// Damages data that a server is about to read.
+    /// Corrupts data that a server is about to read.
     pub(crate) fn may_damage_read(&mut self, server: Node, lane: usize) {
         let at = &self.servers[server];
         let Some(PlannedReadDamage { class, part, harm, down, seed }) = at.damage.brittle else { return };
@@ -208,16 +208,16 @@ impl World {
         self.history.is_repairing(server) && self.servers[server].decides_alone()
     }
 
-    /// Whether damage or a failed read has hit recovered entries that a server has left on its disk, and has not applied yet.
+    /// Whether corruption or a failed read has hit recovered entries that a server has left on its disk, and has not applied yet.
     pub(crate) fn has_lost_older_entries(&self, server: Node) -> bool {
         let is_unreadable = self.servers[server].raft().is_some_and(|raft| raft.unreadable_from().is_some());
         is_unreadable && self.servers[server].damage.ever
     }
 
-    /// The server ends, and its next process finds the damage.
+    /// The server ends, and its next process finds the corruption.
     pub(crate) fn restart_for_damage(&mut self, server: Node) {
         self.trace
-            .change(self.now, || format!("server {} stops: its older entries are damaged", id_of(server)));
+            .change(self.now, || format!("server {} stops: its older entries are corrupt", id_of(server)));
         let random =
             &mut Random::of(crate::sim::run::random::mix(self.servers[server].epoch.into(), server as u64));
         self.crash(server, CrashKind::Process, false, random);

@@ -120,11 +120,11 @@ pub(crate) enum DiskFault {
 /// How a disk loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Damage {
-    /// A file is damaged.
+    /// A file is corrupt.
     Rot { part: FileKind, harm: ByteDamage, when: DamageTime, loss: CrashKind },
-    /// A file is damaged while its server runs, and the server must repair it without a restart.
+    /// A file is corrupt while its server runs, and the server must repair it without a restart.
     InUse { part: FileKind, harm: LiveDamage },
-    /// Both copies of the manifest are damaged during a downtime.
+    /// Both copies of the manifest are corrupt during a downtime.
     Amnesia { harm: ByteDamage },
     /// A file is lost during a downtime.
     Lose { part: FileKind, which: FilePosition, loss: CrashKind },

@@ -1,6 +1,6 @@
-//! Damaged, truncated and joined frames. A receiver must reject them and close the connection.
+//! Corrupt, truncated and joined frames. A receiver must reject them and close the connection.
 //!
-//! Damage that a transport detects by its checksum is a broken connection, which is another fault. Damage
+//! Corruption that a transport detects by its checksum is a broken connection, which is another fault. Corruption
 //! that results in another valid frame is not simulated, because only that checksum could detect it.
 
 use atomix_protocol::codec::Frame;
@@ -21,11 +21,11 @@ use crate::sim::run::settings::MILLISECOND;
 use crate::sim::run::world::World;
 use crate::sim::trace::wording;
 
-/// Probability that a frame is damaged.
+/// Probability that a frame is corrupt.
 const PROBABILITY: f64 = 0.001;
 
 impl World {
-    /// Whether the message arrives damaged. Then the message and its connection are lost.
+    /// Whether the message arrives corrupt. Then the message and its connection are lost.
     pub(crate) fn is_damaged(&mut self, parcel: &RaftMessage) -> bool {
         if self.may_damage(&parcel.bytes).is_none() {
             return false;
@@ -41,16 +41,16 @@ impl World {
         true
     }
 
-    /// Now and then, returns a damaged copy of the frame.
+    /// Now and then, returns a corrupt copy of the frame.
     fn may_damage(&mut self, frame: &Bytes) -> Option<Bytes> {
         let strikes = self.faults.allows(Class::DamagedFrame) && self.randoms.frames.chance(PROBABILITY);
         if strikes { damaged(&mut self.randoms.frames, frame) } else { None }
     }
 
-    /// Delivers a frame to a server or a client, perhaps damaged. The receiver must then close the
+    /// Delivers a frame to a server or a client, perhaps corrupt. The receiver must then close the
     /// connection.
     pub(crate) fn deliver(&mut self, node: Node, mut delivery: Delivery) -> Check {
-        // This comes first, because damage can turn any frame into one of consensus.
+        // This comes first, because corruption can turn any frame into one of consensus.
         if let Delivery::Frame(_, frame) = &delivery
             && node < self.servers.len()
         {
@@ -60,7 +60,7 @@ impl World {
         if let Delivery::Frame(link, frame) = &mut delivery
             && let Some(damaged) = self.may_damage(frame)
         {
-            self.trace_change(self.actor(node), |_| format!("gets a damaged frame on link {link}"));
+            self.trace_change(self.actor(node), |_| format!("gets a corrupt frame on link {link}"));
             broken = Some(*link);
             *frame = damaged;
         }
@@ -77,12 +77,12 @@ impl World {
         // A relay passes frames on unread.
         let closed = self.network.other_end(node, link).is_none()
             || self.servers.get(node).is_some_and(|at| at.relays_on(link));
-        check!(Invariant::FrameIntegrity, closed, "got a damaged frame on link {link}, and goes on with it")
+        check!(Invariant::FrameIntegrity, closed, "got a corrupt frame on link {link}, and goes on with it")
             .at(self.actor(node))
     }
 }
 
-/// Damages a frame. Returns `None` if the result is valid.
+/// Corrupts a frame. Returns `None` if the result is valid.
 fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
     let mut damaged = BytesMut::from(&bytes[..]);
     match random.below(4) {

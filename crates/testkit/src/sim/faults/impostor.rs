@@ -121,7 +121,7 @@ impl World {
     fn hear(&mut self, visit: Visit, frame: &Bytes) -> Check {
         let same_cluster = visit.guise != FalseIdentity::Foreign;
         let server = visit.server + 1;
-        // Damaged frames don't count.
+        // Corrupt frames don't count.
         let allowed = same_cluster || Frame::decode(frame).is_err() || !CONSENSUS.contains(&frame[0]);
         check!(
             Invariant::ServerIdentity,
@@ -177,7 +177,7 @@ impl World {
     /// Returns the real member behind an identity, if that member is reachable.
     pub(crate) fn rival_of(&self, server: Node, id: ServerId) -> Option<Rival> {
         let rival = self.rival_now(server, self.node_of(id).filter(|real| *real != server)?, id);
-        // Damaged frames close connections. A machine may pause after a read by lease.
+        // Corrupt frames close connections. A machine may pause after a read by lease.
         let is_quiet = !self.faults.has(Class::DamagedFrame) && self.settings.promise.is_zero();
         (is_quiet && self.can_answer(server, &rival)).then_some(rival)
     }

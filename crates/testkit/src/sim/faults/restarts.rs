@@ -1,7 +1,7 @@
 //! Faults of single servers: failing and full disks, panics, restarted clocks, higher terms, and frequent
 //! snapshots.
 //!
-//! As in a real server, the storage threads return or delay a task that finds no room, and try it again
+//! As in a real server, the storage threads return or delay a task that finds no room, and retry it
 //! later.
 
 use atomix_engine::{Input as EngineInput, Output};

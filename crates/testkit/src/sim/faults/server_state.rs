@@ -68,22 +68,22 @@ impl ServerFaults {
     }
 }
 
-/// Planned and existing damage of a server's disk.
+/// Planned and existing corruption of a server's disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskDamage {
     /// The next write to such a file will go wrong. The process ends this much later.
     pub(crate) astray: Option<(StrayWrite, Time)>,
-    /// Data will be damaged right before a server reads it.
+    /// Data will be corrupted right before a server reads it.
     pub(crate) brittle: Option<PlannedReadDamage>,
     /// Seed of the faults that follow the next start.
     pub(crate) relapse: Option<u64>,
-    /// Both copies of the manifest are damaged, so the next start may fail.
+    /// Both copies of the manifest are corrupt, so the next start may fail.
     pub(crate) amnesia: bool,
     /// A segment of the log is missing.
     pub(crate) gap: bool,
-    /// A copy of the manifest is damaged.
+    /// A copy of the manifest is corrupt.
     pub(crate) manifest: bool,
-    /// Whether this disk was ever damaged, or has failed a read.
+    /// Whether this disk was ever corrupted, or has failed a read.
     pub(crate) ever: bool,
     pub(crate) scrub: ScrubRecord,
     /// The disk has too little room, and the server has not noticed yet.

@@ -14,7 +14,7 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 
 /// The file `mark` records how far the log was synced, but is never synced itself. After a power cut it can
 /// have any earlier content. If it is older than a truncation, it names a longer log than exists. The storage
-/// must not take that for damage.
+/// must not take that for corruption.
 ///
 /// # Errors
 /// The violated invariant and the problem.
@@ -24,7 +24,7 @@ pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
     if abstention.is_some() || !damage.is_empty() {
         let invariant = Invariant::SelfRepair;
         return Err(format!(
-            "{invariant}: repairs until {abstention:?} for {damage:?}, and nothing was damaged"
+            "{invariant}: repairs until {abstention:?} for {damage:?}, and nothing was corrupted"
         ));
     }
     let last = found.entries.last().map(|entry| entry.id);

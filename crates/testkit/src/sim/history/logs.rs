@@ -175,7 +175,7 @@ pub(crate) struct DiskRecord {
     /// Snapshot and log before each loss of data, while the server is repairing its log. Its copies still
     /// count, because it gives no votes.
     pub(crate) lost: Vec<(EntryId, LogImage)>,
-    /// Whether data may be damaged since the last start.
+    /// Whether data may be corrupted since the last start.
     pub(crate) harmed: bool,
     /// Whether any write was acknowledged. Before that, a full disk may have only one copy of the manifest.
     pub(crate) acknowledged: bool,
@@ -253,7 +253,7 @@ impl DiskRecord {
         self.holds(index, chain) || self.lost.iter().any(|(snapshot, log)| held(*snapshot, log, index, chain))
     }
 
-    /// Whether the disk was damaged before the first acknowledgement.
+    /// Whether the disk was corrupted before the first acknowledgement.
     pub(crate) fn is_harmed_at_birth(&self) -> bool {
         self.harmed && !self.acknowledged
     }

@@ -100,7 +100,7 @@ impl History {
         self.disk(server).repair_until.is_some()
     }
 
-    /// Data on a server's disk is damaged.
+    /// Data on a server's disk is corrupt.
     pub(crate) fn harmed(&mut self, server: usize) {
         self.disks[self.directories[server]].harmed = true;
     }

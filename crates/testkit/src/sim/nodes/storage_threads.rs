@@ -112,7 +112,7 @@ pub(crate) struct Threads {
     reader: Box<dyn StorageReader>,
     lanes: [Lane; LANES],
     pub(crate) shortage: Shortage,
-    /// Whether the server learns of damage and repairs it. Consensus alone can't, so its disk fails instead.
+    /// Whether the server learns of corruption and repairs it. Consensus alone can't, so its disk fails instead.
     pub(crate) reports_damage: bool,
 }
 

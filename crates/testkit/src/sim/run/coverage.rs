@@ -162,7 +162,7 @@ situations! {
     /// A leader refused a change, because a learner had not caught up.
     RefusedBehind "change refused, learner behind" BOTH;
     /// A leader refused a change, because another one was in progress.
-    RefusedPending "change refused, another under way" BOTH;
+    RefusedPending "change refused, another in progress" BOTH;
     /// A leader refused a change, because too few of the new voters answered.
     RefusedNoQuorum "change refused, no quorum" BOTH;
     /// A transfer that an operator requested has completed.
@@ -173,8 +173,8 @@ situations! {
     ForeignRefused "foreign cluster refused" FULL;
     /// A process was refused because another process has the same identity.
     DuplicateRefused "duplicate identity refused" FULL;
-    /// A damaged frame was refused.
-    DamageRefused "damaged frame refused" BOTH;
+    /// A corrupt frame was refused.
+    DamageRefused "corrupt frame refused" BOTH;
     /// An entry was committed while servers had different versions.
     TwoVersions "commit with two versions" FULL;
     /// Servers agreed on more operations of a kind after an upgrade.
@@ -195,34 +195,34 @@ situations! {
     LevelStopped "replica stopped by a level beyond its binary" FULL;
     /// A message that no correct server sends was ignored.
     HostileRefused "hostile message refused" BOTH;
-    /// A start detected damage.
-    DamageFound "damage found at a start" BOTH;
-    /// A start detected damage that had caused no loss.
-    DamageCovered "damage that lost nothing" BOTH;
+    /// A start detected corruption.
+    DamageFound "corruption found at a start" BOTH;
+    /// A start detected corruption that had caused no loss.
+    DamageCovered "corruption that lost nothing" BOTH;
     /// A start detected a missing segment of the log.
     SegmentMissed "lost segment noticed" BOTH;
-    /// A server used an older snapshot, because the newest was damaged or missing.
+    /// A server used an older snapshot, because the newest was corrupted or missing.
     FellBack "fallback to the older snapshot" BOTH;
-    /// A server restored a damaged or missing copy of the manifest.
+    /// A server restored a corrupt or missing copy of the manifest.
     ManifestMended "manifest copy repaired" BOTH;
-    /// Both copies of the manifest were damaged. The server joined again as a new one.
+    /// Both copies of the manifest were corrupted. The server joined again as a new one.
     IdentityLost "identity lost, directory emptied" BOTH;
-    /// Consensus alone read damaged data and stopped.
-    ReadRefused "damage met by a running server" CORE;
-    /// A leader met damage while it read for a follower.
-    DamageReadForFollower "damage met by a read for a follower" FULL;
-    /// The scrub of a running server found damage.
-    DamageScrubbed "damage found by the scrub" FULL;
-    /// A running server replaced its damaged files.
-    FilesReplaced "damaged files replaced" FULL;
+    /// Consensus alone read corrupt data and stopped.
+    ReadRefused "corruption met by a running server" CORE;
+    /// A leader met corruption while it read for a follower.
+    DamageReadForFollower "corruption met by a read for a follower" FULL;
+    /// The scrub of a running server found corruption.
+    DamageScrubbed "corruption found by the scrub" FULL;
+    /// A running server replaced its corrupt files.
+    FilesReplaced "corrupt files replaced" FULL;
     /// A server lost data and began to repair its log.
     RepairBegun "repair begun" BOTH;
     /// A server was still repairing its log after a restart.
     RepairKept "repair kept over a start" BOTH;
     /// The power failed while a server was repairing its log.
     CutInRepair "power cut during a repair" BOTH;
-    /// More data was damaged while a server was repairing its log.
-    RotAgain "damage during a repair" BOTH;
+    /// More data was corrupted while a server was repairing its log.
+    RotAgain "corruption during a repair" BOTH;
     /// A server had recovered all lost data.
     RepairEnded "repair ended" BOTH;
     /// It recovered the data with log entries.
@@ -242,7 +242,7 @@ situations! {
     /// A server was started on a full disk.
     StartedFull "started on a full disk" BOTH;
     /// The only voter lost data and stopped.
-    BeyondRepair "only voter damaged, and stopped" FULL;
+    BeyondRepair "only voter corrupt, and stopped" FULL;
     /// A leader with a full disk handed over to another server.
     FullHandOver "hand-over for a full disk" BOTH;
     /// A leader handed over because the disks of others were better.

@@ -19,7 +19,7 @@ pub(crate) const SECOND: Time = 1_000_000;
 /// Limit of clock drift that the code under test assumes.
 pub(crate) const DRIFT: f64 = 0.05;
 
-/// Share of seeds that damage too many disks.
+/// Share of seeds that corrupt too many disks.
 const RECKLESS: f64 = 0.1;
 
 /// Shortest session timeout that servers grant, and the default of the longest one.
@@ -70,7 +70,7 @@ pub(crate) struct Settings {
     pub(crate) padding: usize,
     /// Duration of the followers' promises. Zero disables reads by lease. Has its own random stream.
     pub(crate) promise: Duration,
-    /// Whether too many disks may be damaged. Then only safety is checked. Has its own random stream.
+    /// Whether too many disks may be corrupted. Then only safety is checked. Has its own random stream.
     pub(crate) reckless: bool,
     /// Versions of the servers at the beginning. Has its own random stream.
     pub(crate) versions: InitialVersions,

@@ -82,7 +82,7 @@ fn state_of(world: &World, server: &Server) -> Vec<String> {
         (server.paused > 0, "paused"),
         (server.faults.broken, "its disk has failed"),
         (server.foreign.is_some(), "has the directory of another cluster"),
-        (world.history.disk(server.number).harmed, "its disk is damaged"),
+        (world.history.disk(server.number).harmed, "its disk is corrupt"),
         (world.history.is_repairing(server.number), "repairs its log"),
         (server.version != Version::NEWEST, "has an earlier version"),
     ] {

@@ -139,7 +139,7 @@ fn frame(bytes: &Bytes) -> String {
         Err(_) if let Some(frame) = RelayFrame::decode(bytes) => brief(&frame),
         Err(_) if let Some(request) = ChecksumRequest::decode(bytes) => brief(&request),
         Err(_) if let Some(report) = ChecksumReport::decode(bytes) => brief(&report),
-        Err(_) => format!("a damaged frame of {} bytes", bytes.len()),
+        Err(_) => format!("a corrupt frame of {} bytes", bytes.len()),
     }
 }
 

@@ -200,7 +200,7 @@ impl Contender {
         self.attempts.remove(&attempt);
     }
 
-    /// A cancel was answered. Servers of an earlier version refuse it. Then the user tries again.
+    /// A cancel was answered. Servers of an earlier version refuse it. Then the user retries.
     pub(crate) fn cancelled(&mut self, sequence: Sequence, refused: bool) {
         match self.cancels.remove(&sequence) {
             Some((lock, request)) if refused => self.owed.push((lock, LockCommand::Cancel(request))),

@@ -104,7 +104,7 @@ impl GuardedFile {
             check!(
                 Invariant::ResourceGuarantees,
                 token.is_some(),
-                "a power cut damaged the fence of lock {}",
+                "a power cut corrupted the fence of lock {}",
                 lock.0
             )?;
             self.remembered.extend(token.map(|token| (lock, Index(token))));

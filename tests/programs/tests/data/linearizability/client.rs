@@ -76,7 +76,7 @@ pub(crate) struct Client<'a> {
     lane: usize,
     /// Consistency of the next read.
     consistency: Cell<Consistency>,
-    /// Whether the last write may still be under way.
+    /// Whether the last write may still be in progress.
     is_in_doubt: Cell<bool>,
     streams: RefCell<Vec<Stream>>,
 }
@@ -106,7 +106,7 @@ impl<'a> Client<'a> {
         }
         let consistency = match self.program.random(0..4) {
             0 => Consistency::Sequential,
-            // A causal read need not see a write that is still under way.
+            // A causal read need not see a write that is still in progress.
             1 if !self.is_in_doubt.get() => Consistency::Causal,
             _ => Consistency::Linearizable,
         };

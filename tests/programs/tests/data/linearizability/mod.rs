@@ -5,7 +5,7 @@
 //!
 //! - A call that has succeeded is in the order once, between its beginning and its end.
 //! - A call that was *not done* is not in it. A call with an *unknown* effect is in it at most once.
-//! - The calls of one client keep their order, also if they were under way together.
+//! - The calls of one client keep their order, also if they were in progress together.
 //! - A sequential or causal read may lie before its beginning, but not before its client's previous call.
 //! - A watch gets each change in order. It has a change when a later write of its client returns, or has
 //!   ended.

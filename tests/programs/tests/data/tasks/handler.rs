@@ -72,7 +72,7 @@ pub(super) fn excused<T>(result: Result<T, impl Into<Error>>) -> Option<T> {
     result.map_err(|error| excuse(&error.into())).ok()
 }
 
-/// A run that is under way. Dropping it records that it was cancelled, also in a crash.
+/// A run that is in progress. Dropping it records that it was cancelled, also in a crash.
 pub(super) struct Handler<'a> {
     service: &'a Service<'a>,
     pub(super) serial: i64,

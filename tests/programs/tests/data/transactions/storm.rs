@@ -1,4 +1,4 @@
-//! A short run with many faults. Each begins just after a beat, when transactions are under way.
+//! A short run with many faults. Each begins just after a beat, when transactions are in progress.
 
 use std::time::Duration;
 

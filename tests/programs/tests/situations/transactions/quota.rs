@@ -28,7 +28,7 @@ async fn m16_at_the_quota_a_transaction_passes_if_it_removes_as_much_as_it_store
     assert!(!passes(&|txn| _ = map.within(txn).remove(&7).put(&2, &text(1))).await, "nothing is removed");
     assert!(passes(&|txn| _ = map.within(txn).remove(&0).put(&2, &text(900))).await);
 
-    // Transactions that are under way together can't count the same data.
+    // Transactions that are in progress together can't count the same data.
     let move_to = async |key| passes(&|txn| _ = map.within(txn).remove(&1).put(&key, &text(900))).await;
     assert_eq!(tokio::join!(move_to(10), move_to(11), move_to(12)), (true, false, false));
 

@@ -30,7 +30,7 @@ pub(super) enum Class {
     /// A byte of a snapshot that is older than the newest one.
     OlderSnapshot,
     /// The newer of the two marks. It records how far the log was synced, which a start does not need if the
-    /// log is undamaged.
+    /// log is intact.
     NewerMark,
     OlderMark,
     /// Zeros between a payload and the next record.
@@ -53,10 +53,10 @@ impl Class {
 pub(super) enum Effect {
     /// None: the byte has no meaning, or a start does not need it.
     None,
-    /// The server reports the damage, and has the data elsewhere: in another copy, in an older snapshot and
+    /// The server reports the corruption, and has the data elsewhere: in another copy, in an older snapshot and
     /// the log, or in a newer snapshot.
     Mended,
-    /// The server reports the damage, and does not vote until the leader has replaced the data.
+    /// The server reports the corruption, and does not vote until the leader has replaced the data.
     NeedsRepair,
 }
 
@@ -92,10 +92,10 @@ pub(super) struct Layout {
     pub(super) contents: Contents,
     /// In ascending order.
     pub(super) snapshots: Vec<SnapshotFile>,
-    /// Files that the next start must report: a damaged newest snapshot stays until a newer one replaces it.
+    /// Files that the next start must report: a corrupt newest snapshot stays until a newer one replaces it.
     pub(super) known_damage: Vec<String>,
     /// Files with an earlier flip that a start does not need. They are not flipped again, since that could
-    /// undo the damage.
+    /// undo the corruption.
     pub(super) quiet_damage: Vec<String>,
 }
 
@@ -103,7 +103,7 @@ impl Layout {
     /// Reads the directory of a stopped server.
     ///
     /// # Errors
-    /// If the directory is damaged.
+    /// If the directory is corrupt.
     pub(super) fn of(image: &Files) -> Result<Layout, String> {
         let snapshots = snapshots::read(image)?;
         let log = log::read(image)?;
@@ -134,14 +134,14 @@ impl Layout {
         self.contents.last().0.max(self.snapshots.last().map_or(0, |snapshot| snapshot.id.0))
     }
 
-    /// Returns the number of undamaged records and snapshots.
+    /// Returns the number of intact records and snapshots.
     pub(super) fn held(&self) -> usize {
         let records: usize = self.log.iter().map(|file| file.records.len()).sum();
         records + self.snapshots.iter().filter(|snapshot| snapshot.whole).count()
     }
 
     /// Whether a start from the snapshot `usable` and from the log's files from `from` on would miss entries.
-    /// The entries up to a newer, damaged snapshot count too.
+    /// The entries up to a newer, corrupt snapshot count too.
     fn gap(&self, from: usize, usable: Option<usize>) -> bool {
         // The whole log is valid, so a part of it is valid too.
         let Ok(contents) = log::contents(&self.log[from..]) else { return true };
@@ -206,7 +206,7 @@ impl Layout {
         let snapshot = usable.map_or(0, |usable| self.snapshots[usable].id.0);
         let side = |index| if index <= snapshot { Side::Before } else { Side::Behind };
         for (place, file) in self.log.iter().enumerate() {
-            // A start drops the log up to the damage if the snapshot covers that part.
+            // A start drops the log up to the corruption if the snapshot covers that part.
             let covered = self.log.get(place + 1).is_some_and(|next| next.base.0 <= snapshot);
             let effect =
                 if covered && !self.gap(place + 1, usable) { Effect::Mended } else { Effect::NeedsRepair };

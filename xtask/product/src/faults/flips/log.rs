@@ -35,7 +35,7 @@ impl LogFile {
     }
 }
 
-/// An undamaged record.
+/// An intact record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) at: usize,
@@ -135,7 +135,7 @@ pub(super) fn contents(files: &[LogFile]) -> Result<Contents, String> {
     Ok(contents)
 }
 
-/// Reads a segment up to its last undamaged record. Returns `None` if it has no valid header.
+/// Reads a segment up to its last intact record. Returns `None` if it has no valid header.
 fn segment(name: &str, number: u64, bytes: &[u8]) -> Option<LogFile> {
     let head = header(bytes, 0, *b"ATOMIXLG").filter(|head| u64_at(head, 16) == number)?;
     let skipped = u32_at(head, 52);

@@ -1,17 +1,17 @@
 //! `cargo xtask flips`: flipped bits in the files of servers, one after the other.
 //!
 //! Clusters of three servers run in this process, with real files, under a steady writer. A round stops one
-//! server, flips a bit of its files, and starts it again. The server must report the damage, unless the byte
+//! server, flips a bit of its files, and starts it again. The server must report the corruption, unless the byte
 //! does not matter. If acknowledged entries may be missing, it must not vote until the leader has replaced
 //! them. It must recover by itself, and never answer with a value that was not written. Before each start,
-//! `atomix log verify` must name the damaged file, even if a start does not need the byte.
+//! `atomix log verify` must name the corrupt file, even if a start does not need the byte.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `servers` | the servers, and a network that can be cut |
 //! | `layout`, `log`, `snapshots` | the meaning of each byte of a directory, and the effect of its flip |
 //! | `draw` | the choice of the bit |
-//! | `reader` | reads through a damaged server |
+//! | `reader` | reads through a corrupt server |
 //! | `round` | one flip: stop, flip, start, check |
 //! | `running` | flips in files in use, and in both manifests |
 //! | `verify` | `atomix log verify` on a stopped directory |
@@ -50,7 +50,7 @@ const VARIED: u64 = 400;
 const PER_RUNNING: u64 = 15;
 /// Flips that a start must detect for each flip of another byte.
 const PER_BESIDE: u64 = 6;
-/// Flips for each round with both manifests damaged.
+/// Flips for each round with both manifests corrupt.
 const PER_REFUSED: u64 = 150;
 /// Maximum number of flips that are printed because a server did not name the file.
 const PRINTED: usize = 12;

@@ -1,4 +1,4 @@
-//! Reads through one server, while it is damaged and after its repair.
+//! Reads through one server, while it is corrupt and after its repair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const ATTEMPTS: u64 = 40;
 const BETWEEN_READS: Duration = Duration::from_millis(2);
 const PROBES: &str = "/probes";
 
-/// A session that was opened before the damage, and reads from the damaged server.
+/// A session that was opened before the corruption, and reads from the corrupt server.
 pub(super) struct Reader {
     pub(super) server: usize,
     session: Atomix,

@@ -35,7 +35,7 @@ pub(super) struct Cluster {
     pub(super) load: Load,
     pub(super) draw: Draw,
     pub(super) tally: Arc<Mutex<Tally>>,
-    /// The damaged directory before the start of its server. It helps to explain a failure.
+    /// The corrupt directory before the start of its server. It helps to explain a failure.
     pub(super) evidence: Files,
 }
 
@@ -69,7 +69,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a server, and reads its directory, which must be undamaged.
+    /// Stops a server, and reads its directory, which must be intact.
     pub(super) async fn stop(&mut self, server: usize) -> Result<Layout> {
         let status = self.servers.status(server);
         // A committed entry need not be durable here yet, and a durable entry need not be committed.
@@ -83,7 +83,7 @@ impl Cluster {
         Ok(layout)
     }
 
-    /// Starts the damaged server of a reader, and checks all effects of the damage. `layout` describes the
+    /// Starts the corrupt server of a reader, and checks all effects of the corruption. `layout` describes the
     /// directory without the flip. `hit` is `None` if the server has overwritten the flipped byte.
     pub(super) async fn recover(&mut self, reader: Reader, layout: Layout, hit: Option<&Part>) -> Result<()> {
         let server = reader.server;
@@ -101,7 +101,7 @@ impl Cluster {
         let Status { abstains_until, notice, damage, .. } = self.servers.status(server);
         ensure!(abstains_until.is_some() == needs_repair, "repairs until {abstains_until:?}; {damage:?}");
         if needs_repair {
-            ensure!(notice.contains("damaged"), "does not vote, and its notice is {notice:?}");
+            ensure!(notice.contains("corrupt"), "does not vote, and its notice is {notice:?}");
             self.try_without_vote(server, layout.last()).await?;
         }
         self.servers.cut_off(None);
@@ -120,19 +120,22 @@ impl Cluster {
 
     pub(super) async fn end_reader(&self, reader: Reader) -> Result<()> {
         let read = reader.end(&self.servers).await?;
-        self.tally.lock().count("values read one by one from damaged servers", read.values);
+        self.tally.lock().count("values read one by one from corrupt servers", read.values);
         Ok(())
     }
 
-    /// Checks the damage that a server reports right after its start. Records a damaged file that the server
+    /// Checks the corruption that a server reports right after its start. Records a corrupt file that the server
     /// does not name.
     fn check_reported(&self, server: usize, layout: &Layout, detected: Option<&Part>) -> Result<()> {
         let damage = self.servers.status(server).damage;
         let known = &layout.known_damage;
-        ensure!(detected.is_some() || damage.len() <= known.len(), "reports damage that is none: {damage:?}");
+        ensure!(
+            detected.is_some() || damage.len() <= known.len(),
+            "reports corruption that is none: {damage:?}"
+        );
         let mut files = known.iter().chain(detected.map(|part| &part.file));
         if let Some(file) = files.find(|file| !damage.iter().any(|words| names(words, file))) {
-            self.tally.lock().unnamed.push(format!("{file} is damaged, and reported is {damage:?}"));
+            self.tally.lock().unnamed.push(format!("{file} is corrupt, and reported is {damage:?}"));
         }
         Ok(())
     }
@@ -162,7 +165,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Damages the files of a server that does not vote once more. After another start, it must not vote
+    /// Corrupts the files of a server that does not vote once more. After another start, it must not vote
     /// before the same index.
     async fn flip_again(&mut self, server: usize, last: u64) -> Result<()> {
         self.servers.stop(server, false).await?;
@@ -175,7 +178,7 @@ impl Cluster {
         self.evidence = copy::read(&directory)?;
         self.servers.start(server, false).await.context(format!("and {flip}: does not start"))?;
         self.check_no_vote(server, last).context(format!("and {flip} before the repair"))?;
-        self.tally.lock().count("without a vote, damaged again", 1);
+        self.tally.lock().count("without a vote, corrupt again", 1);
         Ok(())
     }
 
@@ -191,7 +194,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops the leader for a while. Checks that the damaged server does not vote for the only other server
+    /// Stops the leader for a while. Checks that the corrupt server does not vote for the only other server
     /// that runs.
     async fn watch_pair(&mut self, server: usize) -> Result<()> {
         let Some(leader) = self.servers.leads() else { return Ok(()) };
@@ -218,7 +221,7 @@ impl Cluster {
     }
 }
 
-/// Whether a message about damage names a file.
+/// Whether a message about corruption names a file.
 fn names(words: &str, file: &str) -> bool {
     let number = segment_number(file);
     words.contains(file) || number.is_some_and(|number| words.contains(&format!("segment {number} ")))

@@ -22,13 +22,13 @@ use crate::task::{Context as _, Result};
 const FETCHED: u64 = 90;
 /// Attempts to read a directory while the server writes to it.
 const ATTEMPTS: usize = 50;
-/// How long a server runs on with a damaged file.
+/// How long a server runs on with a corrupt file.
 const PROOF_OF_PROGRESS: Duration = Duration::from_millis(150);
 const POLL: Duration = Duration::from_millis(5);
 
 impl Cluster {
-    /// Flips a bit of a file in use. The server never serves the damage, and never stops for it. It replaces
-    /// the file if it reads it, and otherwise finds the damage at its next start.
+    /// Flips a bit of a file in use. The server never serves the corruption, and never stops for it. It replaces
+    /// the file if it reads it, and otherwise finds the corruption at its next start.
     pub(super) async fn flip_in_use(&mut self, number: usize) -> Result<()> {
         match number % 3 {
             0 => self.flip_and_go_on().await,
@@ -80,14 +80,14 @@ impl Cluster {
         self.look_back(flip, reader, how).await
     }
 
-    /// If a server has found more damage than the `known` one, waits until it has replaced the files, and
+    /// If a server has found more corruption than the `known` one, waits until it has replaced the files, and
     /// checks that they are sound. Returns whether it has found any.
     async fn await_repair(&self, server: usize, known: &[String], flip: &Flip) -> Result<bool> {
         if self.servers.fresh_status(server).await?.damage == known {
             return Ok(false);
         }
         let is_repaired = |status: &atomix::Status| !status.has_damaged_files();
-        let status = self.servers.until(server, "does not replace its damaged files", is_repaired).await?;
+        let status = self.servers.until(server, "does not replace its corrupt files", is_repaired).await?;
         ensure!(status.votes, "{flip} in use has cost the vote: {}", status.notice);
         read_live(&self.servers.directory(server))
             .await
@@ -124,7 +124,7 @@ impl Cluster {
         Ok(Some(flip))
     }
 
-    /// Stops the server, which must still run. Finds out what the flip has damaged, and starts the server
+    /// Stops the server, which must still run. Finds out what the flip has corrupted, and starts the server
     /// again.
     async fn look_back(&mut self, flip: Flip, reader: Reader, how: &'static str) -> Result<()> {
         let place = format!("{flip} in use of {}", address(reader.server));
@@ -168,9 +168,9 @@ impl Cluster {
     }
 }
 
-/// Returns the undamaged layout of what a server has left, and the part that was hit if the flipped byte is
+/// Returns the intact layout of what a server has left, and the part that was hit if the flipped byte is
 /// still there. A directory with the flip holds less or can't be read. So of the two directories that differ
-/// in this bit, the better one is the undamaged one.
+/// in this bit, the better one is the intact one.
 fn undo(flip: &Flip, mut image: Files) -> Result<(Layout, Option<Part>)> {
     let found = Layout::of(&image);
     if let Some(byte) = image.get_mut(&flip.part.file).and_then(|bytes| bytes.get_mut(flip.at)) {
@@ -189,7 +189,7 @@ fn undo(flip: &Flip, mut image: Files) -> Result<(Layout, Option<Part>)> {
     }
 }
 
-/// Reads the directory of a running server. Tries again while the files do not fit together.
+/// Reads the directory of a running server. Retries while the files do not fit together.
 async fn read_live(directory: &Path) -> Result<Layout> {
     let mut last = String::new();
     for _ in 0..ATTEMPTS {

@@ -37,7 +37,7 @@ pub(super) fn read(image: &Files) -> Result<Vec<SnapshotFile>, String> {
     Ok(snapshots)
 }
 
-/// Returns the length of the data, if header, data and description are undamaged.
+/// Returns the length of the data, if header, data and description are intact.
 fn whole(bytes: &[u8], id: (u64, u64)) -> Option<usize> {
     let head = header(bytes, 0, *b"ATOMIXSN")?;
     let size = usize::try_from(u64_at(head, 16)).ok()?;

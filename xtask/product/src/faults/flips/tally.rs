@@ -50,7 +50,7 @@ impl Tally {
         let detected = mended + self.with(Effect::NeedsRepair, true);
         let longest = self.without_vote.iter().max().map_or(0, Duration::as_millis);
         println!("flips: {detected} flips in bytes that a start reads: all detected; 0 served, 0 lost");
-        println!("  {mended} mended by the server, {by_entries} by entries, {by_snapshot} by a snapshot");
+        println!("  {mended} fixed by the server, {by_entries} by entries, {by_snapshot} by a snapshot");
         println!("flips: {} more in bytes that a start does not need", self.with(Effect::None, true));
         println!("flips: {} more in bytes without a meaning", self.with(Effect::None, false));
         println!("flips: longest time without a vote, with the other servers in reach: {longest} ms");

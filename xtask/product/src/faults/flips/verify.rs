@@ -16,7 +16,7 @@ pub(super) async fn look(directory: &Path, layout: &Layout, flipped: Option<&str
     let wanted: Vec<&str> = before.map(String::as_str).chain(flipped).collect();
     let named = |file: &&str| findings.iter().any(|finding| finding.file.as_deref() == Some(file));
     let right = wanted.iter().all(named) && wanted.is_empty() == findings.is_empty();
-    ensure!(right, "the damaged files are {wanted:?}, and the findings are {findings:?}");
+    ensure!(right, "the corrupt files are {wanted:?}, and the findings are {findings:?}");
     Ok(())
 }
 
@@ -46,7 +46,7 @@ mod tests {
         for (number, part) in layout.parts.iter().enumerate() {
             let directory = folder.path().join(number.to_string());
             copy::write(&directory, &image).expect("written");
-            look(&directory, &layout, None).await.expect("nothing is damaged");
+            look(&directory, &layout, None).await.expect("nothing is corrupt");
             let at = part.bytes.start + part.bytes.len() / 2;
             turn(&directory, &Flip { part: part.clone(), at, bit: 2 }).expect("flipped");
             let meant = part.class.means_something();

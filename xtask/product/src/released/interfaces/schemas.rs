@@ -32,7 +32,7 @@ struct Variant<'a> {
 pub(super) struct Schemas<'a> {
     released: &'a Value,
     present: &'a Value,
-    /// The pairs whose comparison is under way. A recursive schema leads back to one of them.
+    /// The pairs whose comparison is in progress. A recursive schema leads back to one of them.
     open: Vec<(&'a Value, &'a Value)>,
 }
 

@@ -94,7 +94,7 @@ impl<'a> Attempts<'a> {
         // The session may have expired unnoticed while this process was paused.
         if task.valid_for() <= self.grace {
             drop(task.give_back());
-            return Ok(lost("before the command was started: try again"));
+            return Ok(lost("before the command was started: retry"));
         }
         let (status, last_words) = match self.run(&task, text, &mut shutdown).await {
             Err(failure) => {

@@ -44,7 +44,7 @@ impl Progress {
         loop {
             sleep(POLL).await;
             let Ok(touched) = fs::metadata(&self.file).and_then(|file| file.modified()) else { continue };
-            // After an error, the next look tries again.
+            // After an error, the next look retries.
             if touched != extended_for && attempt.extend(self.extension).await.is_ok() {
                 extended_for = touched;
             }

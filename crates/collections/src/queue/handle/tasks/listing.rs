@@ -33,7 +33,7 @@ pub struct TaskInfo<T> {
     pub delay: Duration,
     /// How long its worker has had it. A waiting task has such a time while its late worker goes on.
     pub running_for: Option<Duration>,
-    /// Attempts so far, including one that is under way.
+    /// Attempts so far, including one that is in progress.
     pub attempts: u32,
     /// Why it returned the last time.
     pub returned: Option<Returned>,

@@ -139,7 +139,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
-    /// and later openings with other settings succeed with a warning in the log. An attempt that is under way
+    /// and later openings with other settings succeed with a warning in the log. An attempt that is in progress
     /// keeps its patience and its time limit, and a task that waits keeps its time.
     ///
     /// A new release with other settings opens the queue with the default ones, and then calls this:
@@ -175,7 +175,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are under way go on, and
+    /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are in progress go on, and
     /// clients can still submit. Returns `false` if the queue was paused already.
     ///
     /// ```

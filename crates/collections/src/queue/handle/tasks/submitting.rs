@@ -65,7 +65,7 @@ impl TaskOptions {
     }
 
     /// If a worker has the task with this [key](TaskOptions::key), this task is added all the same, and runs after
-    /// that one has ended. Use it if a task reads data that has just changed: the run under way may have missed
+    /// that one has ended. Use it if a task reads data that has just changed: the run in progress may have missed
     /// the change.
     ///
     /// While a task with the key waits, further ones are still not added.

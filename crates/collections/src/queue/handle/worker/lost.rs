@@ -51,7 +51,7 @@ impl LostAttempts {
     }
 }
 
-/// Attempts of a report that is under way. Dropping them puts them back.
+/// Attempts of a report that is in progress. Dropping them puts them back.
 struct Unconfirmed {
     attempts: Vec<(Index, u32)>,
     lost: LostAttempts,

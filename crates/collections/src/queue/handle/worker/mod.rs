@@ -128,7 +128,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         Worker { grace, ..self }
     }
 
-    /// Does tasks until this future is dropped. The tasks that are under way then return: see [the
+    /// Does tasks until this future is dropped. The tasks that are in progress then return: see [the
     /// module](crate::queue).
     ///
     /// # Errors

@@ -177,7 +177,7 @@ impl User {
         let queue = Handle::<Queue>::open(&self.session, QUEUE, &None, Sharing::Shared).await?;
         match self.random.below(4) {
             0 => {
-                // Both are under way at once, so that a crash of this client seldom leaves the queue paused.
+                // Both are in progress at once, so that a crash of this client seldom leaves the queue paused.
                 let (paused, resumed) = (tasks.pause(), tasks.resume());
                 paused.await?;
                 resumed.await?;
