@@ -108,9 +108,7 @@ impl Leader {
         };
         let reason = match admit_command(node, conditions, header, body) {
             Err(reason) => reason,
-            // The payload is a part of a receive buffer. The log would keep all of that alive, with its queries
-            // and its refused commands, and count only this part.
-            Ok(amounts) => match node.propose(Bytes::copy_from_slice(&payload), None) {
+            Ok(amounts) => match node.propose(self.payloads.copy(&payload), None) {
                 Ok(index) => {
                     attachment.logged = sequence;
                     if is_confined {

@@ -13,6 +13,7 @@ mod held;
 mod levels;
 pub(crate) mod logged_time;
 mod pace;
+mod payloads;
 mod queueing;
 mod readers;
 mod remedies;
@@ -34,6 +35,7 @@ use atomix_session::table::Backlog;
 use self::comparison::Comparison;
 use self::divergence::DivergenceDetector;
 use self::held::HeldReplies;
+use self::payloads::PayloadArena;
 use self::queueing::{CommandQueue, Queueing};
 use self::readers::AwaitedEvents;
 use crate::node::Node;
@@ -54,6 +56,7 @@ pub(crate) struct Leader {
     /// What the entries that are not applied yet use of their clients' limits, in the order of the log.
     charges: VecDeque<(Index, Arc<str>, Amounts)>,
     queueing: Queueing,
+    payloads: PayloadArena,
     /// Acknowledgements that have arrived during the present call: of events, and of replies.
     acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
     /// When each session was last heard.
@@ -146,6 +149,7 @@ impl Leader {
             dropped: false,
             charges: VecDeque::new(),
             queueing: Queueing::default(),
+            payloads: PayloadArena::default(),
             acknowledgements: BTreeMap::new(),
             liveness,
             deliveries: Deliveries::new(outbox),
