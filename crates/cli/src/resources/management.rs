@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use atomix::{Atomix, Deleted, Resumed};
+use atomix::{Atomix, Deleted, Error, ResourceError, Resumed, permissions};
 use futures_util::{StreamExt, stream};
 
 use crate::args::{At, folder};
@@ -60,9 +60,9 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
 /// Returns whether there was a resource.
 async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration) -> Result<bool> {
     if !force {
-        return Ok(atomix.delete(path).await?);
+        return Ok(atomix.delete(path).await.map_err(not_deleted)?);
     }
-    let deleted = atomix.delete_forced(path).await?;
+    let deleted = atomix.delete_forced(path).await.map_err(not_deleted)?;
     if deleted != Deleted::Revoking {
         return Ok(deleted == Deleted::Gone);
     }
@@ -78,6 +78,17 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
         Ok(())
     };
     Awaited::Release.announced(atomix, path, release).await.map(|()| true)
+}
+
+/// Explains a failed deletion. The usual remedy, `--force`, does not delete permissions.
+fn not_deleted(error: Error) -> Failure {
+    match error {
+        Error::Resource(ResourceError::InUse(path)) if path == permissions::PATH => failure!(
+            "{path} holds the permissions of this cluster: `atomix permit clear` removes them, and opens the \
+             cluster to all clients"
+        ),
+        other => other.into(),
+    }
 }
 
 /// Runs `atomix resume`.

@@ -59,6 +59,9 @@ async fn denials_exit_with_1() {
     for line in ["status", "member list", "member remove 1", "list"] {
         shell.run(&format!("{line} --timeout 1h")).await.check(1, &["give a certificate or a token"]);
     }
+    for line in ["delete /.atomix/permissions", "delete /.atomix --recursive --force"] {
+        shell.run(&format!("{line} --token-file rescue")).await.check(1, &["`atomix permit clear`"]);
+    }
     shell.out("permit clear --token-file rescue").await;
     assert!(shell.out("permit list").await.contains("no rules"));
 }
