@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use atomix_protocol::access::{Denial, Limit};
 use atomix_protocol::client::NotLogged;
 use atomix_protocol::envelope::Envelope;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::{Index, LinkId, SessionId};
 use atomix_session::Growth;
@@ -42,8 +43,8 @@ impl Quota {
     }
 
     /// Returns the setting, if there is one.
-    pub(crate) fn most(self, node: &Node) -> Option<u64> {
-        node.options.limits.get(&self.limit()).copied().filter(|most| *most != u64::MAX)
+    pub(crate) fn maximum(self, node: &Node) -> Option<u64> {
+        node.options.limits.get(&self.limit()).copied().filter(|max| *max != u64::MAX)
     }
 
     /// Returns what the applied state has.
@@ -66,7 +67,7 @@ impl Quota {
     }
 
     fn may_be_reached(self, node: &Node) -> bool {
-        self.most(node).is_some_and(|most| self.foreseen(node) >= most)
+        self.maximum(node).is_some_and(|max| self.foreseen(node) >= max)
     }
 
     /// Returns what a command can do to the amount that this quota counts.
@@ -84,7 +85,7 @@ impl Quota {
     /// Returns why a command that may add data does not pass, while this quota may be reached. If only earlier
     /// commands may reach it, the client sends this one again.
     fn refusal(self, node: &mut Node, id: LinkId) -> NotLogged {
-        let is_reached = self.most(node).is_some_and(|most| self.used(node) >= most);
+        let is_reached = self.maximum(node).is_some_and(|max| self.used(node) >= max);
         if node.accounts.check(self.limit(), is_reached).is_ok() {
             return NotLogged::Busy;
         }
@@ -95,7 +96,7 @@ impl Quota {
     }
 }
 
-/// The most memory that the commands add which this leader has logged, and not applied yet.
+/// The maximum memory that the commands add which this leader has logged, and not applied yet.
 #[derive(Debug, Default)]
 pub(crate) struct PendingMemory {
     /// The index of each command, ascending, with its memory.
@@ -122,12 +123,14 @@ impl PendingMemory {
     }
 }
 
-/// Returns the most memory that a command adds.
-fn most_memory(command: &Bytes) -> u64 {
+/// Returns the maximum memory that a command adds.
+fn max_memory(command: &Bytes) -> u64 {
     let bytes = command.len() as u64;
-    // A short configuration can ask for many shards.
-    let is_configured =
-        matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if open.configuration.len() > 1);
+    // A short configuration can ask for many shards. Transactions and keyed writes only look like openings.
+    let is_configured = matches!(
+        Envelope::decode(command),
+        Ok(Envelope::Open(open)) if open.configuration.len() > 1 && Feature::named(&open.kind).is_none()
+    );
     if is_configured {
         MEMORY_PER_COMMAND
     } else {
@@ -181,12 +184,12 @@ pub(crate) fn check(
 
 /// Counts the memory that the command at an index may add.
 fn reserve_memory(node: &mut Node, index: Index, session: SessionId, command: &Bytes) {
-    let Some(most) = Quota::Memory.most(node) else { return };
-    let memory = most_memory(command);
-    let room = most.saturating_sub(Quota::Memory.used(node));
+    let Some(max) = Quota::Memory.maximum(node) else { return };
+    let memory = max_memory(command);
+    let room = max.saturating_sub(Quota::Memory.used(node));
     // With much room, the command is not worth decoding. With less, overwrites must not keep new data waiting.
-    let has_much_room = node.accounts.pending_memory.sum + memory < room / 2;
-    if has_much_room || Quota::Memory.growth(node, session, command) == Growth::Stores {
+    let is_far_below_quota = node.accounts.pending_memory.sum + memory < room / 2;
+    if is_far_below_quota || Quota::Memory.growth(node, session, command) == Growth::Stores {
         node.accounts.pending_memory.add(index, memory);
     }
 }

@@ -29,25 +29,32 @@ fn is_refused<T>(result: Result<T, impl Display>) -> bool {
     result.err().inspect(|error| assert!(error.to_string().contains("quota"), "{error}")).is_some()
 }
 
-/// Asks a server to let a member with an id join a group, in a new session of the HTTP API.
-async fn joins_over_http(address: &str, path: &str) -> bool {
-    let ask = async |request: &str, headers: &str, body: &str| {
-        let mut link = TcpStream::connect(address).await.expect("connected");
-        let head = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{headers}");
-        let whole = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
-        link.write_all(whole.as_bytes()).await.expect("written");
-        let mut answer = String::new();
-        link.read_to_string(&mut answer).await.expect("an answer");
-        answer
+/// Sends one HTTP request, and returns the whole reply.
+async fn ask(address: &str, request: &str, headers: &str, body: &str) -> String {
+    let mut link = TcpStream::connect(address).await.expect("connected");
+    let head = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{headers}");
+    let whole = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
+    link.write_all(whole.as_bytes()).await.expect("written");
+    let mut answer = String::new();
+    link.read_to_string(&mut answer).await.expect("an answer");
+    answer
+}
+
+/// Returns a new session of the HTTP API. The gateway connects a moment after the server has a leader.
+async fn open_session(address: &str) -> String {
+    let open = async || {
+        Some(ask(address, "POST /v1/sessions", "", "{}").await).filter(|it| !it.starts_with("HTTP/1.1 503"))
     };
-    // The gateway connects a moment after the server has a leader.
-    let open =
-        async || Some(ask("POST /v1/sessions", "", "{}").await).filter(|it| !it.starts_with("HTTP/1.1 503"));
     let opened = atomix_cli::cluster::until("a session", WAIT, open).await.expect("a gateway");
     let (_, body) = opened.split_once("\r\n\r\n").expect("a body");
     let session: serde_json::Value = serde_json::from_str(body).expect("JSON");
-    let header = format!("atomix-session: {}\r\n", session["session"].as_str().expect(&opened));
-    let answer = ask(&format!("PUT /v1/groups/members{path}"), &header, r#"{"id": "a"}"#).await;
+    session["session"].as_str().expect(&opened).into()
+}
+
+/// Asks a server to let a member with an id join a group, in a new session of the HTTP API.
+async fn joins_over_http(address: &str, path: &str) -> bool {
+    let header = format!("atomix-session: {}\r\n", open_session(address).await);
+    let answer = ask(address, &format!("PUT /v1/groups/members{path}"), &header, r#"{"id": "a"}"#).await;
     let has_joined = answer.starts_with("HTTP/1.1 2");
     assert!(has_joined || answer.contains("quota"), "{answer}");
     has_joined
@@ -109,6 +116,41 @@ async fn at_the_memory_quota_fewer_bytes_pass_only_if_they_take_less_memory() ->
     shell.export("ATOMIX_CLUSTER", &cluster.addresses().join(","));
     let report = shell.run("doctor").await;
     assert!(report.code == Some(9) && report.out.contains("raise `max-state-memory`"), "{report:?}");
+    Ok(cluster.stop().await?)
+}
+
+#[tokio::test]
+async fn at_the_memory_quota_a_renewal_passes_only_if_the_entry_has_a_deadline() -> Test {
+    let (cluster, atomix) = server(&["--max-state-memory", "100KiB"]).await;
+    let map = atomix.map::<u32, String>("/map").await?;
+    map.put(&0, "").await?;
+    map.put_for(&1, "", DAY).await?;
+    map.put(&2, &"x".repeat(200_000)).await?;
+    assert!(is_refused(map.renew(&0, DAY).await));
+    assert!(map.renew(&1, DAY).await?);
+    assert!(!map.renew(&3, DAY).await?);
+    Ok(cluster.stop().await?)
+}
+
+#[tokio::test]
+async fn at_the_memory_quota_a_request_with_an_idempotency_key_can_free_memory() -> Test {
+    let http = free_addresses(1)?.remove(0);
+    let (cluster, atomix) = server(&["--max-state-memory", "100KiB", "--http", &http]).await;
+    open_session(&http).await;
+    let map = atomix.map::<String, String>("/map").await?;
+    map.put("small", "x").await?;
+    map.put("large", &"x".repeat(200_000)).await?;
+    let keyed = |key: &str| format!("idempotency-key: {key}\r\n");
+    let missing = ask(&http, "DELETE /v1/maps/entry/missing?key=k", &keyed("a"), "").await;
+    assert!(missing.starts_with("HTTP/1.1 404"), "{missing}");
+    for (removed, status) in [("small", 507), ("large", 200)] {
+        let body = serde_json::json!({"then": [
+            {"op": "map remove", "path": "/map", "key": removed},
+            {"op": "map put", "path": "/map", "key": "new", "value": ""},
+        ]});
+        let answer = ask(&http, "POST /v1/transactions", &keyed(removed), &body.to_string()).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{answer}");
+    }
     Ok(cluster.stop().await?)
 }
 

@@ -6,10 +6,10 @@ mod clients;
 mod commands;
 pub(crate) mod comparison;
 mod divergence;
-mod duties;
 mod events;
 mod expulsions;
 mod held;
+mod housekeeping;
 mod levels;
 pub(crate) mod logged_time;
 mod pace;
@@ -40,6 +40,7 @@ use self::queueing::{CommandQueue, Queueing};
 use self::readers::AwaitedEvents;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
+use crate::quotas::PendingMemory;
 
 /// What a leader keeps for one term.
 #[derive(Debug)]
@@ -74,12 +75,12 @@ pub(crate) struct Leader {
     released_reads: VecDeque<u64>,
     divergence: DivergenceDetector,
     comparison: Comparison,
-    duties: Duties,
+    housekeeping: Housekeeping,
 }
 
 /// Entries that a leader logs by itself.
 #[derive(Debug, Default)]
-struct Duties {
+struct Housekeeping {
     /// Silent sessions whose expiry is not in the log yet.
     silent: VecDeque<SessionId>,
     /// Sessions with too many unacknowledged events, to be given up by an entry.
@@ -161,7 +162,7 @@ impl Leader {
             released_reads: VecDeque::new(),
             divergence: DivergenceDetector::default(),
             comparison: Comparison::new(node),
-            duties: Duties { last_entry: node.now, ..Duties::default() },
+            housekeeping: Housekeeping { last_entry: node.now, ..Housekeeping::default() },
         };
         for session in node.table.withheld() {
             leader.await_events(node, session);
@@ -176,6 +177,7 @@ impl Leader {
         node.differences.on_step_down();
         // The charges end with the leadership, whether or not their entries are committed.
         self.applied(node, Index(u64::MAX));
+        node.accounts.pending_memory = PendingMemory::default();
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();
         let response = node.not_leader();
         for (session, attachment) in self.attachments {
@@ -190,7 +192,7 @@ impl Leader {
             redirect_reads(node, id);
             node.respond(id, response.clone());
         }
-        for id in self.opening.into_values().map(|(id, _)| id).chain(self.duties.upgrade.into_links()) {
+        for id in self.opening.into_values().map(|(id, _)| id).chain(self.housekeeping.upgrade.into_links()) {
             node.respond(id, response.clone());
         }
         node.stats.deposed_in_flight += u64::from(waited);
@@ -201,9 +203,9 @@ impl Leader {
         while let Some((_, account, amounts)) = self.charges.pop_front_if(|(entry, ..)| *entry <= index) {
             node.accounts.release(&account, amounts);
         }
-        self.duties.last_entry = node.now;
-        self.duties.time_entry.take_if(|entry| *entry <= index);
-        self.duties.fold.take_if(|entry| *entry <= index);
+        self.housekeeping.last_entry = node.now;
+        self.housekeeping.time_entry.take_if(|entry| *entry <= index);
+        self.housekeeping.fold.take_if(|entry| *entry <= index);
     }
 
     pub(crate) fn deliveries(&self) -> &Deliveries {

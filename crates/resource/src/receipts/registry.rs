@@ -10,7 +10,7 @@ use atomix_protocol::{InstanceId, SessionId, codec};
 use atomix_session::{Context as EntryContext, Growth, StateMachine};
 use bytes::Bytes;
 
-use super::table::{Owner, Receipt};
+use super::table::{Owner, RECEIPT_MEMORY, Receipt};
 use super::wire::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::fencing::wire::{innermost, refusal_in};
 use crate::registry::Registry;
@@ -20,7 +20,7 @@ use crate::state::operation::Reply;
 use crate::state::size::Measure;
 use crate::transaction::wire::{Call, Commit, decode_decision};
 
-/// Longest note that counts as no data, for the quota and for full disks.
+/// Maximum size of a note that counts as no data, for the quota and for full disks.
 const SHORT_NOTE: usize = 4 << 10;
 
 /// The resources and operations of a request. They decide which rights it needs.
@@ -140,24 +140,33 @@ impl Registry {
     /// Returns what an encoded [`Keyed`] can do to the size of the state. Receipts count only as memory.
     pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
+        let is_repeat = self.state.receipts.get(&keyed.key).is_some();
+        let adds_receipt = measure == Measure::Memory && !is_repeat;
+        let is_short = keyed.note.len() <= SHORT_NOTE;
         let growth = match keyed.command.as_ref().map(|command| (command, Request::decode(command))) {
             // The opening of its instance may not be applied yet.
             Some((_, Request::Operation { operation, body, .. })) => {
                 self.growth_by_operation(measure, session, operation, body).unwrap_or(Growth::Stores)
             }
+            Some((_, Request::Commit(open))) if adds_receipt => {
+                let receipt = RECEIPT_MEMORY + keyed.note.len();
+                match self.growth_by_transaction(measure, session, &open.configuration, receipt) {
+                    // The transaction removes enough for its receipt too.
+                    growth @ (Growth::Replaces | Growth::Exchanges) => return growth,
+                    growth => growth,
+                }
+            }
             Some((command, _)) => self.growth_by(measure, session, command),
+            // A note records that a request, such as a removal, has found nothing to do. If the leader refused it,
+            // the outcome would stay unknown, and the caller would retry for as long as the quota is reached.
+            None if is_short => return Growth::Passing,
             None => Growth::Passing,
         };
-        let is_repeat = self.state.receipts.get(&keyed.key).is_some();
         match growth {
             // The first request may have reached the quota, and its repeat must still get the reply.
             Growth::Stores | Growth::Replaces | Growth::Exchanges if is_repeat => Growth::Passing,
-            Growth::Replaces | Growth::Exchanges | Growth::Passing
-                if measure == Measure::Memory && !is_repeat =>
-            {
-                Growth::Stores
-            }
-            Growth::Frees | Growth::Reads if keyed.note.len() > SHORT_NOTE => Growth::Passing,
+            Growth::Replaces | Growth::Exchanges | Growth::Passing if adds_receipt => Growth::Stores,
+            Growth::Frees | Growth::Reads if !is_short => Growth::Passing,
             growth => growth,
         }
     }

@@ -16,11 +16,14 @@ use super::wire::Hash;
 pub const KEPT_FOR: Duration = Duration::from_secs(600);
 /// Bytes of receipts at which the servers refuse the new keys of a client that has them all. A client never has
 /// more than it leaves free of twice this amount, so the others still have room.
+#[doc(alias = "MAX_BYTES")]
 pub const MOST_BYTES: usize = 128 << 20;
 /// Bytes that a receipt counts beside its note and its reply. That is about its share of the memory.
 const RECEIPT_BYTES: usize = 224;
 /// Memory of a receipt beyond [`Receipt::bytes`], which can't change because replicas decide by it.
 const FURTHER_MEMORY: usize = 128;
+/// Memory of a receipt without its note and its reply.
+pub(super) const RECEIPT_MEMORY: usize = RECEIPT_BYTES + FURTHER_MEMORY;
 /// Maximum number of receipts that one command removes.
 const EXPIRED_PER_COMMAND: usize = 64;
 

@@ -15,7 +15,7 @@ use crate::state::memory;
 use crate::state::size::{Measure, SizeChange};
 use crate::transaction::wire::Commit;
 
-/// Longest command that counts as a release, although no resource says so.
+/// Maximum size of a command that counts as a release, although no resource says so.
 const RELEASE_BYTES: usize = 1 << 10;
 
 /// What the effects of a transaction add and remove.
@@ -50,7 +50,7 @@ impl Registry {
                 self.growth_by_operation(measure, session, operation, body)
             }
             Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
-            Request::Commit(open) => Some(self.growth_by_transaction(measure, session, &open.configuration)),
+            Request::Commit(open) => Some(self.growth_by_transaction(measure, session, &open.configuration, 0)),
             Request::Keyed(open) => Some(self.growth_by_keyed(measure, session, &open.configuration)),
             Request::Delegation(command) => Some(self.growth_by_delegation(measure, &command)),
             Request::Delete(_)
@@ -119,8 +119,9 @@ impl Registry {
         Some((resource, growth, change))
     }
 
-    /// Returns the net effect of an encoded [`Commit`] on the size of the state.
-    fn growth_by_transaction(&self, measure: Measure, session: SessionId, encoded: &[u8]) -> Growth {
+    /// Returns the net effect of an encoded [`Commit`] on the size of the state. `receipt` is the size of its
+    /// receipt, or zero.
+    pub(crate) fn growth_by_transaction(&self, measure: Measure, session: SessionId, encoded: &[u8], receipt: usize) -> Growth {
         let Some(commit) = Commit::decode(encoded) else { return Growth::Stores };
         let rank = |growth: &Growth| match growth {
             Growth::Frees => 0,
@@ -129,7 +130,7 @@ impl Registry {
             _ => 3,
         };
         let mut greatest = None;
-        let mut balance = Balance::default();
+        let mut balance = Balance { added: receipt, ..Balance::default() };
         for effect in &commit.effects {
             let predicted = self.predict(measure, session, effect.call.operation, effect.call.body.clone());
             let Some((resource, growth, change)) = predicted else { return Growth::Stores };

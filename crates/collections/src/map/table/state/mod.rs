@@ -154,6 +154,9 @@ impl<K: TableKind> Table<K> {
             };
             return Some(SizeChange { before, ..SizeChange::default() });
         }
+        if let Some(renew) = decode_as::<Renew>(command, body) {
+            return self.first_deadline(renew).filter(|_| measure == Measure::Memory);
+        }
         let keeping = decode_as::<WriteKeeping>(command, body);
         let keeps_deadline = keeping.is_some();
         let keeping =
@@ -178,6 +181,15 @@ impl<K: TableKind> Table<K> {
         // A write whose condition fails frees nothing.
         let before =
             if when.holds(held.as_ref().map(|held| held.version)) { before } else { before.min(after) };
+        Some(SizeChange { key, before, after })
+    }
+
+    /// Returns how a renewal changes the memory, if it gives an entry its first deadline. A deadline takes
+    /// several times the memory of a small entry.
+    fn first_deadline(&self, Renew { key, keep_ms }: Renew) -> Option<SizeChange> {
+        let is_first = keep_ms.is_some() && self.expiry.remaining(&key, ClusterTime::ZERO).is_none();
+        let held = self.entries.get(&key).filter(|_| is_first)?;
+        let [before, after] = [false, true].map(|expires| entry_memory(&key, &held.value, expires));
         Some(SizeChange { key, before, after })
     }
 
