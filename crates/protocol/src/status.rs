@@ -64,6 +64,7 @@ pub struct Status {
     /// part is unknown.
     pub abstains_until: Option<Index>,
     /// Corruption that the server has found on its disk, at its start or since, with the places, in words.
+    #[doc(alias = "corruption")]
     pub damage: Vec<String>,
     /// Whether the disk has only its reserve left. The server then accepts no commands.
     pub full: bool,
@@ -80,6 +81,7 @@ impl Status {
     pub const DISK_IS_SLOW: &str = "the disk is slow";
     /// First words of the part of [`Status::notice`] that reports corruption that a running server has found.
     /// Released clients look for these words, so they can't change.
+    #[doc(alias = "FILES_CORRUPT")]
     pub const FILES_DAMAGED: &str = "files are damaged";
     /// Beginning of the notice of a server at which the code of a resource does not return.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
@@ -88,7 +90,7 @@ impl Status {
     pub const CLIENT_HAS_ENDED: &str = "the program's client has ended";
 
     /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
-    /// a leader, has caught up with it, and has a disk that responds and has room. If it is to vote, it
+    /// a leader, has caught up with it, and has a disk that responds and has free space. If it is to vote, it
     /// votes. A server that has started from seeds need not be a member while the list of members is full.
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -126,6 +128,7 @@ impl Status {
     /// Returns whether the running server has found corruption in its files, and has not replaced them yet. It
     /// serves and votes meanwhile, but a restart would lose data.
     #[must_use]
+    #[doc(alias = "has_corrupt_files")]
     pub fn has_damaged_files(&self) -> bool {
         self.reports(Self::FILES_DAMAGED)
     }

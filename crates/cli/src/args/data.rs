@@ -342,7 +342,7 @@ Example:
   atomix topic follow /news --cluster 127.0.0.1:8701
 
 Text is printed with tabs, newlines and backslashes escaped. Messages of other types are printed as JSON. A line on standard error reports when
-the subscription has begun. If more than 5,000 messages or 8 MiB wait for this client, it loses its subscription, and exits with 1.")]
+the subscription has begun. If more than 16,384 messages or 32 MiB wait for this client, it loses its subscription, and exits with 1.")]
     Follow(ResourceQuery),
 }
 

@@ -106,7 +106,9 @@ fn row(arg: &Arg) -> Option<String> {
         if !choices.is_empty() {
             meaning += &format!(" [one of: {}]", choices.join(", "));
         }
-        if let [default] = arg.get_default_values() {
+        if let [default] = arg.get_default_values()
+            && !arg.is_hide_default_value_set()
+        {
             meaning += &format!(" [default: {}]", default.display());
         }
     }

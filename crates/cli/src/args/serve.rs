@@ -28,13 +28,14 @@ A server with --join becomes a member, and gets its vote when it has caught up. 
 rare case in which it then needs `atomix member promote`. With --as learner, it gets its vote only by `atomix member add`.
 
 If its disk fails, a server stops serving, but its process continues. Another server leads, and the status names the cause. When the process
-is ended, it exits with 6. While its disk is full, a server is not ready. The cluster accepts writes if enough other servers have room.
+is ended, it exits with 6. While its disk is full, a server is not ready. The cluster accepts writes if enough other servers have disk space.
 
 Never replace the data directory of a member with an older copy of a data directory while other members live. The cluster could lose writes
 that it has acknowledged. A server that has lost its data directory returns with an empty one and --join.
 
 The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
-another server. SIGHUP reloads the certificates, the token file and the log filter. The log names other changed settings, which need a restart.
+another server. SIGHUP reloads the certificates, the token file, the log filter, and the quotas and limits of clients.
+The log names other changed settings, which need a restart.
 
 Under systemd with Type=notify, the server reports when it is ready in the sense of /ready.")]
 pub(crate) struct Serve {

@@ -13,7 +13,8 @@ use super::Cluster;
 Examples:
   atomix export /team --cluster 127.0.0.1:8701 > team.jsonl
   atomix export /users --from atomix.backup | atomix import - --cluster 127.0.0.1:8701
-The export shows one point in time. From a cluster, it needs the right `manage` at /, and room for a backup in TMPDIR.
+
+The export shows one point in time. From a cluster, it needs the right `manage` at /, and disk space for a backup in TMPDIR.
 Locks and the like belong to sessions, and are left out. Exits with 1 if there is nothing at the path, or a resource
 whose data only a backup can hold.")]
 pub(crate) struct Export {
@@ -35,6 +36,7 @@ pub(crate) struct Export {
 Examples:
   atomix import team.jsonl --dry-run --cluster 127.0.0.1:8701
   atomix import team.jsonl --to /team-copy --cluster 127.0.0.1:8701
+
 The command checks the whole file and compares it with the cluster before it writes. It removes nothing. Exits with 2
 if the file has a fault, and with 1 if the cluster has other content and no option says what to do. Nothing is changed
 then. After an interruption or exit code 4, run the same command again: it adds what is missing, and no task twice.")]

@@ -31,7 +31,7 @@ const OF_SESSIONS: [&str; 8] =
 /// Version of the states that this program reads.
 const STATE_VERSION: u16 = 1;
 /// Maximum number of resources that one message names.
-const NAMED: usize = 5;
+const MAX_NAMED_RESOURCES: usize = 5;
 const OUTPUT_BYTES: usize = 64 << 10;
 
 type Records = Box<dyn Iterator<Item = Result<Record, RestoreError>>>;
@@ -169,7 +169,7 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
         skipped.partition(|resource| OF_SESSIONS.contains(&resource.kind.as_str()));
     let names = |all: &[&StoredResource]| {
         let names = Vec::from_iter(
-            all.iter().take(NAMED).map(|it| format!("{} ({})", it.path, short_name(&it.kind))),
+            all.iter().take(MAX_NAMED_RESOURCES).map(|it| format!("{} ({})", it.path, short_name(&it.kind))),
         );
         match all.len() - names.len() {
             0 => names.join(", "),
@@ -184,7 +184,7 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
         note(&format!("the export is incomplete: {finding}"));
     }
     if !of_sessions.is_empty() {
-        note(&format!("not exported, because their state belongs to sessions: {}", names(&of_sessions)));
+        note(&format!("not exported, because programs create them again when they connect: {}", names(&of_sessions)));
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub(crate) async fn run(args: &Import) -> Result {
         check_cluster(atomix, &input, args).await?;
         if let expired @ 1.. = input.facts.expired {
             note(&format!(
-                "warning: {expired} of the entries would have expired since the export, and get the time that they had left then"
+                "warning: {expired} of the entries would have expired since the export; each gets the time that it had left then"
             ));
         }
         let compared = Pass::run(atomix, &input, args, false).await;
