@@ -80,9 +80,8 @@ impl Status {
     /// First words of the part of [`Status::notice`] that reports a slow disk.
     pub const DISK_IS_SLOW: &str = "the disk is slow";
     /// First words of the part of [`Status::notice`] that reports corruption that a running server has found.
-    /// Released clients look for these words, so they can't change.
     #[doc(alias = "FILES_CORRUPT")]
-    pub const FILES_DAMAGED: &str = "files are damaged";
+    pub const FILES_DAMAGED: &str = "files are corrupt";
     /// Beginning of the notice of a server at which the code of a resource does not return.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
     /// First words of the part of [`Status::notice`] that reports a replica whose own client has lost its session,
