@@ -1,6 +1,6 @@
 //! The contract of all handles: every public method runs against each line that applies to it.
 //!
-//! `docs/guide/handles.md` states the contract, and shows how a resource joins this suite.
+//! `docs/internals/contract-suite.md` states the contract, and shows how a resource joins this suite.
 //!
 //! | module | content |
 //! |---|---|
