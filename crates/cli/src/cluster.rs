@@ -24,8 +24,8 @@ use crate::operations::status;
 use crate::server::config;
 use crate::signals;
 
-/// Longest wait for the status of a server.
-const STATUS: Duration = Duration::from_millis(500);
+/// Maximum wait for the status of a server.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Ports of servers lie between this one and the first ephemeral port. A client that connects from an
 /// ephemeral port to the same port of a stopped server would reach itself.
 const FIRST_PORT: u16 = 10_000;
@@ -279,13 +279,14 @@ impl Cluster {
     pub async fn status(&self, server: usize) -> Option<Status> {
         let tcp =
             credentials::transport(None, None).ok().filter(|_| self.servers[server].process.is_some())?;
-        status::query_one(&tcp, &self.servers[server].address, STATUS).await.ok()
+        status::query_one(&tcp, &self.servers[server].address, STATUS_TIMEOUT).await.ok()
     }
 
     /// Returns the status of each running server.
     pub async fn statuses(&self) -> Vec<Option<Status>> {
         let Ok(tcp) = credentials::transport(None, None) else { return vec![None; self.size()] };
-        let answers = status::query(&tcp, &self.addresses(), STATUS).await.into_iter().zip(&self.servers);
+        let answers =
+            status::query(&tcp, &self.addresses(), STATUS_TIMEOUT).await.into_iter().zip(&self.servers);
         answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()
     }
 

@@ -11,7 +11,7 @@ use atomix_service::internal::variables::Reader;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::{Command, as_released, behind_command, command_line};
-use crate::exit::{Exit, Failure, Result, complain, denial, failure};
+use crate::exit::{Exit, Failure, Result, denial, failure, print_failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status, upgrade};
 use crate::output::{stderr, warnings};
 use crate::resources::{
@@ -116,18 +116,18 @@ fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     };
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return complain(&failure!("can't start threads: {error}")).into(),
+        Err(error) => return print_failure(&failure!("can't start threads: {error}")).into(),
     };
     let result = runtime.block_on(execute(command, &line, register, storages));
     // Tasks that still run are not needed after the command.
     runtime.shutdown_background();
     stderr::flush();
-    result.map_or_else(|failure| complain(&denial::of_command(&line, failure)).into(), ExitCode::from)
+    result.map_or_else(|failure| print_failure(&denial::of_command(&line, failure)).into(), ExitCode::from)
 }
 
 /// Ends the process with the help text, or with the fault in its command line.
 fn refuse(error: &clap::Error) -> ! {
-    if error.use_stderr() && !stderr::has_room() {
+    if error.use_stderr() && !stderr::is_writable() {
         std::process::exit(error.exit_code());
     }
     if error.kind() == clap::error::ErrorKind::MissingRequiredArgument {

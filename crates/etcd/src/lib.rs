@@ -47,7 +47,7 @@ pub use crate::gateway::{Gateway, GatewayBuilder};
 pub use crate::import::{Import, ImportError, Imported, Progress};
 pub use crate::store::PATH;
 
-/// The setting for the longest command with which etcd's longest request of 1.5 MiB fits.
+/// The setting for the maximum command size with which etcd's longest request of 1.5 MiB fits.
 pub const COMMAND_BYTES: usize = atomix::resource::limits::COMMAND_BYTES_MAX;
 
 /// The default quota of the key space, as in etcd.

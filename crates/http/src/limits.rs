@@ -15,9 +15,9 @@ pub struct Limits {
     pub body_bytes: usize,
     /// Maximum bytes of all bodies that arrive, or that wait for the cluster: 256 MiB.
     pub arriving_bytes: usize,
-    /// Longest time in which a body must arrive: 30 s.
+    /// Maximum time in which a body must arrive: 30 s.
     pub body_time: Duration,
-    /// Longest wait for one answer of the cluster: 10 s. A write is then *unknown*, if it was sent. A request
+    /// Maximum wait for one answer of the cluster: 10 s. A write is then *unknown*, if it was sent. A request
     /// may first need answers for its session and its resource.
     pub operation_time: Duration,
     /// Maximum number of callers with different tokens or certificates: 1,024. Each has a session in the cluster.
@@ -27,11 +27,13 @@ pub struct Limits {
     pub sessions: usize,
     /// Maximum number of grants that one session holds or waits for: 1,024.
     pub session_grants: usize,
-    /// Shortest time to live of a session: 500 ms.
+    /// Minimum time to live of a session: 500 ms.
+    #[doc(alias = "min_ttl")]
     pub shortest_ttl: Duration,
-    /// Longest time to live of a session: 1 h.
+    /// Maximum time to live of a session: 1 h.
+    #[doc(alias = "max_ttl")]
     pub longest_ttl: Duration,
-    /// Longest time for which one request waits for a grant: 30 s.
+    /// Maximum time for which one request waits for a grant: 30 s.
     pub wait_time: Duration,
     /// Maximum number of open streams of events: 8,192.
     pub streams: usize,

@@ -51,7 +51,7 @@ pub enum ResourceError {
     ReplyTooLarge {
         /// Length of the reply.
         bytes: u64,
-        /// Longest reply that the server can send.
+        /// Maximum size of a reply that the server can send.
         most: u64,
     },
     /// The value could not be encoded, or could not be read back from its encoding. Nothing was sent.

@@ -38,7 +38,7 @@ pub(crate) struct WaitLimit {
 }
 
 impl WaitLimit {
-    /// Returns the longest wait, if there is a limit.
+    /// Returns the maximum wait, if there is a limit.
     pub(crate) fn limit(&self) -> Option<Duration> {
         if self.no_wait { Some(Duration::ZERO) } else { self.wait }
     }

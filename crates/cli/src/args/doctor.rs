@@ -8,7 +8,7 @@ use super::ClusterQuery;
 use super::values::{duration, size};
 
 #[derive(Debug, Args)]
-#[command(mut_arg("timeout", |timeout| timeout.default_value("3s").help("Longest wait for each answer")))]
+#[command(mut_arg("timeout", |timeout| timeout.default_value("3s").help("Timeout for each answer")))]
 #[command(after_help = "\
 Examples:
   atomix doctor --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703

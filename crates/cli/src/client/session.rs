@@ -19,7 +19,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two checks of an awaited condition.
 pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// Time to close a session that has probably ended already.
-pub(crate) const COURTESY: Duration = Duration::from_secs(1);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Filter for the log lines that say why a TLS handshake has failed.
 pub(crate) const TLS_WARNINGS: &str = "atomix_transport_tls=warn";
 
@@ -78,7 +78,7 @@ async fn run(cluster: &Cluster, recovers: bool, command: Command<'_>) -> Result<
     };
     let (result, limit) = tokio::select! {
         result = command(atomix.clone()) => (explained(&atomix, result), cluster.timeout),
-        failure = &mut parent_ended => (Err(failure), COURTESY),
+        failure = &mut parent_ended => (Err(failure), CLOSE_TIMEOUT),
     };
     close(&atomix, limit).await;
     result

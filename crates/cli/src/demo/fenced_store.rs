@@ -13,7 +13,7 @@ use tokio::net::UdpSocket;
 use super::tasks::{Log, Tasks};
 use crate::exit::Result;
 
-/// Greatest length of a datagram.
+/// Maximum length of a datagram.
 const DATAGRAM: usize = 128;
 
 /// Whether a write was done. A refusal has the greatest token so far.

@@ -32,8 +32,8 @@ use crate::exit::{Exit, Result, ensure, failure, say};
 use crate::output::stderr;
 use crate::signals::unless_interrupted;
 
-/// Time limit of the whole demo.
-const AT_MOST: Duration = Duration::from_secs(50);
+/// Timeout of the whole demo.
+const DEMO_TIMEOUT: Duration = Duration::from_secs(50);
 /// Lines of each server's log that the demo prints after a failure.
 const LOG_LINES: usize = 15;
 
@@ -44,7 +44,7 @@ const LOG_LINES: usize = 15;
 pub(crate) async fn run() -> Result {
     let mut stage = Stage::start()?;
     let late = |_| failure!("the demo took too long; is this machine overloaded?");
-    let parts = async { tokio::time::timeout(AT_MOST, parts::run(&mut stage)).await.map_err(late)? };
+    let parts = async { tokio::time::timeout(DEMO_TIMEOUT, parts::run(&mut stage)).await.map_err(late)? };
     let result = unless_interrupted(parts).await;
     let (summary, all_held) = (stage.summary(), stage.all_held());
     let is_interrupted = matches!(&result, Err(failure) if failure.exit == Exit::Interrupted);

@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::exit::{Result, say};
 use crate::output::table::Table;
 
-/// Longest wait for a single event.
+/// Maximum wait for a single event.
 pub(super) const WAIT: Duration = Duration::from_secs(15);
 
 /// Maximum length of a line of the output.

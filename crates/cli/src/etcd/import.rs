@@ -10,7 +10,7 @@ use crate::args::{Etcd, EtcdImport};
 use crate::client::session;
 use crate::exit::{Failure, Result, failure, note, say};
 
-/// Shortest time between two lines of progress.
+/// Minimum time between two lines of progress.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {

@@ -97,7 +97,7 @@ pub(crate) fn write(bytes: &[u8]) {
     match try_write(bytes) {
         Ok(true) => {}
         Ok(false) => std::process::exit(Exit::Ok as i32),
-        Err(failure) => std::process::exit(complain(&failure) as i32),
+        Err(failure) => std::process::exit(print_failure(&failure) as i32),
     }
 }
 
@@ -113,7 +113,9 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
                 "can't write to standard output: {error}; the command may have taken effect, so check before you retry"
             )
         }
-        Err(error) => bail!("can't write to standard output: {error}; make room, or choose another target"),
+        Err(error) => {
+            bail!("can't write to standard output: {error}; free disk space, or choose another target")
+        }
     }
 }
 
@@ -125,7 +127,7 @@ pub(crate) fn note(words: &str) {
 }
 
 /// Prints a failure as a [`note`], and returns its exit code.
-pub(crate) fn complain(failure: &Failure) -> Exit {
+pub(crate) fn print_failure(failure: &Failure) -> Exit {
     note(&failure.message);
     failure.exit
 }
@@ -287,7 +289,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
             "a command may have 1 MiB, including its key, value or message: send less at once"
         }
         ResourceError::NotDone(NotDone::Full) => {
-            "nothing was changed; delete data (`atomix list --sort bytes` finds the largest) or make room on the disks of the servers, and they accept commands again"
+            "nothing was changed; delete data (`atomix list --sort bytes` finds the largest) or free space on the disks of the servers, and they accept commands again"
         }
         ResourceError::NotDone(NotDone::OverQuota) => {
             "nothing was changed; `atomix list --sort bytes` finds the largest resources"

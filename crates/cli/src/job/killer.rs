@@ -23,12 +23,12 @@ const RECENT: i32 = 256;
 /// Number of rounds after which those ids are searched again.
 const RECENT_EVERY: usize = 8;
 /// Number of ids that are searched above an ended process, where its children probably are.
-const OFFSPRING: i32 = 16;
+const CHILD_IDS: i32 = 16;
 /// Maximum number of ended children that one round waits for.
-const REAPED: usize = 1_024;
-/// Shortest time between two rounds when all ids were searched. It doubles while no child ends.
+const MAX_REAPED: usize = 1_024;
+/// Minimum time between two rounds when all ids were searched. It doubles while no child ends.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
-/// Longest such time.
+/// Maximum time between two such rounds.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Kills the processes of a command, round by round.
@@ -82,7 +82,7 @@ impl Killer {
         }
         if is_thorough || self.rounds.is_multiple_of(RECENT_EVERY) {
             let newest = children::newest_id().map_or(0, Pid::as_raw_pid);
-            found += self.kill_children(children::ids(newest - RECENT..newest + OFFSPRING));
+            found += self.kill_children(children::ids(newest - RECENT..newest + CHILD_IDS));
         }
         if !has_searched_all {
             return Some(Duration::ZERO);
@@ -107,7 +107,7 @@ impl Killer {
     /// Waits for the children that have ended, and returns whether there were any. A process that forks and
     /// exits again and again is caught by the id of its last parent.
     fn reap(&mut self) -> bool {
-        for reaped in 0..REAPED {
+        for reaped in 0..MAX_REAPED {
             // The runtime waits for the supervisors of other commands, and needs their exit codes.
             let next = if siblings::exist_beside(self.descendants.supervisor) {
                 match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
@@ -119,7 +119,7 @@ impl Killer {
             };
             let Ok(Some((ended, _))) = next else { return reaped > 0 };
             self.descendants.strangers.retain(|stranger| *stranger != ended);
-            self.kill_children(children::ids(ended.as_raw_pid()..ended.as_raw_pid() + OFFSPRING));
+            self.kill_children(children::ids(ended.as_raw_pid()..ended.as_raw_pid() + CHILD_IDS));
         }
         true
     }

@@ -106,7 +106,7 @@ pub(crate) async fn run_with<G: Grant>(
 pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Result<u8> {
     let result = session::explained(atomix, result);
     let is_lost = matches!(&result, Err(failure) if failure.exit == Exit::LockLost);
-    session::close(atomix, if is_lost { session::COURTESY } else { at.cluster.timeout }).await;
+    session::close(atomix, if is_lost { session::CLOSE_TIMEOUT } else { at.cluster.timeout }).await;
     result
 }
 

@@ -29,8 +29,8 @@ use crate::signals::Signals;
 
 /// Maximum number of ended children between two looks at the link and the deadline. A command may leave orphans faster
 /// than this process waits.
-const REAPED: usize = 64;
-/// Longest time between two checks of the deadline. Timers stop while the machine is suspended, but the clock
+const MAX_REAPED: usize = 64;
+/// Maximum time between two checks of the deadline. Timers stop while the machine is suspended, but the clock
 /// of the deadline does not.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the runtime to notice a signal that has arrived.
@@ -152,7 +152,7 @@ impl Supervisor {
 
     /// Waits for children that have ended or were stopped. Returns whether there may be more.
     fn reap(&mut self) -> rustix::io::Result<bool> {
-        for _ in 0..REAPED {
+        for _ in 0..MAX_REAPED {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, status))) if pid == self.command && self.code.is_none() => self.changed(status),
                 Ok(Some(_)) | Err(Errno::INTR) => {}

@@ -14,13 +14,14 @@ use super::{Ending, Interrupt, Job, Status, terminal};
 use crate::output::stderr;
 use crate::signals::Signals;
 
-/// Shortest time between two checks of the grant.
+/// Minimum time between two checks of the grant.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// Longest such time. Timers stop while the machine is suspended, but the clock of sessions does not.
+/// Maximum time between two such checks. Timers stop while the machine is suspended, but the clock of
+/// sessions does not.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Processes that outlive the command are named after this time. Most of them end at once.
 const NAME_AFTER: Duration = Duration::from_millis(500);
-/// Longest time until a signal stops this process. The kernel ignores that signal if no shell could continue
+/// Maximum time until a signal stops this process. The kernel ignores that signal if no shell could continue
 /// the process.
 const STOP: Duration = Duration::from_millis(100);
 

@@ -299,20 +299,20 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
         answered(answers).max_by_key(|status| status.configuration_index).filter(|newest| !newest.joint)?;
     let voters = || newest.members.iter().filter(|member| member.kind == MemberKind::Voter);
     let repairing = || answered(answers).filter(|status| status.abstains_until.is_some());
-    let damaged = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
-    let addresses: Vec<&str> = damaged.map(|voter| voter.client_address.as_str()).collect();
-    let damaged = addresses.len();
+    let corrupt = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
+    let addresses: Vec<&str> = corrupt.map(|voter| voter.client_address.as_str()).collect();
+    let corrupt = addresses.len();
     let voters = voters().count();
     let addresses = addresses.join(", ");
     let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
     // A server of a cluster that is not formed yet knows no voters.
-    let lacks_majority = damaged > 0 && voters - damaged < needed;
+    let lacks_majority = corrupt > 0 && voters - corrupt < needed;
     if is_led || !lacks_majority {
         return None;
     }
     Some(format!(
-        "{damaged} of {voters} voters have no vote until they are repaired ({addresses}). \
+        "{corrupt} of {voters} voters have no vote until they are repaired ({addresses}). \
          Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`"
     ))
 }
@@ -360,7 +360,7 @@ mod tests {
         }
     }
 
-    const DAMAGE: &str = "log-0000000000000001.seg at 64: batch 1 fails";
+    const CORRUPTION: &str = "log-0000000000000001.seg at 64: batch 1 fails";
 
     /// Answers of three voters: role, end of the repair, and whether the server found corruption.
     fn servers(states: [(&str, Option<u64>, bool); 3]) -> Vec<Answer> {
@@ -375,13 +375,13 @@ mod tests {
                 priority: 0,
             })
             .collect();
-        let answer = |(place, (role, until, damaged)): (usize, (&str, Option<u64>, bool))| Answer {
+        let answer = |(place, (role, until, corrupt)): (usize, (&str, Option<u64>, bool))| Answer {
             address: address(place),
             status: Ok(Status {
                 server: Some(ServerId(place as u64)),
                 role: role.into(),
                 abstains_until: until.map(Index),
-                damage: if damaged { vec![DAMAGE.into()] } else { vec![] },
+                damage: if corrupt { vec![CORRUPTION.into()] } else { vec![] },
                 members: members.clone(),
                 ..Status::default()
             }),
@@ -396,9 +396,9 @@ mod tests {
             ("follower", Some(7), true),
             ("follower", None, true),
         ]));
-        assert!(text.contains(&format!("127.0.0.1:2: corrupt: {DAMAGE}\n")), "{text}");
-        assert!(text.contains(&format!("repaired: {DAMAGE}\n")), "{text}");
-        assert_eq!(text.matches(DAMAGE).count(), 2, "{text}");
+        assert!(text.contains(&format!("127.0.0.1:2: corrupt: {CORRUPTION}\n")), "{text}");
+        assert!(text.contains(&format!("repaired: {CORRUPTION}\n")), "{text}");
+        assert_eq!(text.matches(CORRUPTION).count(), 2, "{text}");
         assert!(!text.contains("votes"), "one of three is no majority: {text}");
         for role in ["removed", "joiner", "failed"] {
             assert!(!as_text(&servers([(role, None, true); 3])).contains("repaired"), "{role}");

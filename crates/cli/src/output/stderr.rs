@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 /// Maximum bytes that wait for the reader.
 const QUEUE_BYTES: usize = 4 << 20;
-/// Longest wait of [`flush`].
+/// Maximum wait of [`flush`].
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
@@ -86,7 +86,7 @@ fn queue(text: &[u8]) {
     if queue.has_thread {
         queue.push(text);
         FILLED.notify_one();
-    } else if has_room() {
+    } else if is_writable() {
         // A limit of processes is reached, which the message probably reports.
         write(text);
     }
@@ -103,18 +103,18 @@ pub(crate) fn flush() {
 }
 
 /// Returns whether a short write would not wait.
-pub(crate) fn has_room() -> bool {
-    await_room(PollTimeout::ZERO)
+pub(crate) fn is_writable() -> bool {
+    await_writable(PollTimeout::ZERO)
 }
 
-fn await_room(limit: PollTimeout) -> bool {
+fn await_writable(limit: PollTimeout) -> bool {
     poll(&mut [PollFd::new(io::stderr().as_fd(), PollFlags::POLLOUT)], limit).is_ok_and(|ready| ready > 0)
 }
 
 /// Keeps the message of a panic from blocking its thread. A server survives the panic of a resource.
 pub(crate) fn guard_panics() {
     let earlier = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| if has_room() { earlier(panic) } else { tell(panic) }));
+    panic::set_hook(Box::new(move |panic| if is_writable() { earlier(panic) } else { tell(panic) }));
 }
 
 fn write_queued() {
@@ -142,7 +142,7 @@ fn write(mut text: &[u8]) {
             Ok(written @ 1..) => text = &text[written..],
             Err(Errno::INTR) => {}
             // Another process that shares the file has made it non-blocking.
-            Err(Errno::AGAIN) => _ = await_room(PollTimeout::NONE),
+            Err(Errno::AGAIN) => _ = await_writable(PollTimeout::NONE),
             // There is no other place to report the failure.
             _ => return,
         }

@@ -20,7 +20,7 @@ use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print, say};
 use crate::job;
 use crate::output::stderr;
 use crate::output::text::{WithData, field, or_unreadable};
-use crate::resources::holders::{Named, announced, holders_in_words};
+use crate::resources::holders::{Participants, announced, holders_in_words};
 use crate::resources::values::typed;
 use crate::signals::{Signals, unless_interrupted};
 
@@ -57,7 +57,7 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
         }
         Lock::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
             let found = session::with(&at.cluster, async |atomix| {
-                Ok((inspect(atomix, &at.path).await?, Named::at(atomix, &at.path).await?))
+                Ok((inspect(atomix, &at.path).await?, Participants::at(atomix, &at.path).await?))
             });
             let (found, named) = found.await?;
             named.print(json, long, lock_forms(found));
@@ -82,7 +82,7 @@ async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> 
     granted(atomix, share, "lock", at, wait).await
 }
 
-/// Fails if a request with a time limit got no grant. `kind` is the command that shows the holders.
+/// Fails if a request with a timeout got no grant. `kind` is the command that shows the holders.
 async fn granted<G>(
     atomix: &Atomix,
     grant: Option<G>,

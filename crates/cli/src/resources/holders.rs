@@ -21,12 +21,12 @@ use crate::output::stderr;
 use crate::output::text::name;
 
 /// Maximum number of lines of holders and waiters in the status of a resource.
-const STATUS_LINES: usize = 100;
+const MAX_STATUS_LINES: usize = 100;
 /// Maximum number of clients in a message.
-const NAMED: usize = 3;
+const MAX_NAMED_CLIENTS: usize = 3;
 /// Time after which a command says that it waits. A shorter wait is not worth a line in a job's log.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// Longest time between two attempts to learn what a command waits for.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(500);
+/// Maximum time between two attempts to learn what a command waits for.
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 
 /// Runs `atomix holders`.
@@ -70,14 +70,14 @@ pub(crate) fn explain_version(error: Error) -> Failure {
 }
 
 /// The holders and waiters in the status of a resource. `None` if the servers are too old to name them.
-pub(crate) struct Named(Option<Vec<Participant>>);
+pub(crate) struct Participants(Option<Vec<Participant>>);
 
-impl Named {
+impl Participants {
     /// Reads the holders and waiters of a resource.
     pub(crate) async fn at(atomix: &Atomix, path: &str) -> Result<Self> {
         match atomix.participants_at(path).await {
-            Err(error) if is_too_old(&error) => Ok(Named(None)),
-            found => Ok(Named(Some(found?))),
+            Err(error) if is_too_old(&error) => Ok(Participants(None)),
+            found => Ok(Participants(Some(found?))),
         }
     }
 
@@ -85,7 +85,7 @@ impl Named {
     pub(crate) fn below(&self, text: String) -> String {
         let found = self.0.as_deref().unwrap_or_default();
         let Some(first) = found.first() else { return text };
-        let (shown, rest) = found.split_at(found.len().min(STATUS_LINES));
+        let (shown, rest) = found.split_at(found.len().min(MAX_STATUS_LINES));
         let text = format!("{text}\n\n{}", participant_table(shown, false));
         if rest.is_empty() {
             return text;
@@ -97,13 +97,13 @@ impl Named {
     /// Returns the JSON of a status with the holders and waiters, as one line.
     pub(crate) fn within(&self, status: impl Serialize) -> String {
         #[derive(Serialize)]
-        struct Whole<T> {
+        struct StatusWithParticipants<T> {
             #[serde(flatten)]
             status: T,
             participants: Option<Vec<Value>>,
         }
         let participants = self.0.as_ref().map(|found| found.iter().map(participant_json).collect());
-        json_line(&Whole { status, participants })
+        json_line(&StatusWithParticipants { status, participants })
     }
 
     /// Prints one of the two forms of a status. A script gets the table only with `is_long`.
@@ -123,13 +123,13 @@ impl At {
     pub(crate) async fn status<H: ResourceHandle, T>(
         &self,
         inspect: impl AsyncFnOnce(H) -> Result<T>,
-    ) -> Result<(Option<T>, Named)> {
+    ) -> Result<(Option<T>, Participants)> {
         session::with(&self.cluster, async |atomix| {
             let found = match atomix.exists(&self.path).await? {
                 Some(_) => Some(inspect(atomix.get(&self.path).await?).await?),
                 None => None,
             };
-            Ok((found, Named::at(atomix, &self.path).await?))
+            Ok((found, Participants::at(atomix, &self.path).await?))
         })
         .await
     }
@@ -163,7 +163,7 @@ impl Awaited {
 
     /// Failures stay silent here, because the request reports those that matter.
     async fn announce(self, atomix: &Atomix, path: &str) -> Infallible {
-        let mut pause = PATIENCE;
+        let mut pause = ANNOUNCE_AFTER;
         loop {
             sleep(pause).await;
             // A slow cluster may not have applied the request yet.
@@ -208,7 +208,7 @@ async fn holders(atomix: &Atomix, path: &str) -> Result<Vec<Participant>, Error>
 
 /// Returns the holders of a resource in words, if the cluster names them at once.
 pub(crate) async fn holders_in_words(atomix: &Atomix, path: &str) -> Option<String> {
-    let found = timeout(session::COURTESY, holders(atomix, path)).await.ok()?.ok()?;
+    let found = timeout(session::CLOSE_TIMEOUT, holders(atomix, path)).await.ok()?.ok()?;
     (!found.is_empty()).then(|| in_words(&found))
 }
 
@@ -222,6 +222,6 @@ fn in_words(participants: &[Participant]) -> String {
         };
         format!("session {} of {client} {}{time}", client.session, activity(participant))
     };
-    let named: Vec<String> = participants.iter().take(NAMED).map(sentence).collect();
-    named.join("; ") + if participants.len() > NAMED { "; and there are more" } else { "" }
+    let named: Vec<String> = participants.iter().take(MAX_NAMED_CLIENTS).map(sentence).collect();
+    named.join("; ") + if participants.len() > MAX_NAMED_CLIENTS { "; and there are more" } else { "" }
 }

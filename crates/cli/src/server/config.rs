@@ -50,7 +50,7 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
         );
     }
     if let Some(warning) =
-        System.memory_limit_bytes().and_then(|most| memory_warning(&checked.flags.limits, most))
+        System.memory_limit_bytes().and_then(|max| memory_warning(&checked.flags.limits, max))
     {
         note(&warning);
     }
@@ -67,11 +67,11 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
 }
 
 /// Compares the quotas with the memory limit of this process.
-fn memory_warning(limits: &[(Limit, u64)], most: u64) -> Option<String> {
+fn memory_warning(limits: &[(Limit, u64)], max: u64) -> Option<String> {
     let quota = |wanted| limits.iter().find(|(limit, _)| *limit == wanted).map(|(_, bytes)| *bytes);
     let [memory, bytes] =
         [Limit::StateMemory, Limit::StateBytes].map(|it| quota(it).filter(|it| *it != u64::MAX));
-    let (problem, remedy) = atomix::doctor::memory_shortage(most, memory, bytes, None)?;
+    let (problem, remedy) = atomix::doctor::memory_shortage(max, memory, bytes, None)?;
     Some(format!("warning: here {problem}: {remedy}"))
 }
 

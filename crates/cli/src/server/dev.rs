@@ -15,7 +15,7 @@ use crate::args::Dev;
 use crate::exit::{Result, failure, note, say};
 use crate::output::warnings::warn_of_variables;
 use crate::server::logging::Log;
-use crate::server::reload::Hangups;
+use crate::server::reload::ReloadSignals;
 use crate::server::serve::allow_many_files;
 use crate::signals::{ENDINGS, Signals};
 
@@ -24,7 +24,7 @@ const HTTP: &str = "127.0.0.1:8700";
 
 /// Runs a cluster until a signal ends it.
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
-    let mut hangups = Hangups::listen()?;
+    let mut reload_signals = ReloadSignals::listen()?;
     warn_of_variables(Reader::Dev);
     let _log = Log::start(
         from_environment("log").map(|filter| filter.to_string_lossy().into_owned()).as_deref(),
@@ -69,7 +69,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     loop {
         tokio::select! {
             _ = signals.next() => break,
-            () = hangups.next() => note("SIGHUP: `atomix dev` has no files to reload; SIGINT or SIGTERM stops it"),
+            () = reload_signals.next() => note("SIGHUP: `atomix dev` has no files to reload; SIGINT or SIGTERM stops it"),
         }
     }
     let stopping = async {

@@ -127,9 +127,9 @@ fn is_level(word: &str) -> bool {
 }
 
 fn is_like_a_level(word: &str) -> bool {
-    const SLIPS: usize = 2;
+    const MAX_TYPOS: usize = 2;
     let levels = ["error", "warn", "info", "debug", "trace"];
-    levels.iter().any(|level| strsim::damerau_levenshtein(level, &word.to_lowercase()) <= SLIPS)
+    levels.iter().any(|level| strsim::damerau_levenshtein(level, &word.to_lowercase()) <= MAX_TYPOS)
 }
 
 /// Returns why a part of a filter would select nothing. `EnvFilter` takes any word for the name of a crate.

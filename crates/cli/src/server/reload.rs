@@ -20,14 +20,14 @@ const LOG_TARGET: &str = "atomix_cli::reload";
 
 /// The signals that ask a server to reload.
 #[derive(Debug)]
-pub(crate) struct Hangups(unix::Signal);
+pub(crate) struct ReloadSignals(unix::Signal);
 
-impl Hangups {
+impl ReloadSignals {
     /// From now on SIGHUP does not end this process. A server under `nohup` reloads too.
     pub(crate) fn listen() -> io::Result<Self> {
         let signals = unix::signal(SignalKind::hangup())?;
         signals::hold_back_hangup(false);
-        Ok(Hangups(signals))
+        Ok(ReloadSignals(signals))
     }
 
     /// Waits for the next signal. It may have arrived before the call.
@@ -66,10 +66,10 @@ impl<'a> Reloader<'a> {
         &self,
         service: &Service,
         etcd: Option<&Gateway>,
-        mut hangups: Hangups,
+        mut reload_signals: ReloadSignals,
     ) -> Infallible {
         loop {
-            hangups.next().await;
+            reload_signals.next().await;
             if let Err(failure) = self.reload(service, etcd).await {
                 error!(target: LOG_TARGET, "SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
             }

@@ -12,7 +12,7 @@ use tracing_subscriber::layer::Context;
 use crate::output::stderr;
 
 /// Maximum lines of one statement in a period.
-const LINES: u64 = 20;
+const MAX_LINES: u64 = 20;
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// The period of each statement that has warned: its start, and its lines.
@@ -40,13 +40,13 @@ impl<S: Subscriber> Layer<S> for Repetitions {
             return true;
         }
         let number = self.count(statement.callsite(), Instant::now());
-        if number == LINES + 1 {
+        if number == MAX_LINES + 1 {
             let target = statement.target();
             stderr::tell(format_args!(
                 "a warning of {target} keeps repeating, and is left out for up to a minute"
             ));
         }
-        number <= LINES
+        number <= MAX_LINES
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
                 tracing::info!("audit");
             }
         });
-        assert_eq!(lines.load(Ordering::Relaxed), 2 * LINES + 100);
+        assert_eq!(lines.load(Ordering::Relaxed), 2 * MAX_LINES + 100);
     }
 
     #[test]

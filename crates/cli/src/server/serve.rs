@@ -9,7 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::etcd;
 use crate::exit::Result;
 use crate::server::logging::Log;
-use crate::server::reload::{Hangups, Reloader};
+use crate::server::reload::{ReloadSignals, Reloader};
 use crate::server::storages::Storages;
 use crate::server::systemd;
 use crate::signals;
@@ -25,7 +25,7 @@ pub(crate) async fn run(
     register: impl FnOnce(Registry) -> Registry,
     storages: Storages<'_>,
 ) -> Result {
-    let hangups = Hangups::listen()?;
+    let reload_signals = ReloadSignals::listen()?;
     let flags = settings.flags.clone();
     let log = Log::start(flags.log.as_deref(), "info", flags.logs_json == Some(true));
     allow_many_files();
@@ -42,7 +42,7 @@ pub(crate) async fn run(
         () = stopping => {}
         _ = signals::parent_ended(flags.exit_with_stdin) => {}
         never = systemd::report(replica) => match never {},
-        never = reloader.reload_at(&service, etcd.as_ref(), hangups) => match never {},
+        never = reloader.reload_at(&service, etcd.as_ref(), reload_signals) => match never {},
     }
     systemd::report_stop().await;
     if replica.status().role == "stopped" {

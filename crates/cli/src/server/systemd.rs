@@ -17,7 +17,7 @@ pub(crate) const SOCKET: &str = "NOTIFY_SOCKET";
 const LOG_TARGET: &str = "atomix_cli::serve";
 /// Pause after each look at the status, which changes with every write.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longest delay of a stop while systemd does not read its socket.
+/// Maximum delay of a stop while systemd does not read its socket.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends `READY=1` when the server is ready in the sense of `/ready`, so that `systemctl restart` returns only

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 /// Greatest integer that a float of 64 bits holds along with all smaller ones.
 const EXACT_INTEGER: u128 = (1 << 53) - 1;
 /// Maximum nesting that is written as JSON. A tagged map takes three levels, and parsers allow about 128.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 const ENCODED: &str = "$encoded";
 
 /// The two encodings of users' data.
@@ -33,7 +33,7 @@ impl Form {
             Form::Key => encoding::decode_key(bytes),
             Form::Value => encoding::decode_value(bytes),
         };
-        let json = decoded.ok().and_then(|data| with_tags(data, DEPTH));
+        let json = decoded.ok().and_then(|data| with_tags(data, MAX_DEPTH));
         let is_exact = |json: &Any| self.read(json.clone()).is_ok_and(|read| read == bytes);
         json.filter(is_exact).unwrap_or_else(|| encoded(bytes))
     }

@@ -184,7 +184,10 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
         note(&format!("the export is incomplete: {finding}"));
     }
     if !of_sessions.is_empty() {
-        note(&format!("not exported, because programs create them again when they connect: {}", names(&of_sessions)));
+        note(&format!(
+            "not exported, because programs create them again when they connect: {}",
+            names(&of_sessions)
+        ));
     }
     Ok(())
 }

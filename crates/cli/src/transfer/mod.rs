@@ -17,7 +17,10 @@ use crate::exit::{Failure, failure};
 
 fn temporary_file_failed(error: impl std::fmt::Display) -> Failure {
     let folder = std::env::temp_dir();
-    failure!("can't use a temporary file in {}: {error}; set TMPDIR to a folder with room", folder.display())
+    failure!(
+        "can't use a temporary file in {}: {error}; set TMPDIR to a folder with free space",
+        folder.display()
+    )
 }
 
 /// Returns a file without a name, which disappears with the process.

@@ -204,7 +204,5 @@ async fn serve_says_what_is_missing_or_wrong() {
     let directory = place.path().join("d");
     let directory = directory.to_str().expect("a path");
     let late = ["serve", "--listen", "127.0.0.1:0", "--bootstrap", "127.0.0.1:0", "--data-dir", directory];
-    run(&[&late[..], &["--lease", "1s"]].concat())
-        .await
-        .check(2, &["the lease", "shortest election timeout"]);
+    run(&[&late[..], &["--lease", "1s"]].concat()).await.check(2, &["the lease", "minimum election timeout"]);
 }

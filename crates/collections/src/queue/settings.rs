@@ -86,7 +86,7 @@ impl QueueSettings {
         self
     }
 
-    /// When this much time has passed, an attempt counts as failed, and its item returns to the queue.
+    /// Sets the timeout after which an attempt counts as failed, and its item returns to the queue.
     ///
     /// A worker goes on until another one gets the task, or until the task is dead. Its result counts until
     /// then. A handler that makes progress can [extend](super::Attempt::extend) its time.
@@ -113,7 +113,7 @@ impl QueueSettings {
         self
     }
 
-    /// When an attempt has lasted this long, it fails, and its handler is cancelled. A handler can't extend
+    /// Sets the timeout after which an attempt fails, and its handler is cancelled. A handler can't extend
     /// this time.
     #[must_use]
     #[doc(alias = "timeout")]
@@ -158,7 +158,7 @@ impl QueueSettings {
         self.limits.capacity
     }
 
-    /// Returns the first and the longest wait of [`QueueSettings::backoff`].
+    /// Returns the first and the maximum wait of [`QueueSettings::backoff`].
     #[must_use]
     pub fn get_backoff(&self) -> (Duration, Duration) {
         (Duration::from_millis(self.timing.first_wait_ms), Duration::from_millis(self.timing.longest_wait_ms))

@@ -16,9 +16,9 @@ pub(super) const MAX_PARTIES: u32 = 1_024;
 
 /// Number of waiting parties that may pass now.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Passages(u32);
+struct ReleasedParties(u32);
 
-impl Capacity for Passages {
+impl Capacity for ReleasedParties {
     type Wants = ();
     const IS_HELD: bool = false;
 
@@ -36,7 +36,7 @@ impl Capacity for Passages {
 pub struct Barrier {
     parties: u32,
     /// Invariant: fewer than `parties` wait.
-    arrived: Grants<Passages>,
+    arrived: Grants<ReleasedParties>,
 }
 
 impl Barrier {
@@ -44,7 +44,7 @@ impl Barrier {
     fn change<T>(
         &mut self,
         cx: &mut Context<'_>,
-        change: impl FnOnce(&mut Grants<Passages>, &mut Context<'_>) -> T,
+        change: impl FnOnce(&mut Grants<ReleasedParties>, &mut Context<'_>) -> T,
     ) -> T {
         let before = self.arrived.queue().len();
         let result = change(&mut self.arrived, cx);
@@ -66,7 +66,7 @@ impl Resource for Barrier {
     fn create(parties: Option<u32>) -> Result<Self, BadConfiguration> {
         let parties =
             parties.filter(|parties| (1..=MAX_PARTIES).contains(parties)).ok_or(BadConfiguration)?;
-        Ok(Barrier { parties, arrived: Grants::new(Passages(0)) })
+        Ok(Barrier { parties, arrived: Grants::new(ReleasedParties(0)) })
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {

@@ -36,5 +36,5 @@ pub use self::op::{Inspection, Leader};
 pub use self::state::Election;
 pub use crate::guard::Leadership;
 
-/// Longest encoded data of a candidate, in bytes.
+/// Maximum size of the encoded data of a candidate, in bytes.
 pub const DATA_BYTES: usize = 16 << 10;

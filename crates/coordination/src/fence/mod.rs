@@ -58,6 +58,7 @@ pub enum FenceError {
     InUse(PathBuf),
     /// The file was not written by a fence, or is corrupt. It is left unchanged.
     #[error("{0} is not the file of a fence, or was corrupted")]
+    #[doc(alias = "Corrupt")]
     Damaged(PathBuf),
     /// The file can't be read or written. After a failed write, the fence refuses all tokens until it is
     /// opened again, because it is unknown what the disk holds.
@@ -376,19 +377,19 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("fence");
         let whole = file::encode(300);
-        let mut damaged: Vec<Vec<u8>> =
+        let mut corrupt: Vec<Vec<u8>> =
             (0..whole.len()).map(|end| whole.as_bytes()[..end].to_vec()).collect();
-        damaged.extend((0..whole.len()).map(|place| {
+        corrupt.extend((0..whole.len()).map(|place| {
             let mut bytes = whole.clone().into_bytes();
             bytes[place] ^= 1;
             bytes
         }));
-        damaged.extend([
+        corrupt.extend([
             whole.to_uppercase().into_bytes(),
             format!("{whole}\n").into_bytes(),
             vec![0xff; 49],
         ]);
-        for bytes in damaged {
+        for bytes in corrupt {
             std::fs::write(&path, &bytes).unwrap();
             assert_eq!(Fence::in_file(&path).unwrap_err(), FenceError::Damaged(path.clone()), "{bytes:?}");
             assert_eq!(std::fs::read(&path).unwrap(), bytes);

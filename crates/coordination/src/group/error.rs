@@ -13,7 +13,7 @@ use super::op::{JoinRefusal, TaskEnd, TaskRefusal};
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupError {
-    /// The client has not joined, or the group has no room for its new data.
+    /// The client has not joined, or the group is too full for its new data.
     #[error("not done: {0}")]
     NotJoined(JoinRefusal),
     /// The client is no member.

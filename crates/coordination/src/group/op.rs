@@ -95,7 +95,7 @@ pub enum JoinRefusal {
     #[error("the id of a member has 1 to 256 bytes")]
     BadId,
     /// All members together have too much data.
-    #[error("the group has no room for more data: its members may have 1 MiB in all")]
+    #[error("the group is full: its members may have 1 MiB in all")]
     Full,
 }
 

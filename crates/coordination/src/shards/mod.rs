@@ -10,9 +10,9 @@
 //! **A restart moves nothing.** A member has a name. When its process ends, its shards wait for a
 //! [grace period](ShardMember::grace). A process that joins with the same name gets them.
 //!
-//! **A sick member loses its shards.** If most of its handlers keep failing, or it keeps restarting, it is
-//! suspended for a while, unless no other member is sound. A member that hangs during a hand-over loses its
-//! [session](ShardMember::stop_timeout).
+//! **An unhealthy member loses its shards.** If most of its handlers keep failing, or it keeps restarting, it
+//! is suspended for a while, unless no other member is sound. A member that hangs during a hand-over loses
+//! its [session](ShardMember::stop_timeout).
 //!
 //! **A name has one active process.** A second process with the name is a standby. It takes over when the
 //! first one has gone.
@@ -64,9 +64,9 @@ pub const MOST_SHARDS: u32 = 16_384;
 /// Maximum number of members at one path, including those whose grace period runs. Each may have a standby.
 #[doc(alias = "MAX_MEMBERS")]
 pub const MOST_MEMBERS: usize = 1_024;
-/// Longest name of a shard or a member, in bytes.
+/// Maximum length of the name of a shard or a member, in bytes.
 pub const NAME_BYTES: usize = 256;
 /// Maximum bytes of the names of all shards together. One event can name all of them.
 pub const LAYOUT_BYTES: usize = 512 << 10;
-/// Longest encoded data of a member, in bytes. One reply has the data of all members.
+/// Maximum size of the encoded data of a member, in bytes. One reply has the data of all members.
 pub const DATA_BYTES: usize = 2 << 10;

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::callers::Caller;
-use super::room::ReplyWriter;
+use super::reply_budget::ReplyWriter;
 use super::{Result, Shared, refusals};
 use crate::wire::messages::Header;
 
@@ -26,10 +26,10 @@ pub(super) struct Call(Arc<Parts>);
 pub(super) struct Parts {
     pub(super) shared: Arc<Shared>,
     pub(super) caller: Arc<Caller>,
-    pub(super) outlet: ReplyWriter,
+    pub(super) reply_writer: ReplyWriter,
     /// Whether the caller would rather use another server than one without a leader.
     needs_leader: bool,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Deref for Call {
@@ -45,9 +45,9 @@ impl Call {
         if needs_leader && shared.cluster.leaderless_for().is_some() {
             return Err(refusals::no_leader());
         }
-        let place = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
-        let outlet = ReplyWriter::new(shared.room.clone());
-        Ok(Call(Arc::new(Parts { shared, caller, outlet, needs_leader, _place: place })))
+        let permit = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
+        let reply_writer = ReplyWriter::new(shared.reply_budget.clone());
+        Ok(Call(Arc::new(Parts { shared, caller, reply_writer, needs_leader, _permit: permit })))
     }
 
     pub(super) fn header(&self, revision: i64) -> Option<Header> {

@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::local::{CALL_TIME, Local, View};
+use super::local::{CALL_TIMEOUT, Local, View};
 use super::{Result, refusals};
 use crate::store::Store;
 use crate::store::op::Barrier;
 use crate::{COMMAND_BYTES, PATH};
 
 /// Maximum number of callers with different certificates or logins. Each has two sessions.
-const CALLERS: usize = 1_024;
+const MAX_CALLERS: usize = 1_024;
 /// Time for which the verdict about a caller's right to read counts.
 const VERDICT: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ impl Callers {
             own: Caller::new(builder, servers, local.clone(), false),
             reception,
             local,
-            pool: Pool::new(CALLERS, CALL_TIME),
+            pool: Pool::new(MAX_CALLERS, CALL_TIMEOUT),
         }
     }
 
@@ -118,7 +118,7 @@ type Verdict = Arc<Mutex<Option<(Result<()>, Instant)>>>;
 impl Caller {
     fn new(builder: AtomixBuilder, servers: Vec<Address>, local: Local, is_anonymous: bool) -> Self {
         let builder = builder.label("etcd gateway").command_bytes(COMMAND_BYTES);
-        let builder = builder.connect_timeout(CALL_TIME).operation_timeout(CALL_TIME);
+        let builder = builder.connect_timeout(CALL_TIMEOUT).operation_timeout(CALL_TIMEOUT);
         let (reads, waiting) = mpsc::unbounded_channel();
         let verdict = Verdict::default();
         let reader = Link::new(builder.clone(), servers.clone());
@@ -150,7 +150,7 @@ impl Caller {
     pub(super) async fn latest(&self) -> Result<View> {
         let (answer, answered) = oneshot::channel();
         self.reads.send(answer).map_err(|_| refusals::stopped())?;
-        let answered = timeout(CALL_TIME, answered).await.map_err(|_| refusals::timed_out())?;
+        let answered = timeout(CALL_TIMEOUT, answered).await.map_err(|_| refusals::timed_out())?;
         answered.map_err(|_| refusals::stopped())?
     }
 
@@ -173,7 +173,7 @@ impl Caller {
             return Ok(());
         }
         // The read leaves its verdict, also if it ends after this wait.
-        let read = timeout(if last.is_some() { 2 * VERDICT } else { CALL_TIME }, self.latest()).await;
+        let read = timeout(if last.is_some() { 2 * VERDICT } else { CALL_TIMEOUT }, self.latest()).await;
         match &*self.verdict.lock() {
             Some((verdict, _)) => verdict.clone(),
             None => read.unwrap_or_else(|_| Err(refusals::timed_out())).map(drop),
@@ -234,7 +234,7 @@ impl Link {
         loop {
             let open = match self.open.present() {
                 Some(open) => open,
-                None => timeout(CALL_TIME, Box::pin(self.connect()))
+                None => timeout(CALL_TIMEOUT, Box::pin(self.connect()))
                     .await
                     .map_err(|_| refusals::timed_out())??,
             };
@@ -262,6 +262,6 @@ impl Link {
             Ok::<_, Error>(Open { store, states: client.states(), _client: client })
         };
         let opening = async { opening.await.map_err(|error| refusals::OfPool(refusals::of_client(error))) };
-        self.open.get(CALL_TIME, opening).await.map_err(|refusal| refusal.0)
+        self.open.get(CALL_TIMEOUT, opening).await.map_err(|refusal| refusal.0)
     }
 }

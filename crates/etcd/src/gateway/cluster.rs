@@ -100,7 +100,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse> {
     let ended = ending(&status).map(|_| format!("atomix: {}", status.notice));
     let own = status.members.iter().find(|member| Some(member.id) == status.server);
     let no_space = view
-        .check_room(call.shared.quota())
+        .check_quota(call.shared.quota())
         .err()
         .map(|_| format!("memberID:{} alarm:NOSPACE ", header.member_id));
     Ok(StatusResponse {
@@ -140,7 +140,7 @@ pub(super) async fn alarms(call: Call, request: AlarmRequest) -> Result<AlarmRes
     }
     let view = call.caller.latest().await?;
     let header = call.shared.cluster.header(view.revision);
-    let is_listed = request.action == 0 && view.check_room(call.shared.quota()).is_err();
+    let is_listed = request.action == 0 && view.check_quota(call.shared.quota()).is_err();
     let alarm = is_listed.then_some(AlarmMember { member_id: header.member_id, alarm: NOSPACE });
     Ok(AlarmResponse { header: Some(header), alarms: alarm.into_iter().collect() })
 }

@@ -56,13 +56,13 @@ impl Form {
         }
     }
 
-    /// Reads the messages of a stream as they arrive. Each has at most `most` bytes.
-    pub(super) fn decode_all<M: Message>(self, body: Body, most: usize) -> BoxStream<'static, Result<M>> {
+    /// Reads the messages of a stream as they arrive. Each has at most `max` bytes.
+    pub(super) fn decode_all<M: Message>(self, body: Body, max: usize) -> BoxStream<'static, Result<M>> {
         if self == Form::Grpc {
             let too_large = |status: Status| {
                 if status.code() == Code::OutOfRange { refusals::too_large() } else { status }
             };
-            return grpc_messages(BUFFER, most, body).map_err(too_large).boxed();
+            return grpc_messages(BUFFER, max, body).map_err(too_large).boxed();
         }
         let next = move |(mut parts, mut text): (axum::body::BodyDataStream, Vec<u8>)| async move {
             loop {
@@ -76,7 +76,7 @@ impl Form {
                     Some(Err(error)) if !error.is_eof() => return Err(not_json(error)),
                     incomplete => incomplete,
                 };
-                if text.len() > most {
+                if text.len() > max {
                     return Err(refusals::too_large());
                 }
                 match (parts.next().await, incomplete) {
@@ -98,7 +98,7 @@ impl Form {
             let encoder = ProstEncoder::new(BufferSettings::new(PREFIX + length, 0));
             let mut body = pin!(EncodeBody::new_client(encoder, stream::iter([Ok(reply)]), None, None));
             let frame = body.frame().now_or_never().flatten().and_then(|frame| frame.ok()?.into_data().ok());
-            return frame.expect("a reply that has its room fits into a message");
+            return frame.expect("a reply that has its permit fits into a message");
         }
         let (open, close): (&[u8], &[u8]) = if is_streamed { (b"{\"result\":", b"}\n") } else { (b"", b"") };
         let mut text = open.to_vec();
@@ -141,12 +141,12 @@ impl Form {
     }
 }
 
-fn grpc_messages<M: Message>(buffer: usize, most: usize, body: Body) -> Streaming<M> {
+fn grpc_messages<M: Message>(buffer: usize, max: usize, body: Body) -> Streaming<M> {
     Streaming::new_request(
         ProstDecoder::new(BufferSettings::new(buffer, 0)),
         body,
         None,
-        Some(most.min(4 << 20)),
+        Some(max.min(4 << 20)),
     )
 }
 

@@ -4,7 +4,7 @@ use futures_util::{Stream, TryStreamExt as _};
 
 use super::call::Call;
 use super::requests::Requests;
-use super::{Result, room};
+use super::{Result, reply_budget};
 use crate::store::op::{Grant, Inspect, KeepAlive, LeaseReport, Revoke};
 use crate::wire::messages::{
     Empty, HeaderOnly, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse,
@@ -12,7 +12,7 @@ use crate::wire::messages::{
 };
 
 /// Maximum number of keep-alives of one stream that are in flight. A client sends those of all its leases on one stream.
-const KEEP_ALIVES: usize = 256;
+const MAX_KEEP_ALIVES: usize = 256;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseResponse> {
     let grant = Grant { id: request.id, seconds: request.ttl, quota: call.shared.quota() };
@@ -33,7 +33,7 @@ pub(super) fn keep_alive(
         let call = call.clone();
         async move { Ok(response(&call, call.caller.command(&KeepAlive { id }).await?.1?)) }
     };
-    requests.map_ok(renew).try_buffered(KEEP_ALIVES)
+    requests.map_ok(renew).try_buffered(MAX_KEEP_ALIVES)
 }
 
 /// An unknown lease has the time zero.
@@ -65,7 +65,7 @@ pub(super) async fn list(call: Call, _: Empty) -> Result<LeaseLeasesResponse> {
     view.check_open()?;
     let (revision, leases) = (view.revision, view.leases.clone());
     drop(view);
-    call.outlet.reserve(room::size_of(0, leases.len() * 32)).await?;
+    call.reply_writer.reserve(reply_budget::size_of(0, leases.len() * 32)).await?;
     Ok(LeaseLeasesResponse {
         header: call.header(revision),
         leases: leases.keys().map(|id| LeaseId { id: *id }).collect(),

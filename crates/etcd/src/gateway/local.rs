@@ -15,10 +15,10 @@ use super::{Result, refusals};
 use crate::PATH;
 use crate::store::Store;
 
-/// Longest time of a call that waits for the cluster, as in etcd.
-pub(super) const CALL_TIME: Duration = Duration::from_secs(7);
-/// Longest wait of a local read for the writes that this gateway has acknowledged.
-const OWN_WRITES: Duration = Duration::from_secs(1);
+/// Maximum time of a call that waits for the cluster, as in etcd.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+/// Maximum wait of a local read for the writes that this gateway has acknowledged.
+const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two reads at a server without a copy.
 const NO_COPY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -93,7 +93,7 @@ impl Local {
 
     /// As [`Local::reach`], within the time of a call.
     pub(super) async fn at_least(&self, index: Index) -> Result<View> {
-        timeout(CALL_TIME, self.reach(index)).await.map_err(|_| refusals::timed_out())?
+        timeout(CALL_TIMEOUT, self.reach(index)).await.map_err(|_| refusals::timed_out())?
     }
 
     /// Returns the present copy, without a majority. As in etcd, a client sees its writes through this
@@ -101,11 +101,11 @@ impl Local {
     pub(super) async fn present(&self) -> Result<View> {
         if !*self.has_caught_up.borrow() {
             let mut caught_up = self.has_caught_up.subscribe();
-            let waited = timeout(CALL_TIME, caught_up.wait_for(|has| *has)).await.is_ok();
+            let waited = timeout(CALL_TIMEOUT, caught_up.wait_for(|has| *has)).await.is_ok();
             waited.then_some(()).ok_or_else(refusals::no_leader)?;
         }
         let shown = self.shown.load(Ordering::Relaxed);
-        if let Ok(view) = timeout(OWN_WRITES, self.reach(Index(shown))).await {
+        if let Ok(view) = timeout(OWN_WRITES_TIMEOUT, self.reach(Index(shown))).await {
             return view;
         }
         // The server is cut off. Later reads need not wait for the same entry again.

@@ -12,8 +12,8 @@ mod login;
 mod probes;
 mod recipes;
 mod refusals;
+mod reply_budget;
 mod requests;
-mod room;
 mod routes;
 mod upkeep;
 mod watch;
@@ -34,17 +34,17 @@ use self::callers::Callers;
 pub(crate) use self::callers::StoreHandle;
 use self::cluster::Cluster;
 use self::local::Local;
-use self::room::ReplyBudget;
+use self::reply_budget::ReplyBudget;
 use self::upkeep::Gauges;
 use self::watch::Hub;
 use crate::QUOTA;
 
 /// Maximum number of calls and streams at a time.
-const CALLS: usize = 65_536;
+const MAX_CALLS: usize = 65_536;
 /// Maximum bytes of requests that are arriving, or that wait for their answer.
-const REQUEST_ROOM: usize = 256 << 20;
+const REQUEST_BUDGET: usize = 256 << 20;
 /// Maximum number of long reads at a time. Each takes a thread.
-const SCANS: usize = 2;
+const MAX_SCANS: usize = 2;
 
 type Result<T> = std::result::Result<T, tonic::Status>;
 
@@ -56,9 +56,9 @@ struct Shared {
     callers: Callers,
     hub: Hub,
     /// Memory for large replies.
-    room: Arc<ReplyBudget>,
+    reply_budget: Arc<ReplyBudget>,
     calls: Arc<Semaphore>,
-    request_room: Arc<Semaphore>,
+    request_budget: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     /// Signals each finished write.
     written: Notify,
@@ -229,10 +229,10 @@ impl GatewayBuilder {
             callers: Callers::new(self.reception, self.own, local.clone()),
             local,
             hub: Hub::default(),
-            room: Arc::new(ReplyBudget::new(self.reply_bytes)),
-            calls: Arc::new(Semaphore::new(CALLS)),
-            request_room: Arc::new(Semaphore::new(REQUEST_ROOM)),
-            scans: Arc::new(Semaphore::new(SCANS)),
+            reply_budget: Arc::new(ReplyBudget::new(self.reply_bytes)),
+            calls: Arc::new(Semaphore::new(MAX_CALLS)),
+            request_budget: Arc::new(Semaphore::new(REQUEST_BUDGET)),
+            scans: Arc::new(Semaphore::new(MAX_SCANS)),
             written: Notify::new(),
             is_stopping: is_stopping.subscribe(),
         });
@@ -257,7 +257,7 @@ impl GatewayBuilder {
 /// other descriptors.
 fn default_limits() -> ConnectionLimits {
     let mut limits = ConnectionLimits::default();
-    limits.connections = CALLS;
+    limits.connections = MAX_CALLS;
     limits.file_percent = 75;
     limits
 }

@@ -129,12 +129,12 @@ async fn why_unhealthy(probe: Probe, shared: &Shared, query: Option<&str>) -> St
         Some(_) => Err(refusals::no_leader()),
         None => shared.callers.own.latest().await,
     };
-    let needs_room = probe == Probe::Healthy && !has("exclude=NOSPACE");
+    let checks_quota = probe == Probe::Healthy && !has("exclude=NOSPACE");
     match view {
         Err(_) if shared.cluster.leaderless_for().is_some() => "RAFT NO LEADER".into(),
         Err(error) => format!("RANGE ERROR:{}", error.message()),
         Ok(view) if view.check_open().is_err() => "IMPORT NOT FINISHED".into(),
-        Ok(view) if needs_room && view.check_room(shared.quota()).is_err() => "ALARM NOSPACE".into(),
+        Ok(view) if checks_quota && view.check_quota(shared.quota()).is_err() => "ALARM NOSPACE".into(),
         Ok(_) => String::new(),
     }
 }

@@ -16,19 +16,19 @@ use tonic::{Code, Status};
 
 use super::call::{Call, in_background};
 use super::forms::{Form, Message};
-use super::room::SMALL;
+use super::reply_budget::SMALL;
 use super::{Result, refusals};
 
-/// Longest request in protobuf, as in etcd.
+/// Maximum size of a request in protobuf, as in etcd.
 const REQUEST_BYTES: usize = 1_536 << 10;
-/// Longest body of such a request in JSON.
+/// Maximum size of the body of such a request in JSON.
 const JSON_BYTES: usize = 4 << 20;
-/// Longest request on a stream. Such requests have keys, but no values.
+/// Maximum size of a request on a stream. Such requests have keys, but no values.
 const STREAMED_BYTES: usize = 64 << 10;
-/// Longest login, or probe.
+/// Maximum size of a login, or probe.
 const STRANGER_BYTES: usize = 4 << 10;
-/// Longest time in which the body of a request must arrive.
-const ARRIVAL: Duration = Duration::from_secs(30);
+/// Maximum time in which the body of a request must arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length from which a reply is encoded on a thread of its own.
 const LONG: usize = 256 << 10;
 
@@ -50,7 +50,7 @@ impl Arrival {
     ) -> Response {
         let Arrival { call, form, body } = self;
         let answered = async {
-            let (request, _room) = receive(&call, form, body).await?;
+            let (request, _permit) = receive(&call, form, body).await?;
             send(&call, form, handler(call.clone(), request).await?, false).await
         };
         match answered.await {
@@ -110,7 +110,7 @@ pub(super) async fn answer_stranger<Q: Message, R: Message>(
     handler: impl AsyncFnOnce(Q) -> Result<R>,
 ) -> Response {
     let answered = async {
-        let body = timeout(ARRIVAL, axum::body::to_bytes(body, STRANGER_BYTES)).await;
+        let body = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, STRANGER_BYTES)).await;
         let body = body.map_err(|_| refusals::timed_out())?.map_err(|_| refusals::too_large())?;
         handler(form.decode(body)?).await
     };
@@ -136,7 +136,7 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// Encoded replies. A large one is `None`, and waits in the call's outlet.
+/// Encoded replies. A large one is `None`, and waits in the call's reply writer.
 type Replies = BoxStream<'static, Result<Option<Bytes>>>;
 
 /// Ends the replies with an error when the call must end.
@@ -152,49 +152,49 @@ fn until(replies: Replies, call: Call) -> Replies {
     stream::try_unfold((replies, Box::pin(call.ended()) as _), next).fuse().boxed()
 }
 
-/// Reads the only request of a call. Its room is in use until the returned permit is dropped.
+/// Reads the only request of a call. Its memory is reserved until the returned permit is dropped.
 async fn receive<Q: Message>(
     call: &Call,
     form: Form,
     body: Body,
 ) -> Result<(Q, Option<OwnedSemaphorePermit>)> {
-    let (body, room) = timeout(ARRIVAL, collect(call, form, body)).await.map_err(|_| {
-        refusals::own(Code::DeadlineExceeded, format!("the request did not arrive within {ARRIVAL:?}"))
+    let (body, permit) = timeout(BODY_TIMEOUT, collect(call, form, body)).await.map_err(|_| {
+        refusals::own(Code::DeadlineExceeded, format!("the request did not arrive within {BODY_TIMEOUT:?}"))
     })??;
     let request: Q = form.decode(body)?;
-    if request.encoded_len() > REQUEST_BYTES { Err(refusals::too_large()) } else { Ok((request, room)) }
+    if request.encoded_len() > REQUEST_BYTES { Err(refusals::too_large()) } else { Ok((request, permit)) }
 }
 
 async fn collect(call: &Call, form: Form, body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
-    let most = if form == Form::Json { JSON_BYTES } else { REQUEST_BYTES + SMALL };
+    let max = if form == Form::Json { JSON_BYTES } else { REQUEST_BYTES + SMALL };
     let mut parts = body.into_data_stream();
     let mut whole = Vec::new();
-    let mut room: Option<OwnedSemaphorePermit> = None;
+    let mut permit: Option<OwnedSemaphorePermit> = None;
     while let Some(part) = parts.next().await {
         let part = part.map_err(|error| Status::cancelled(error.to_string()))?;
-        if whole.len() + part.len() > most {
+        if whole.len() + part.len() > max {
             return Err(refusals::too_large());
         }
-        // A small request needs no room, so that keep-alives and reads pass while large writes are refused.
+        // A small request needs no permit, so that keep-alives and reads pass while large writes are refused.
         if whole.len() + part.len() > 1 << 10 {
-            let more = call.shared.request_room.clone().try_acquire_many_owned(part.len() as u32);
+            let more = call.shared.request_budget.clone().try_acquire_many_owned(part.len() as u32);
             let more = more.map_err(|_| refusals::too_many_requests())?;
-            match &mut room {
-                Some(room) => room.merge(more),
-                None => room = Some(more),
+            match &mut permit {
+                Some(permit) => permit.merge(more),
+                None => permit = Some(more),
             }
         }
         whole.extend_from_slice(&part);
     }
-    Ok((whole.into(), room))
+    Ok((whole.into(), permit))
 }
 
-/// Encodes a reply once it has room. Returns it if it is small.
+/// Encodes a reply once it has a permit. Returns it if it is small.
 async fn send<R: Message>(call: &Call, form: Form, reply: R, is_streamed: bool) -> Result<Option<Bytes>> {
     let length = reply.encoded_len();
-    call.outlet.reserve(length).await?;
+    call.reply_writer.reserve(length).await?;
     let encode = move || form.encode(reply, length, is_streamed);
-    Ok(call.outlet.load(if length < LONG { encode() } else { in_background(encode).await? }))
+    Ok(call.reply_writer.load(if length < LONG { encode() } else { in_background(encode).await? }))
 }
 
 /// Returns a response that takes the next reply only when the connection has taken the last one.
@@ -203,7 +203,7 @@ fn respond(call: Call, form: Form, first: Option<Bytes>, replies: Replies) -> Re
         let (call, mut replies) = going?;
         loop {
             // After a part of a message, only a reset can end the response.
-            if let Some(part) = call.outlet.next() {
+            if let Some(part) = call.reply_writer.next() {
                 let going = part.is_ok().then_some((call, replies));
                 return Some((part.map(Frame::data), going));
             }

@@ -126,7 +126,7 @@ async fn announce_once(shared: &Shared, url: &str) -> Result<()> {
 async fn observe(shared: Arc<Shared>, gauges: Gauges) {
     let mut was_full = false;
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
-        let is_full = view.check_room(shared.quota()).is_err();
+        let is_full = view.check_quota(shared.quota()).is_err();
         if is_full && !was_full {
             let remedy = "compact it, delete keys, or raise the quota";
             warn!(
@@ -135,7 +135,7 @@ async fn observe(shared: Arc<Shared>, gauges: Gauges) {
                 "etcd's key space is full, so puts are refused: {remedy}"
             );
         } else if was_full && !is_full {
-            info!("etcd's key space has room again");
+            info!("etcd's key space is below its quota again");
         }
         was_full = is_full;
         gauges.set(view.bytes(), shared.quota());

@@ -25,15 +25,15 @@ use crate::{PATH, QUOTA};
 /// are.
 const PAGE_KEYS: usize = 8_192;
 const PAGE_BYTES: usize = 16 << 20;
-/// Longest page that the import accepts. A page is longer than planned if its values are larger than those
-/// before.
+/// Maximum size of a page that the import accepts. A page is longer than planned if its values are larger
+/// than those before.
 const MAX_PAGE: usize = 2 * PAGE_BYTES;
-/// Maximum number of keys and most bytes in one command, unless it has a single key.
+/// Maximum number of keys and of bytes in one command, unless it has a single key.
 const BATCH_KEYS: usize = 2_000;
 const BATCH_BYTES: usize = 512 << 10;
-/// Longest wait for the connection to the source, and for each of its answers.
-const CONNECT_TIME: Duration = Duration::from_secs(5);
-const ANSWER_TIME: Duration = Duration::from_secs(120);
+/// Maximum wait for the connection to the source, and for each of its answers.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The copy of an etcd into a cluster whose key space is empty.
 ///
@@ -247,8 +247,10 @@ impl Import {
             Some(_) => return Err(ImportError::Settings(format!("{source} must begin with {scheme}://"))),
         };
         let unusable = |error| ImportError::Settings(format!("can't use {source}: {}", with_causes(&error)));
-        let mut endpoint =
-            Endpoint::from_shared(url).map_err(unusable)?.connect_timeout(CONNECT_TIME).timeout(ANSWER_TIME);
+        let mut endpoint = Endpoint::from_shared(url)
+            .map_err(unusable)?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(ANSWER_TIMEOUT);
         if let Some(tls) = self.tls.clone() {
             endpoint = endpoint.tls_config(tls).map_err(unusable)?;
         }

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::{CONNECT_TIME, ImportError, MAX_PAGE};
+use super::{CONNECT_TIMEOUT, ImportError, MAX_PAGE};
 use crate::store::txn::NO_LEASE;
 use crate::wire::client::{Client, is_too_long};
 use crate::wire::messages::{
@@ -86,7 +86,7 @@ pub(super) async fn only_leases_ended(source: &Client, first: i64, last: i64) ->
     let has_expired = |event: &Event| {
         event.kind == DELETE && event.prev_kv.as_ref().is_some_and(|kv| !alive.contains(&kv.lease))
     };
-    while let Ok(response) = timeout(CONNECT_TIME, responses.message()).await {
+    while let Ok(response) = timeout(CONNECT_TIMEOUT, responses.message()).await {
         let Some(response) = response?.filter(|response| !response.canceled) else { break };
         if !response.events.iter().all(has_expired) {
             break;

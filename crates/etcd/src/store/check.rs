@@ -5,12 +5,12 @@ use bytes::Bytes;
 use super::op::Refusal;
 use super::txn::{Span, Step, Txn};
 
-/// Maximum number of conditions, and most steps of a branch. A nested block gets what its parent leaves.
+/// Maximum number of conditions, and of steps of a branch. A nested block gets what its parent leaves.
 const BLOCK_STEPS: usize = 128;
 /// Maximum number of conditions and steps of all blocks together.
 const ALL_STEPS: usize = 8_192;
 /// Maximum number of blocks inside each other.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// The keys that some steps may put, and the spans that they may delete. Each has the number of its step.
 #[derive(Default)]
@@ -23,7 +23,7 @@ impl Txn {
     /// Checks the form, the limits, and that no run can change a key twice.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         let mut next = 0;
-        self.check_block(&mut next, BLOCK_STEPS, DEPTH)?;
+        self.check_block(&mut next, BLOCK_STEPS, MAX_DEPTH)?;
         if next < self.blocks.len() {
             return Err(Refusal::Malformed);
         }
@@ -39,11 +39,11 @@ impl Txn {
     }
 
     /// Checks the block with the number `next`, and the blocks inside it.
-    fn check_block(&self, next: &mut usize, most: usize, depth: usize) -> Result<(), Refusal> {
+    fn check_block(&self, next: &mut usize, max: usize, depth: usize) -> Result<(), Refusal> {
         let block = self.blocks.get(*next).ok_or(Refusal::Malformed)?;
         *next += 1;
         let width = block.conditions.len().max(block.success.len()).max(block.failure.len());
-        if width > most || depth == 0 {
+        if width > max || depth == 0 {
             return Err(Refusal::TooManySteps);
         }
         let has_key = |key: &Bytes| if key.is_empty() { Err(Refusal::NoKey) } else { Ok(()) };
@@ -53,7 +53,7 @@ impl Txn {
             Step::Put(put) => has_key(&put.key),
             Step::Delete(delete) => has_key(delete.span.start()),
             Step::Nested(number) if *number as usize == *next => {
-                self.check_block(next, most - width, depth - 1)
+                self.check_block(next, max - width, depth - 1)
             }
             Step::Nested(_) => Err(Refusal::Malformed),
         })

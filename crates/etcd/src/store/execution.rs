@@ -11,8 +11,8 @@ use super::txn::{
     Condition, Detail, NO_LEASE, Operand, Page, Put, Read, Record, Relation, Span, Step, Txn, weight,
 };
 
-/// Maximum number of keys that the reads of one command visit, and most bytes of their results. Further reads are
-/// deferred.
+/// Maximum number of keys that the reads of one command visit, and of bytes of their results. Further reads
+/// are deferred.
 const REPLY_KEYS: usize = 1_000;
 const REPLY_BYTES: usize = 256 << 10;
 
@@ -44,17 +44,19 @@ struct Plan<'a> {
 }
 
 impl Store {
-    /// Runs a transaction that may write, and may touch `most` keys.
-    pub(super) fn write(&mut self, txn: &Txn, quota: u64, most: usize) -> Result<Done, Refusal> {
+    /// Runs a transaction that may write, and may touch `max` keys.
+    pub(super) fn write(&mut self, txn: &Txn, quota: u64, max: usize) -> Result<Done, Refusal> {
         txn.check()?;
-        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget(most))?;
+        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget(max))?;
         let mut next = Position::after(self.revision);
-        let mut room = (REPLY_KEYS, REPLY_BYTES);
+        let mut budget = (REPLY_KEYS, REPLY_BYTES);
         let mut outputs = Vec::with_capacity(steps.len());
         for step in steps {
-            let mut previous = |span| self.output(&Read::of(span, Detail::Values), next, &mut room);
+            let mut previous = |span| self.output(&Read::of(span, Detail::Values), next, &mut budget);
             let output = match step {
-                Step::Read(read) => self.output(read, read.revision.map_or(next, Position::after), &mut room),
+                Step::Read(read) => {
+                    self.output(read, read.revision.map_or(next, Position::after), &mut budget)
+                }
                 Step::Put(put) => {
                     let output = put.returns_previous.then(|| previous(Span::Key(put.key.clone())));
                     self.put(put, &mut next);
@@ -86,13 +88,13 @@ impl Store {
     }
 
     /// Does the reads that a command has deferred. This copy must contain the command. Fails if the results
-    /// have more than `most` entries.
-    pub(crate) fn finish(&self, done: Done, mut most: Budget) -> Result<Finished, Refusal> {
+    /// have more than `max` entries.
+    pub(crate) fn finish(&self, done: Done, mut max: Budget) -> Result<Finished, Refusal> {
         let pages = done.outputs.into_iter().map(|(revision, output)| match output {
             Output::Ready(page) => Ok((revision, page)),
             Output::Deferred(_, moment) if moment.revision < self.kept_from => Err(Refusal::Compacted),
             Output::Deferred(read, moment) => {
-                Ok((revision, self.keys.read(&read, moment, &mut most.0).ok_or(Refusal::TooManyKeys)?))
+                Ok((revision, self.keys.read(&read, moment, &mut max.0).ok_or(Refusal::TooManyKeys)?))
             }
         });
         Ok(Finished {
@@ -104,7 +106,7 @@ impl Store {
 
     fn plan<'a>(&self, txn: &'a Txn, quota: u64, budget: &mut Budget) -> Result<Plan<'a>, Refusal> {
         self.check_open()?;
-        let most = budget.0;
+        let max = budget.0;
         let mut plan = Plan::default();
         self.choose(txn, 0, &mut plan, budget)?;
         let mut attached = BTreeMap::new();
@@ -112,8 +114,8 @@ impl Store {
             match step {
                 Step::Put(put) => {
                     budget.spend(put.key.len())?;
-                    self.check_room(quota)?;
-                    self.check_put(put, &mut attached, most)?;
+                    self.check_quota(quota)?;
+                    self.check_put(put, &mut attached, max)?;
                 }
                 Step::Delete(delete) => {
                     self.keys.present(&delete.span).try_for_each(|entry| budget.spend(entry.key.len()))?
@@ -170,12 +172,12 @@ impl Store {
     }
 
     /// `attached` counts the keys that earlier puts of the plan add to each lease.
-    fn check_put(&self, put: &Put, attached: &mut BTreeMap<i64, usize>, most: usize) -> Result<(), Refusal> {
+    fn check_put(&self, put: &Put, attached: &mut BTreeMap<i64, usize>, max: usize) -> Result<(), Refusal> {
         if let Some(id) = put.lease.filter(|id| *id != NO_LEASE) {
             let lease = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?;
             let added = attached.entry(id).or_default();
             *added += if lease.keys.contains(&put.key) { 0 } else { weight(put.key.len()) };
-            if lease.weight + *added > most {
+            if lease.weight + *added > max {
                 return Err(Refusal::LeaseFull);
             }
         }
@@ -186,7 +188,7 @@ impl Store {
         Ok(())
     }
 
-    /// Reads within the room of a reply, in keys and bytes, or defers the read.
+    /// Reads within the budget of a reply, in keys and bytes, or defers the read.
     fn output(&self, read: &Read, moment: Position, (keys, bytes): &mut (usize, usize)) -> Output {
         if let Some(page) = self.keys.read(read, moment, keys)
             && let Some(left) = bytes.checked_sub(page.entries.iter().map(|entry| entry.bytes()).sum())

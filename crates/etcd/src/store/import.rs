@@ -7,8 +7,8 @@ use super::state::Store;
 use super::txn::NO_LEASE;
 use super::{MANY_KEYS, MAX_KEYS};
 
-/// Greatest revision of a source. Counting on from it never overflows.
-const FAR: i64 = i64::MAX / 2;
+/// Maximum revision of a source. Counting on from it never overflows.
+const MAX_REVISION: i64 = i64::MAX / 2;
 
 impl Store {
     fn check_import(&self, import: u64) -> Result<(), Refusal> {
@@ -42,16 +42,16 @@ impl Apply<ImportMany> for Store {
 
 impl Store {
     /// After a refusal, a part of the entries may be there. No client sees them, because the import can't
-    /// finish. A lease may have `most` keys.
+    /// finish. A lease may have `max` keys.
     fn add_imported(
         &mut self,
         cx: &mut CommandContext<'_>,
         batch: Import,
-        most: usize,
+        max: usize,
     ) -> Result<(), Refusal> {
         let Import { import, leases, entries, quota } = batch;
         self.check_import(import)?;
-        self.check_room(quota)?;
+        self.check_quota(quota)?;
         if leases.len() + entries.len() > MAX_KEYS {
             return Err(Refusal::TooManyKeys);
         }
@@ -63,7 +63,7 @@ impl Store {
         for entry in entries {
             match self.leases.get(&entry.lease) {
                 None if entry.lease != NO_LEASE => return Err(Refusal::LeaseNotFound),
-                Some(lease) if lease.weight >= most => return Err(Refusal::LeaseFull),
+                Some(lease) if lease.weight >= max => return Err(Refusal::LeaseFull),
                 _ if entry.version <= 0 || entry.key.is_empty() => return Err(Refusal::Malformed),
                 _ => {}
             }
@@ -78,7 +78,7 @@ impl Store {
 impl Apply<FinishImport> for Store {
     fn apply(&mut self, cx: &mut CommandContext<'_>, finish: FinishImport) -> Result<i64, Refusal> {
         self.check_import(finish.import)?;
-        if !(1..FAR).contains(&finish.revision) {
+        if !(1..MAX_REVISION).contains(&finish.revision) {
             return Err(Refusal::Malformed);
         }
         // A watcher that has seen all of the source continues at the next revision. That one must count as

@@ -105,13 +105,13 @@ impl Keys {
         self.usage.bytes += entry.bytes();
     }
 
-    /// Removes up to `most` changes before a revision. Returns whether none is left.
-    pub(crate) fn prune(&mut self, revision: i64, mut most: usize) -> bool {
-        while most > 0 {
+    /// Removes up to `max` changes before a revision. Returns whether none is left.
+    pub(crate) fn prune(&mut self, revision: i64, mut max: usize) -> bool {
+        while max > 0 {
             let first = self.history.get_min().map(|(position, _)| *position);
             let Some(position) = first.filter(|position| position.revision < revision) else { return true };
             let Some(Change { entry, previous }) = self.history.remove(&position) else { return true };
-            most = most.saturating_sub(weight(entry.key.len()));
+            max = max.saturating_sub(weight(entry.key.len()));
             self.by_key.remove(&(entry.key.clone(), position));
             for freed in previous.iter().chain(entry.is_deletion().then_some(&entry)) {
                 self.usage.entries -= 1;

@@ -10,12 +10,12 @@ use super::op::{Grant, Inspect, KeepAlive, LeaseReport, Refusal, Revoke};
 use super::state::{Due, Store};
 use super::txn::{NO_LEASE, weight};
 
-/// Shortest and longest lifetime in seconds. A shorter one is raised.
-const SHORTEST: i64 = 2;
-const LONGEST: i64 = 9_000_000_000;
+/// Minimum and maximum lifetime in seconds. A shorter one is raised.
+const MIN_TTL: i64 = 2;
+const MAX_TTL: i64 = 9_000_000_000;
 /// Time after a change of leader in which no lease ends, unless its lifetime is shorter. It is longer than the usual
 /// timeout of a call. The whole lifetime, as in etcd, would let frequent elections keep a dead holder's lease for ever.
-const REPRIEVE: Duration = Duration::from_secs(15);
+const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(15);
 /// What a shorter lease gets beyond its lifetime. etcd elects later and adds an election timeout, and the timeouts of
 /// its clients rely on that.
 const MARGIN: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ impl Lease {
 
 impl Store {
     pub(super) fn add_lease(&mut self, cx: &mut Context<'_>, id: i64, seconds: i64) {
-        let lease = Lease::new(seconds.clamp(SHORTEST, LONGEST));
+        let lease = Lease::new(seconds.clamp(MIN_TTL, MAX_TTL));
         self.due.set(cx, Due::Lease(id), lease.lifetime());
         self.leases.insert(id, lease);
     }
@@ -66,7 +66,7 @@ impl Store {
     /// Lets no lease end soon, because its holder may still wait for the previous leader.
     pub(super) fn leader_changed(&mut self, cx: &mut Context<'_>) {
         if !self.leases.is_empty() {
-            self.due.set(cx, Due::Reprieve, REPRIEVE);
+            self.due.set(cx, Due::Reprieve, LEADER_CHANGE_GRACE);
         }
     }
 
@@ -86,12 +86,12 @@ impl Store {
     fn least_left(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
         let opened = if self.import.is_some() { cx.time() } else { self.opened };
         let since_import = Duration::from_millis(cx.time().0.saturating_sub(opened.0));
-        let since_change =
-            REPRIEVE.saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
+        let since_change = LEADER_CHANGE_GRACE
+            .saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
         let lifetime = lease.lifetime();
         lifetime
             .saturating_sub(since_import)
-            .max((lifetime + MARGIN).min(REPRIEVE).saturating_sub(since_change))
+            .max((lifetime + MARGIN).min(LEADER_CHANGE_GRACE).saturating_sub(since_change))
     }
 
     /// Deletes a lease, and its keys in one revision. Returns their weight.
@@ -114,8 +114,8 @@ impl Apply<Grant> for Store {
     fn apply(&mut self, cx: &mut CommandContext<'_>, grant: Grant) -> Result<LeaseReport, Refusal> {
         let Grant { mut id, seconds, quota } = grant;
         self.check_open()?;
-        self.check_room(quota)?;
-        if seconds > LONGEST {
+        self.check_quota(quota)?;
+        if seconds > MAX_TTL {
             return Err(Refusal::LeaseTooLong);
         }
         if self.leases.contains_key(&id) {

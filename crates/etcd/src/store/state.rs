@@ -28,8 +28,8 @@ const SNAPSHOT_OVERHEAD: usize = 16;
 /// microseconds since 2020. So this allows for 50,000 writes a second, and revisions have at most 14 digits until
 /// 2083. Lua writes no longer number exactly.
 const INDEXES_PER_REVISION: u64 = 20;
-/// Maximum number of recorded gateways, and their longest URL.
-const GATEWAYS: usize = 256;
+/// Maximum number of recorded gateways, and maximum length of their URLs.
+const MAX_GATEWAYS: usize = 256;
 const URL_BYTES: usize = 1_024;
 
 /// Work that has a deadline.
@@ -94,7 +94,7 @@ impl Store {
         if self.import.is_some() { Err(Refusal::Importing) } else { Ok(()) }
     }
 
-    pub(crate) fn check_room(&self, quota: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_quota(&self, quota: u64) -> Result<(), Refusal> {
         if self.bytes() > quota { Err(Refusal::NoSpace) } else { Ok(()) }
     }
 
@@ -221,7 +221,7 @@ impl Apply<Compact> for Store {
             return Err(Refusal::Compacted);
         }
         self.compacted = revision;
-        if self.check_room(quota).is_ok() {
+        if self.check_quota(quota).is_ok() {
             self.due.set(cx, Due::Prune(revision), GRACE);
         } else {
             self.prune(cx, revision);
@@ -234,7 +234,7 @@ impl Apply<Announce> for Store {
     fn apply(&mut self, _: &mut CommandContext<'_>, Announce { server, url, members }: Announce) {
         let kept = self.gateways.iter().filter(|(server, _)| members.contains(server));
         self.gateways = kept.map(|(server, url)| (*server, url.clone())).collect();
-        if self.gateways.len() < GATEWAYS && url.len() <= URL_BYTES {
+        if self.gateways.len() < MAX_GATEWAYS && url.len() <= URL_BYTES {
             self.gateways.insert(server, url);
         }
     }

@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-/// Longest reply by default. A gateway has as much memory for all its replies.
+/// Default maximum size of a reply. A gateway has as much memory for all its replies.
 const REPLY_BYTES: usize = 512 << 20;
 
 /// A client of one server. Clones share the connection.
@@ -29,7 +29,8 @@ impl Client {
         }
     }
 
-    /// Sets the longest reply. A longer one fails its call, and [`is_too_long`] recognizes the error.
+    /// Sets the maximum size of a reply. A longer one fails its call, and [`is_too_long`] recognizes the
+    /// error.
     pub(crate) fn reply_bytes(self, bytes: usize) -> Self {
         Client { grpc: self.grpc.max_decoding_message_size(bytes), ..self }
     }

@@ -76,7 +76,7 @@ fn is_done(change: io::Result<()>) -> io::Result<bool> {
 fn copy_access_list(new: &File, old: &Path) -> io::Result<()> {
     use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
     const NAME: &str = "system.posix_acl_access";
-    /// Longest extended attribute.
+    /// Maximum size of an extended attribute.
     const BYTES: usize = 64 << 10;
     let mut list = vec![0; BYTES];
     match getxattr(old, NAME, &mut list[..]) {

@@ -18,7 +18,7 @@ use crate::request::idempotency::is_replay;
 /// Time without a request after which a handle closes. Opening one costs a write.
 const IDLE: Duration = Duration::from_secs(10);
 /// Maximum number of idle handles of a caller. A further one closes the older half.
-const KEPT: usize = 512;
+const MAX_IDLE_HANDLES: usize = 512;
 
 pub(crate) struct Client {
     pub(crate) atomix: Atomix,
@@ -155,8 +155,8 @@ impl Client {
         let value = Arc::new(value);
         let mut all = self.kept.lock();
         let mut idle = Vec::from_iter(all.values().filter(|kept| !kept.is_in_use()).map(|kept| kept.used));
-        if idle.len() >= KEPT {
-            let median = *idle.select_nth_unstable(KEPT / 2).1;
+        if idle.len() >= MAX_IDLE_HANDLES {
+            let median = *idle.select_nth_unstable(MAX_IDLE_HANDLES / 2).1;
             all.retain(|_, kept| kept.is_in_use() || kept.used > median);
         }
         let new = || Kept { value: value.clone(), used: Instant::now() };

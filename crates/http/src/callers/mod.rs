@@ -29,10 +29,10 @@ use crate::problem::{Code, Problem, Result};
 
 /// Time for which the admission of a caller without a session counts.
 const ADMISSION: Duration = Duration::from_secs(2);
-/// Longest wait for a server to admit a caller.
-const ADMISSION_WAIT: Duration = Duration::from_secs(2);
-/// Longest wait of an audited act for a client that reports its address.
-const OWN_CLIENT_WAIT: Duration = Duration::from_secs(2);
+/// Maximum wait for a server to admit a caller.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum wait of an audited act for a client that reports its address.
+const OWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two searches for idle callers and handles.
 const SWEEP: Duration = Duration::from_secs(1);
 
@@ -139,7 +139,7 @@ impl Caller {
     pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
         let Some(source) = self.source else { return self.client().await };
         let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
-        match timeout(OWN_CLIENT_WAIT, self.connected(&place, Some(source))).await {
+        match timeout(OWN_CLIENT_TIMEOUT, self.connected(&place, Some(source))).await {
             Ok(Ok(own)) => Ok(own),
             // An operator must be able to act while the cluster takes no further connection or session.
             _ => self.client().await,
@@ -207,8 +207,8 @@ impl From<Problem> for Refusal {
 impl From<PoolError> for Refusal {
     fn from(error: PoolError) -> Self {
         Refusal(match error {
-            PoolError::Full(most) => {
-                Problem::new(Code::Limit, format!("this server serves {most} callers: try another"))
+            PoolError::Full(max) => {
+                Problem::new(Code::Limit, format!("this server serves {max} callers: try another"))
             }
             PoolError::Crowded => Problem::new(Code::Unavailable, "too many new callers wait: retry"),
             PoolError::Connecting => Problem::new(Code::Unavailable, "no leader was reached in time: retry"),
@@ -266,7 +266,7 @@ async fn ask_servers(shared: &Shared, transport: &Arc<dyn Transport>) -> Result<
     let mut answers: FuturesUnordered<_> = servers.iter().cloned().map(ask).collect();
     let tried = servers.iter().map(ToString::to_string).collect();
     let mut failure = Error::Unreachable { tried, reason: "no server has answered".into() };
-    let give_up = Instant::now() + ADMISSION_WAIT;
+    let give_up = Instant::now() + ADMISSION_TIMEOUT;
     while let Ok(Some(answer)) = tokio::time::timeout_at(give_up, answers.next()).await {
         match answer {
             Ok(_) => return Ok(()),

@@ -23,8 +23,8 @@ const LARGEST_PART: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Budget {
     readers: Arc<Semaphore>,
-    most_readers: usize,
-    most_bytes: usize,
+    max_readers: usize,
+    max_bytes: usize,
     bytes: AtomicUsize,
     rings: AtomicUsize,
 }
@@ -33,22 +33,21 @@ impl Budget {
     pub(crate) fn new(limits: &Limits) -> Self {
         Budget {
             readers: Arc::new(Semaphore::new(limits.streams.min(Semaphore::MAX_PERMITS))),
-            most_readers: limits.streams,
-            most_bytes: limits.event_bytes,
+            max_readers: limits.streams,
+            max_bytes: limits.event_bytes,
             bytes: AtomicUsize::new(0),
             rings: AtomicUsize::new(0),
         }
     }
 
     pub(super) fn admit_reader(&self) -> Result<OwnedSemaphorePermit> {
-        let refusal =
-            format!("this server has {} streams open: close one, or use another", self.most_readers);
+        let refusal = format!("this server has {} streams open: close one, or use another", self.max_readers);
         self.readers.clone().try_acquire_owned().map_err(|_| Problem::new(Code::Limit, refusal))
     }
 
     /// Each ring keeps its newest event, so many rings can exceed the budget.
     pub(super) fn admit_feed(&self) -> Result<()> {
-        if self.bytes.load(Ordering::Relaxed) / 2 <= self.most_bytes {
+        if self.bytes.load(Ordering::Relaxed) / 2 <= self.max_bytes {
             return Ok(());
         }
         Err(Problem::new(Code::Limit, "the streams of this server hold too many bytes: use another"))
@@ -56,9 +55,9 @@ impl Budget {
 
     /// Returns the bytes that a ring may keep now. While the budget is used up, that is an equal part.
     fn allowance(&self) -> usize {
-        let is_used_up = self.bytes.load(Ordering::Relaxed) > self.most_bytes;
+        let is_used_up = self.bytes.load(Ordering::Relaxed) > self.max_bytes;
         let parts = if is_used_up { self.rings.load(Ordering::Relaxed) } else { 1 };
-        self.most_bytes / parts.max(LARGEST_PART)
+        self.max_bytes / parts.max(LARGEST_PART)
     }
 }
 

@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, SessionRequest};
+use super::session_request::{SessionHeader, SessionRequest};
 use super::{Options, Release, Wait, contend, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
@@ -58,23 +58,23 @@ impl ElectedLeader {
     (status = 409, description = "Another client leads. After a wait, the candidacy stays for up to 2 s"),
 ))]
 async fn run_for_leader(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(Wait { wait_ms }): Params<Wait>,
     Options(Candidacy { data }): Options<Candidacy>,
 ) -> Result<Json<Grant>, Rejection> {
-    contend(&visit, &path, Wanted::Leadership { data: data.map(|data| data.0) }, wait_ms).await
+    contend(&request, &path, Wanted::Leadership { data: data.map(|data| data.0) }, wait_ms).await
 }
 
 /// Resigns, or withdraws the candidacy.
 #[utoipa::path(delete, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Release, SessionHeader),
     responses((status = 204, description = "The leadership or the candidacy has ended")))]
 async fn resign(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {
-    release(&visit, Kind::Leadership, path, params.grant).await
+    release(&request, Kind::Leadership, path, params.grant).await
 }
 
 /// Returns the leader.

@@ -12,7 +12,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, SessionRequest};
+use super::session_request::{SessionHeader, SessionRequest};
 use super::{Options, Release, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
@@ -71,7 +71,7 @@ impl GroupMembers {
     (status = 200, description = "The session is a member", body = Grant),
 ))]
 async fn join_group(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     _: NoParams,
     Options(Joining { id, data }): Options<Joining>,
@@ -84,7 +84,7 @@ async fn join_group(
     };
     let wanted = Wanted::Membership { id, data: data.map_or(Any::Null, |data| data.0) };
     let left = || Problem::new(Code::Lost, "the session has left the group meanwhile");
-    visit
+    request
         .acquire(&path, wanted, None)
         .await
         .and_then(|grant| grant.ok_or_else(left))
@@ -96,11 +96,11 @@ async fn join_group(
 #[utoipa::path(delete, path = "/v1/groups/members/{*path}", tag = "groups", params(At, Release, SessionHeader),
     responses((status = 204, description = "The membership has ended")))]
 async fn leave_group(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {
-    release(&visit, Kind::Membership, path, params.grant).await
+    release(&request, Kind::Membership, path, params.grant).await
 }
 
 /// Returns the members.

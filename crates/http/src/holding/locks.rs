@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, SessionRequest};
+use super::session_request::{SessionHeader, SessionRequest};
 use super::{Release, contend, milliseconds, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -25,7 +25,7 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Acquire {
-    /// Longest wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    /// Maximum wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
     wait_ms: Option<u64>,
     /// Takes the lock for reading, beside other readers. Such a grant has no fencing token.
     shared: Option<bool>,
@@ -75,22 +75,22 @@ impl Contention {
     (status = 409, description = "Another client has the lock. After a wait, the place stays for up to 2 s"),
 ))]
 async fn acquire_lock(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Acquire>,
 ) -> Result<Json<Grant>, Rejection> {
-    contend(&visit, &path, Wanted::Lock { is_shared: params.shared == Some(true) }, params.wait_ms).await
+    contend(&request, &path, Wanted::Lock { is_shared: params.shared == Some(true) }, params.wait_ms).await
 }
 
 /// Gives the lock back, or the place in its queue.
 #[utoipa::path(delete, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Release, SessionHeader),
     responses((status = 204, description = "The session does not have it any more")))]
 async fn release_lock(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {
-    release(&visit, Kind::Lock, path, params.grant).await
+    release(&request, Kind::Lock, path, params.grant).await
 }
 
 /// Returns the holders and the waiters.

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `delegated` | sessions that the cluster keeps |
 //! | `bound` | sessions that this gateway keeps, until an upgrade is final |
-//! | `visit`, `places` | opening a session, and the way of a request to it |
+//! | `session_request`, `session_permits` | opening a session, and the way of a request to it |
 //! | `grant`, `refusals`, `rejection` | requests and answers |
 //! | the others | routes |
 
@@ -17,13 +17,13 @@ mod elections;
 mod grant;
 mod groups;
 mod locks;
-mod places;
 mod refusals;
 mod rejection;
 mod semaphores;
+mod session_permits;
+mod session_request;
 mod sessions;
 mod takes;
-mod visit;
 
 use std::sync::Arc;
 
@@ -36,14 +36,14 @@ use utoipa::IntoParams;
 
 use self::grant::{Ending, Grant, Kind, Wanted};
 use self::rejection::Rejection;
-use self::visit::SessionRequest;
-pub(crate) use self::visit::Sessions;
+use self::session_request::SessionRequest;
+pub(crate) use self::session_request::Sessions;
 use crate::gateway::{Routes, Shared};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{self, Json};
 
-/// Longest wait, as a multiple of the time to live. The wait counts towards the validity, and drift takes a
+/// Maximum wait, as a multiple of the time to live. The wait counts towards the validity, and drift takes a
 /// tenth of both. So a grant arrives with at least half of the time to live.
 const WAIT_FACTOR: u32 = 4;
 
@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Wait {
-    /// Longest wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    /// Maximum wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
     wait_ms: Option<u64>,
 }
 
@@ -71,26 +71,26 @@ struct Release {
 
 /// Answers a request for a grant that another client may have.
 async fn contend(
-    visit: &SessionRequest,
+    request: &SessionRequest,
     path: &str,
     wanted: Wanted,
     wait_ms: Option<u64>,
 ) -> Result<Json<Grant>, Rejection> {
-    let grant = visit.acquire(path, wanted, wait_ms).await.map_err(Rejection::of_request)?;
+    let grant = request.acquire(path, wanted, wait_ms).await.map_err(Rejection::of_request)?;
     let held = || Problem::new(Code::Held, format!("another client has {path}: ask again, with `wait_ms`"));
     Ok(Json(grant.ok_or_else(held)?))
 }
 
 /// Answers a request to give a grant back, or to wait for it no more.
 async fn release(
-    visit: &SessionRequest,
+    request: &SessionRequest,
     kind: Kind,
     path: String,
     grant: Option<u64>,
 ) -> Result<StatusCode, Rejection> {
     match grant {
-        Some(grant) => visit.end(kind, &path, grant, Ending::Release).await?,
-        None => visit.withdraw(kind, &path).await?,
+        Some(grant) => request.end(kind, &path, grant, Ending::Release).await?,
+        None => request.withdraw(kind, &path).await?,
     }
     Ok(StatusCode::NO_CONTENT)
 }

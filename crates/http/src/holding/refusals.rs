@@ -25,19 +25,19 @@ pub(super) fn unconfirmed() -> Problem {
     Problem::new(Code::Unavailable, detail)
 }
 
-pub(super) fn too_many_sessions(most: usize) -> Problem {
-    Problem::new(Code::Limit, format!("this server has {most} sessions: close one, or use another"))
+pub(super) fn too_many_sessions(max: usize) -> Problem {
+    Problem::new(Code::Limit, format!("this server has {max} sessions: close one, or use another"))
 }
 
-pub(super) fn too_many_own_sessions(share: usize, most: usize) -> Problem {
+pub(super) fn too_many_own_sessions(share: usize, max: usize) -> Problem {
     let detail = format!(
-        "one token or certificate may have {share} of this server's {most} sessions: close one, or use another server"
+        "one token or certificate may have {share} of this server's {max} sessions: close one, or use another server"
     );
     Problem::new(Code::Limit, detail)
 }
 
-pub(super) fn too_many_grants(most: usize) -> Problem {
-    Problem::new(Code::Limit, format!("a session may hold and await {most} grants: release one"))
+pub(super) fn too_many_grants(max: usize) -> Problem {
+    Problem::new(Code::Limit, format!("a session may hold and await {max} grants: release one"))
 }
 
 pub(super) fn other_terms(path: &str) -> Problem {

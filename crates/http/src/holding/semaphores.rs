@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 use super::grant::{Grant, Kind, Wanted};
 use super::locks::Contention;
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, SessionRequest};
+use super::session_request::{SessionHeader, SessionRequest};
 use super::{Release, contend, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -33,7 +33,7 @@ struct Acquire {
     /// The permits to take: 1 by default.
     #[param(value_type = Option<u32>, minimum = 1, maximum = 4_294_967_295u32)]
     count: Option<NonZeroU32>,
-    /// Longest wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    /// Maximum wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
     wait_ms: Option<u64>,
 }
 
@@ -44,12 +44,12 @@ struct Acquire {
     (status = 409, description = "Other clients have the permits, or the semaphore has another number in all"),
 ))]
 async fn acquire_permits(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Acquire>,
 ) -> Result<Json<Grant>, Rejection> {
     let (permits, count) = (params.permits.map(NonZeroU32::get), params.count.map_or(1, NonZeroU32::get));
-    contend(&visit, &path, Wanted::Permits { permits, count }, params.wait_ms).await
+    contend(&request, &path, Wanted::Permits { permits, count }, params.wait_ms).await
 }
 
 /// Gives the permits back, or the place in their queue.
@@ -57,11 +57,11 @@ async fn acquire_permits(
     params(At, Release, SessionHeader),
     responses((status = 204, description = "The session does not have them any more")))]
 async fn release_permits(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Release>,
 ) -> Result<StatusCode, Rejection> {
-    release(&visit, Kind::Permits, path, params.grant).await
+    release(&request, Kind::Permits, path, params.grant).await
 }
 
 /// Returns the holders and the waiters.

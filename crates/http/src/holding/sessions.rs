@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use super::grant::Renewal;
-use super::visit::{Opened, SessionHeader, SessionRequest};
+use super::session_request::{Opened, SessionHeader, SessionRequest};
 use super::{Options, Sessions, milliseconds};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -92,8 +92,8 @@ async fn open_session(
     (status = 410, description = "The session has ended"),
     (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
 ))]
-async fn renew_session(visit: SessionRequest, _: NoParams) -> Result<Json<Renewal>> {
-    visit.renew().await.map(Json)
+async fn renew_session(request: SessionRequest, _: NoParams) -> Result<Json<Renewal>> {
+    request.renew().await.map(Json)
 }
 
 /// Closes the session, and gives back all that it holds.
@@ -101,8 +101,8 @@ async fn renew_session(visit: SessionRequest, _: NoParams) -> Result<Json<Renewa
     (status = 204, description = "The session has ended"),
     (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
 ))]
-async fn close_session(visit: Result<SessionRequest>, _: NoParams) -> Result<StatusCode> {
-    match async { visit?.close().await }.await {
+async fn close_session(request: Result<SessionRequest>, _: NoParams) -> Result<StatusCode> {
+    match async { request?.close().await }.await {
         Err(problem) if problem.code != Code::SessionEnded => Err(problem),
         _ => Ok(StatusCode::NO_CONTENT),
     }

@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::grant::{Ending, Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::visit::{SessionHeader, SessionRequest};
+use super::session_request::{SessionHeader, SessionRequest};
 use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
@@ -56,7 +56,7 @@ impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct InHand {
+struct TakenGrant {
     /// The number `grant` that the take has returned.
     grant: u64,
 }
@@ -83,8 +83,13 @@ struct TaskFailure {
     retry_after_ms: Option<u64>,
 }
 
-async fn take(visit: &SessionRequest, path: &str, wanted: Wanted, wait: Wait) -> Result<Response, Rejection> {
-    Ok(match visit.acquire(path, wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
+async fn take(
+    request: &SessionRequest,
+    path: &str,
+    wanted: Wanted,
+    wait: Wait,
+) -> Result<Response, Rejection> {
+    Ok(match request.acquire(path, wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
         Some(grant) => Json(grant).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
     })
@@ -92,14 +97,14 @@ async fn take(visit: &SessionRequest, path: &str, wanted: Wanted, wait: Wait) ->
 
 /// Answers a request that ends an item or a task.
 async fn report(
-    visit: Result<SessionRequest>,
+    request: Result<SessionRequest>,
     kind: Kind,
     path: &str,
-    InHand { grant }: InHand,
+    TakenGrant { grant }: TakenGrant,
     ending: Ending,
 ) -> Result<StatusCode, Rejection> {
-    let reported = match visit {
-        Ok(visit) => visit.end(kind, path, grant, ending).await,
+    let reported = match request {
+        Ok(request) => request.end(kind, path, grant, ending).await,
         Err(problem) => Err(problem.into()),
     };
     reported.map(|()| StatusCode::NO_CONTENT).map_err(Rejection::of_report)
@@ -112,36 +117,36 @@ async fn report(
     (status = 204, description = "There was no item in time"),
 ))]
 async fn take_item(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(wait): Params<Wait>,
     key: TakeKey,
 ) -> Result<Response, Rejection> {
-    take(&visit, &path, Wanted::Item { key: key.key }, wait).await
+    take(&request, &path, Wanted::Item { key: key.key }, wait).await
 }
 
 /// Removes an item that the session has taken.
-#[utoipa::path(post, path = "/v1/queues/done/{*path}", tag = "queues", params(At, InHand, SessionHeader), responses(
+#[utoipa::path(post, path = "/v1/queues/done/{*path}", tag = "queues", params(At, TakenGrant, SessionHeader), responses(
     (status = 204, description = "The item is removed"),
     (status = 409, description = "The session has lost the item"),
 ))]
 async fn finish_item(
-    visit: Result<SessionRequest>,
+    request: Result<SessionRequest>,
     At(path): At,
-    Params(params): Params<InHand>,
+    Params(params): Params<TakenGrant>,
 ) -> Result<StatusCode, Rejection> {
-    report(visit, Kind::Item, &path, params, Ending::Done).await
+    report(request, Kind::Item, &path, params, Ending::Done).await
 }
 
 /// Returns an item to its place, as a failed attempt.
-#[utoipa::path(post, path = "/v1/queues/fail/{*path}", tag = "queues", params(At, InHand, SessionHeader),
+#[utoipa::path(post, path = "/v1/queues/fail/{*path}", tag = "queues", params(At, TakenGrant, SessionHeader),
     responses((status = 204, description = "The session does not have the item any more")))]
 async fn fail_item(
-    visit: Result<SessionRequest>,
+    request: Result<SessionRequest>,
     At(path): At,
-    Params(params): Params<InHand>,
+    Params(params): Params<TakenGrant>,
 ) -> Result<StatusCode, Rejection> {
-    report(visit, Kind::Item, &path, params, Ending::Release).await
+    report(request, Kind::Item, &path, params, Ending::Release).await
 }
 
 /// Takes the next task that is due.
@@ -151,37 +156,37 @@ async fn fail_item(
     (status = 204, description = "No task was due in time"),
 ))]
 async fn take_task(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(wait): Params<Wait>,
     key: TakeKey,
 ) -> Result<Response, Rejection> {
-    take(&visit, &path, Wanted::Task { key: key.key }, wait).await
+    take(&request, &path, Wanted::Task { key: key.key }, wait).await
 }
 
 /// Removes a task that the session has done.
-#[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, InHand, SessionHeader), responses(
+#[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader), responses(
     (status = 204, description = "The task is done"),
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn finish_task(
-    visit: Result<SessionRequest>,
+    request: Result<SessionRequest>,
     At(path): At,
-    Params(params): Params<InHand>,
+    Params(params): Params<TakenGrant>,
 ) -> Result<StatusCode, Rejection> {
-    report(visit, Kind::Task, &path, params, Ending::Done).await
+    report(request, Kind::Task, &path, params, Ending::Done).await
 }
 
 /// Ends the attempt with an error.
-#[utoipa::path(post, path = "/v1/tasks/fail/{*path}", tag = "tasks", params(At, InHand, SessionHeader),
+#[utoipa::path(post, path = "/v1/tasks/fail/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader),
     request_body = Option<TaskFailure>, responses(
     (status = 204, description = "The task waits for its next attempt, or is dead"),
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn fail_task(
-    visit: Result<SessionRequest>,
+    request: Result<SessionRequest>,
     At(path): At,
-    Params(params): Params<InHand>,
+    Params(params): Params<TakenGrant>,
     Options(body): Options<TaskFailure>,
 ) -> Result<StatusCode, Rejection> {
     let error = Failure::new(body.error.as_deref().unwrap_or("the worker has reported a failure"));
@@ -191,18 +196,18 @@ async fn fail_task(
         (_, Some(delay)) => Retry::After(delay),
         (_, None) => Retry::AfterBackoff,
     };
-    report(visit, Kind::Task, &path, params, Ending::Fail(error, retry)).await
+    report(request, Kind::Task, &path, params, Ending::Fail(error, retry)).await
 }
 
 /// Returns a task to its place. The attempt does not count.
-#[utoipa::path(post, path = "/v1/tasks/release/{*path}", tag = "tasks", params(At, InHand, SessionHeader),
+#[utoipa::path(post, path = "/v1/tasks/release/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader),
     responses((status = 204, description = "The session does not have the task any more")))]
 async fn release_task(
-    visit: Result<SessionRequest>,
+    request: Result<SessionRequest>,
     At(path): At,
-    Params(params): Params<InHand>,
+    Params(params): Params<TakenGrant>,
 ) -> Result<StatusCode, Rejection> {
-    report(visit, Kind::Task, &path, params, Ending::Release).await
+    report(request, Kind::Task, &path, params, Ending::Release).await
 }
 
 /// Keeps a task beyond the patience of its queue, within the queue's time limit.
@@ -211,9 +216,9 @@ async fn release_task(
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn extend_task(
-    visit: SessionRequest,
+    request: SessionRequest,
     At(path): At,
     Params(params): Params<Extend>,
 ) -> Result<Json<Grant>> {
-    visit.extend(&path, params.grant, Duration::from_millis(params.by_ms)).await.map(Json)
+    request.extend(&path, params.grant, Duration::from_millis(params.by_ms)).await.map(Json)
 }

@@ -22,7 +22,7 @@ use crate::problem::{Code, Problem};
 const FRESH: Duration = Duration::from_millis(100);
 /// The same for a failure. Each new attempt also asks the other servers for a relay.
 const RETRY: Duration = Duration::from_secs(1);
-/// Longest wait for an answer, if the one before can stand in for it.
+/// Maximum wait for an answer, if the one before can stand in for it.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// Time without an answer after which a server counts as unreachable.
 const SILENCE: Duration = Duration::from_secs(1);
@@ -45,11 +45,11 @@ pub(super) type Reading = Result<Arc<Answer>, Problem>;
 /// The connections of one caller to the single servers.
 pub(crate) struct Survey {
     listed: Vec<Address>,
-    asker: Arc<Asker>,
-    lines: Mutex<BTreeMap<Address, Arc<Line>>>,
+    client: Arc<StatusClient>,
+    pollers: Mutex<BTreeMap<Address, Arc<Poller>>>,
 }
 
-struct Asker {
+struct StatusClient {
     transport: Arc<dyn Transport>,
     /// Whether the caller may have the right to read versions. Servers log each denial, so one is enough.
     may_manage: AtomicBool,
@@ -57,14 +57,14 @@ struct Asker {
 
 /// The questions to one address.
 #[derive(Default)]
-struct Line {
-    state: watch::Sender<LineState>,
+struct Poller {
+    state: watch::Sender<PollerState>,
     /// Empty during a question, and after a failure.
     link: Mutex<Option<Link>>,
 }
 
 #[derive(Default)]
-struct LineState {
+struct PollerState {
     /// The result of the last question, and its time.
     last: Option<(Instant, Reading)>,
     /// The beginning of the open question.
@@ -80,24 +80,24 @@ struct Link {
 impl Survey {
     pub(crate) fn new(transport: Arc<dyn Transport>, listed: Vec<Address>) -> Self {
         let transport = with_relays(transport, listed.clone());
-        let asker = Arc::new(Asker { transport, may_manage: AtomicBool::new(true) });
-        let lines = listed.iter().map(|address| (address.clone(), Arc::default())).collect();
-        Survey { listed, asker, lines: Mutex::new(lines) }
+        let client = Arc::new(StatusClient { transport, may_manage: AtomicBool::new(true) });
+        let pollers = listed.iter().map(|address| (address.clone(), Arc::default())).collect();
+        Survey { listed, client, pollers: Mutex::new(pollers) }
     }
 
     /// Notes whether the caller has the right `manage` at `/`.
     pub(super) fn note_right(&self, may_manage: bool) {
-        self.asker.may_manage.store(may_manage, Ordering::Relaxed);
+        self.client.may_manage.store(may_manage, Ordering::Relaxed);
     }
 
     /// Returns the readings of the listed servers, and of the members that the answers name.
     pub(super) async fn read(&self) -> BTreeMap<Address, Reading> {
-        let known = self.lines.lock().keys().cloned().collect();
+        let known = self.pollers.lock().keys().cloned().collect();
         let mut readings = self.read_at(known).await;
         let Some(newest) = self.newest(&readings) else { return readings };
         let members = newest.status.members.iter().map(|member| member.client_address.clone());
         let wanted = BTreeSet::from_iter(members.chain(self.listed.iter().cloned()));
-        self.lines.lock().retain(|address, _| wanted.contains(address));
+        self.pollers.lock().retain(|address, _| wanted.contains(address));
         let unasked = wanted.into_iter().filter(|address| !readings.contains_key(address)).collect();
         readings.extend(self.read_at(unasked).await);
         readings
@@ -118,16 +118,16 @@ impl Survey {
 
     async fn read_at(&self, addresses: Vec<Address>) -> BTreeMap<Address, Reading> {
         let read = |address: Address| async move {
-            let line = self.lines.lock().entry(address.clone()).or_default().clone();
-            let reading = line.read(&self.asker, &address).await;
+            let poller = self.pollers.lock().entry(address.clone()).or_default().clone();
+            let reading = poller.read(&self.client, &address).await;
             (address, reading)
         };
         join_all(addresses.into_iter().map(read)).await.into_iter().collect()
     }
 }
 
-impl Line {
-    async fn read(self: Arc<Self>, asker: &Arc<Asker>, address: &Address) -> Reading {
+impl Poller {
+    async fn read(self: Arc<Self>, client: &Arc<StatusClient>, address: &Address) -> Reading {
         let is_due = self.state.send_if_modified(|state| {
             let is_due = state.is_due();
             if is_due {
@@ -136,7 +136,7 @@ impl Line {
             is_due
         });
         if is_due {
-            tokio::spawn(self.clone().ask(asker.clone(), address.clone()));
+            tokio::spawn(self.clone().ask(client.clone(), address.clone()));
         }
         let mut states = self.state.subscribe();
         let deadline = states.borrow().deadline();
@@ -144,17 +144,17 @@ impl Line {
         self.state.borrow().reading()
     }
 
-    async fn ask(self: Arc<Self>, asker: Arc<Asker>, address: Address) {
+    async fn ask(self: Arc<Self>, client: Arc<StatusClient>, address: Address) {
         let kept = self.link.lock().take();
         let asking = async {
             // The server may have restarted since the last question.
             if let Some(link) = kept
-                && let Ok(answered) = link.ask(&asker).await
+                && let Ok(answered) = link.ask(&client).await
             {
                 return Ok(answered);
             }
-            let link = StatusLink::open(&*asker.transport, &address).await?;
-            Link { link, version: None }.ask(&asker).await
+            let link = StatusLink::open(&*client.transport, &address).await?;
+            Link { link, version: None }.ask(&client).await
         };
         let reading = match timeout(GIVE_UP, asking).await {
             Ok(Ok((answer, link))) => {
@@ -165,11 +165,11 @@ impl Line {
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(silent()),
         };
-        self.state.send_replace(LineState { last: Some((Instant::now(), reading)), asking: None });
+        self.state.send_replace(PollerState { last: Some((Instant::now(), reading)), asking: None });
     }
 }
 
-impl LineState {
+impl PollerState {
     fn is_due(&self) -> bool {
         let is_old =
             |(at, reading): &(Instant, Reading)| at.elapsed() >= if reading.is_ok() { FRESH } else { RETRY };
@@ -198,14 +198,14 @@ impl LineState {
 
 impl Link {
     /// Returns the answer, and this link if it is still open.
-    async fn ask(mut self, asker: &Asker) -> Result<(Answer, Option<Self>), Error> {
+    async fn ask(mut self, client: &StatusClient) -> Result<(Answer, Option<Self>), Error> {
         let status = self.link.status().await?;
         let at = Instant::now();
         let gauges: BTreeMap<String, u64> = self.link.counters().await?.into_iter().collect();
         let has_outlooks = status.role == "leader" && gauges.get("automatic_roles") == Some(&1);
         let mut outlooks = Vec::new();
         let mut is_open = true;
-        if (self.version.is_none() || has_outlooks) && asker.may_manage.load(Ordering::Relaxed) {
+        if (self.version.is_none() || has_outlooks) && client.may_manage.load(Ordering::Relaxed) {
             match self.link.setup().await {
                 Ok(None) => self.version = Some(None),
                 Ok(Some(setup)) => {
@@ -214,7 +214,7 @@ impl Link {
                 }
                 // A server without a leader closes the connection, and names no denial.
                 Err(_) => {
-                    asker.may_manage.store(false, Ordering::Relaxed);
+                    client.may_manage.store(false, Ordering::Relaxed);
                     is_open = false;
                 }
             }

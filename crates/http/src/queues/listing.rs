@@ -20,7 +20,7 @@ use crate::request::json::{Data, Json};
 use crate::request::{At, NoParams, Params};
 
 const DEFAULT_LIMIT: usize = 100;
-const LARGEST_LIMIT: usize = 1_000;
+const MAX_LIMIT: usize = 1_000;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -136,8 +136,8 @@ impl From<TaskInfo<Any>> for Task {
 ))]
 async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) -> Result<Json<TaskPage>> {
     let limit = params.limit.unwrap_or(DEFAULT_LIMIT);
-    if !(1..=LARGEST_LIMIT).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` is from 1 to {LARGEST_LIMIT}")));
+    if !(1..=MAX_LIMIT).contains(&limit) {
+        return Err(Problem::malformed(format!("`limit` is from 1 to {MAX_LIMIT}")));
     }
     let after = params.page.map(|page| page.parse().map(Index)).transpose();
     let after = after.map_err(|_| Problem::malformed("`page` takes the `next` of the page before"))?;

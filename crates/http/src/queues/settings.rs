@@ -29,13 +29,13 @@ struct TaskSettings {
     /// Attempts after which a task is dead.
     #[schema(value_type = Option<u32>, minimum = 1)]
     attempts: Option<NonZeroU32>,
-    /// Time after which another worker gets the task, unless its worker extends it.
+    /// Timeout after which another worker gets the task, unless its worker extends it.
     patience_ms: Option<u64>,
-    /// Time after which an attempt fails, also if it was extended.
+    /// Timeout after which an attempt fails, also if it was extended.
     time_limit_ms: Option<u64>,
     /// Wait after the first failed attempt: 250 by default. It doubles with each further one.
     backoff_first_ms: Option<u64>,
-    /// Longest such wait: 300,000 by default.
+    /// Maximum backoff: 300,000 by default.
     backoff_longest_ms: Option<u64>,
     /// Maximum number of tasks, including dead ones.
     capacity: Option<u64>,

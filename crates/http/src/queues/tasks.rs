@@ -33,7 +33,7 @@ struct Submit {
     /// Of the tasks that are due, workers get those with the highest priority first. The default is 0.
     #[param(minimum = -128, maximum = 127)]
     priority: Option<i8>,
-    /// The task is not added while another one with this key waits or is in hand. At most 1,024 bytes.
+    /// The task is not added while another one with this key waits or is in progress. At most 1,024 bytes.
     key: Option<String>,
     /// If a worker has the task with this `key`, this one is added all the same, and runs afterwards.
     rerun: Option<bool>,
@@ -83,7 +83,7 @@ impl Submit {
 pub(super) struct Chosen {
     /// The id of the task.
     id: Option<u64>,
-    /// The key of a task that waits or is in hand, in place of `id`.
+    /// The key of a task that waits or is in progress, in place of `id`.
     key: Option<String>,
 }
 
@@ -170,7 +170,7 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
         })
     };
     let is_cancelled = caller.create(&path, cancel).await?;
-    found(is_cancelled, format!("no such task waits in {path}: it may be in hand, dead or done"))
+    found(is_cancelled, format!("no such task waits in {path}: it may be in progress, dead or done"))
 }
 
 /// Returns a dead task to its place, with all its attempts. With `all`, those stay dead whose keys are taken.
@@ -187,7 +187,7 @@ async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -
     let is_revived = caller.create(&path, revive).await?;
     found(
         is_revived,
-        format!("{path} has no dead task {id}, or a task with the same key waits or is in hand"),
+        format!("{path} has no dead task {id}, or a task with the same key waits or is in progress"),
     )
 }
 

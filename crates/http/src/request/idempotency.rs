@@ -21,8 +21,8 @@ use serde_json::json;
 use utoipa::IntoParams;
 use utoipa::openapi::RefOr;
 
+use super::body_budget::BodyBudget;
 use super::conditions::{FENCE, single};
-use super::room::BodyBudget;
 use super::{At, json};
 use crate::callers::Caller;
 use crate::gateway::{Routes, Shared};
@@ -102,8 +102,8 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     let key = key_of(&parts)?.to_owned();
     let body = Bytes::from(json::read(body, shared).await?);
     // The body counts once, also if the handler runs twice or reads none.
-    if let Some(room) = parts.extensions.remove::<Arc<BodyBudget>>() {
-        room.take(&body)?;
+    if let Some(budget) = parts.extensions.remove::<Arc<BodyBudget>>() {
+        budget.take(&body)?;
     }
     let keyed = keyed_request(&caller, &key, &parts, &body);
     caller.keyed = Some(keyed.clone());

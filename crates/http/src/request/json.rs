@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
-use super::room::BodyBudget;
+use super::body_budget::BodyBudget;
 use super::whole_number;
 use crate::gateway::Shared;
 pub(crate) use crate::json::Data;
@@ -29,9 +29,9 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, shared: &Arc<Shared>) -> Result<Self> {
-        let room = request.extensions().get::<Arc<BodyBudget>>().cloned();
+        let budget = request.extensions().get::<Arc<BodyBudget>>().cloned();
         let bytes = read(request.into_body(), shared).await?;
-        room.map(|room| room.take(&bytes)).transpose()?;
+        budget.map(|budget| budget.take(&bytes)).transpose()?;
         let text = str::from_utf8(&bytes).map_err(|_| Problem::malformed("the body is not UTF-8"))?;
         parse("the body", text.strip_prefix('\u{feff}').unwrap_or(text)).map(Json)
     }
@@ -108,7 +108,7 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
     let reading = async {
         let mut chunks = body.into_data_stream();
         let mut bytes = Vec::new();
-        let mut room = None::<SemaphorePermit<'_>>;
+        let mut held = None::<SemaphorePermit<'_>>;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|error| Problem::malformed(format!("the body is cut off: {error}")))?;
             if bytes.len() + chunk.len() > limits.body_bytes {
@@ -117,9 +117,9 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
             let permit = shared.arriving.try_acquire_many(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
             let permit =
                 permit.map_err(|_| Problem::new(Code::Limit, "too many bodies arrive at once: retry"))?;
-            match &mut room {
+            match &mut held {
                 Some(earlier) => earlier.merge(permit),
-                None => room = Some(permit),
+                None => held = Some(permit),
             }
             bytes.extend_from_slice(&chunk);
         }

@@ -1,12 +1,12 @@
 //! What every request passes, and the parts that routes take from it.
 
+mod body_budget;
 mod conditions;
 pub(crate) mod idempotency;
 pub(crate) mod json;
 mod origin;
 mod params;
 mod refusal;
-mod room;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use self::body_budget::BodyBudget;
 pub(crate) use self::conditions::{
     Condition, ConditionHeaders, Fence, FenceHeader, ReadCondition, entity_tag, single,
 };
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params, whole_number};
 pub(crate) use self::refusal::RefusalForm;
-use self::room::BodyBudget;
 use crate::callers::Caller;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
@@ -47,11 +47,11 @@ pub struct Peer {
 /// Refuses other origins, and callers without any right. Gives each other request its [`Caller`].
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
-    let room = Arc::new(BodyBudget::new(shared.clone()));
+    let budget = Arc::new(BodyBudget::new(shared.clone()));
     let form = RefusalForm::of(&request);
     let mut response = match with_caller(shared, request).await {
         Ok(mut request) => {
-            request.extensions_mut().insert(room.clone());
+            request.extensions_mut().insert(budget.clone());
             next.run(request).await
         }
         Err(problem) => form.refuse(problem),

@@ -8,10 +8,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
 use super::Context;
+use super::connection_table::{ConnectionClass, Overloaded};
 use super::meters::Limit;
-use super::places::{ConnectionClass, NoRoom};
 
-/// Longest time in which a caller takes no byte while the server stops.
+/// Maximum time in which a caller takes no byte while the server stops.
 const WRITE_TIME_AT_STOP: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,12 +34,12 @@ pub(super) struct Activity {
     /// Tells the connection to give way to a new one.
     pub(super) replaced: Arc<Notify>,
     state: Mutex<State>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 pub(super) struct State {
     pub(super) phase: Phase,
-    place: ConnectionClass,
+    class: ConnectionClass,
     /// Since when the socket takes no bytes.
     pub(super) blocked: Option<Instant>,
     /// Bytes that a response's body has produced since the buffers were last empty.
@@ -55,21 +55,21 @@ impl State {
 }
 
 impl Activity {
-    pub(super) fn new(context: Arc<Context>, room: OwnedSemaphorePermit) -> Self {
+    pub(super) fn new(context: Arc<Context>, permit: OwnedSemaphorePermit) -> Self {
         let replaced = Arc::new(Notify::new());
-        let place = if context.https.is_some() {
-            let (place, has_replaced) = context.places.begin_handshake(&replaced);
+        let class = if context.https.is_some() {
+            let (class, has_replaced) = context.connections.begin_handshake(&replaced);
             if has_replaced {
                 context.meters.refused(Limit::Handshakes);
             }
-            place
+            class
         } else {
-            context.places.wait(None, &replaced)
+            context.connections.wait(None, &replaced)
         };
         context.meters.connections.increment(1);
         let phase = Phase::Silent(Instant::now());
-        let state = State { phase, place, blocked: None, buffered: 0, is_body_paused: false };
-        Activity { context, replaced, state: Mutex::new(state), _room: room }
+        let state = State { phase, class, blocked: None, buffered: 0, is_body_paused: false };
+        Activity { context, replaced, state: Mutex::new(state), _permit: permit }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -79,18 +79,19 @@ impl Activity {
     /// Notes that the connection has no request from now on.
     pub(super) fn wait(&self, state: &mut State, phase: fn(Instant) -> Phase) {
         state.phase = phase(Instant::now());
-        state.place = self.context.places.wait(Some(state.place), &self.replaced);
+        state.class = self.context.connections.wait(Some(state.class), &self.replaced);
     }
 
-    pub(super) fn begin_request(&self, is_probe: bool) -> Result<(), NoRoom> {
+    pub(super) fn begin_request(&self, is_probe: bool) -> Result<(), Overloaded> {
         let mut state = self.state();
         state.phase = Phase::Answering;
-        let places = &self.context.places;
-        // A probe that takes no room can't use up the room of other probes, even if its caller does not read.
-        state.place = if is_probe {
-            places.wait(Some(state.place), &self.replaced)
+        let connections = &self.context.connections;
+        // A probe that does not count as a request can't crowd out other probes, even if its caller does not
+        // read.
+        state.class = if is_probe {
+            connections.wait(Some(state.class), &self.replaced)
         } else {
-            places.begin_request(state.place)?
+            connections.begin_request(state.class)?
         };
         Ok(())
     }
@@ -110,7 +111,7 @@ impl Activity {
 
 impl Drop for Activity {
     fn drop(&mut self) {
-        self.context.places.leave(self.state.get_mut().place);
+        self.context.connections.leave(self.state.get_mut().class);
         self.context.meters.connections.decrement(1);
     }
 }

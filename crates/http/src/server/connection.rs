@@ -23,7 +23,7 @@ use crate::problem::{Code, Problem};
 
 /// Smallest buffer that hyper accepts.
 const MIN_BUFFER: usize = 8 << 10;
-/// Longest time for which a jump of the wall clock can hide the end of a certificate.
+/// Maximum time for which a jump of the wall clock can hide the end of a certificate.
 const CLOCK_CHECK: Duration = Duration::from_secs(10);
 /// Time before the end of a caller's certificate in which its connection only finishes a request.
 const LAST_ANSWER: Duration = Duration::from_secs(60);
@@ -53,7 +53,9 @@ pub(super) async fn serve(socket: TcpStream, address: SocketAddr, activity: Acti
 async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activity>) {
     let context = &*activity.context;
     let mut peer = Peer { address: Some(address), ..Peer::default() };
-    let Some(https) = &context.https else { return converse(Box::new(socket), peer, None, activity).await };
+    let Some(https) = &context.https else {
+        return serve_requests(Box::new(socket), peer, None, activity).await;
+    };
     // The future of a handshake is large, and a connection needs it only at first.
     let accepting = Box::pin(handshake::accept(socket, address, https, context));
     let mut is_stopping = context.is_stopping.clone();
@@ -68,14 +70,14 @@ async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activi
     activity.wait(&mut activity.state(), Phase::Silent);
     peer.is_https = true;
     let Some((name, end)) = https.caller(stream.get_ref().1) else {
-        return converse(stream, peer, None, activity).await;
+        return serve_requests(stream, peer, None, activity).await;
     };
     peer.certificate = Some(name.into());
     let last_request = end.checked_sub(LAST_ANSWER).filter(|time| *time > SystemTime::now());
     tokio::select! {
         biased;
         () = reach(end) => {}
-        () = converse(stream, peer, last_request, activity) => {}
+        () = serve_requests(stream, peer, last_request, activity) => {}
     }
 }
 
@@ -87,7 +89,7 @@ pub(super) async fn reach(end: SystemTime) {
 }
 
 /// After `last_request`, the connection takes no further request.
-async fn converse(
+async fn serve_requests(
     stream: Box<dyn Stream>,
     peer: Peer,
     last_request: Option<SystemTime>,
@@ -98,7 +100,7 @@ async fn converse(
         match super::http2::detect(stream, activity).await {
             Some((stream, true)) => {
                 // Boxed, so that connections with HTTP/1.1 stay small.
-                return Box::pin(super::http2::converse(stream, peer, last_request, activity)).await;
+                return Box::pin(super::http2::serve_requests(stream, peer, last_request, activity)).await;
             }
             Some((stream, false)) => stream,
             None => return,
@@ -126,8 +128,8 @@ async fn converse(
     let problem = match (end, phase) {
         (End::Finished(Err(error)), _) if owes_refusal && error.is_parse_too_large() => {
             meters.refused(Limit::HeadBytes);
-            let most = limits.head_bytes;
-            let detail = format!("a request may have 100 headers, and {most} bytes with its line: send less");
+            let max = limits.head_bytes;
+            let detail = format!("a request may have 100 headers, and {max} bytes with its line: send less");
             Problem::new(Code::HeadTooLarge, detail)
         }
         (End::Finished(Err(error)), _) if owes_refusal || error.is_parse_version_h2() => {

@@ -14,7 +14,7 @@ use super::{Context, Https, refusal};
 use crate::problem::Problem;
 
 /// Maximum number of handshakes that read files and sign at one time. A handshake that waits for its caller takes no turn.
-pub(super) const AT_ONCE: usize = 2;
+pub(super) const MAX_CONCURRENT: usize = 2;
 /// First byte of a TLS handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// Maximum bytes of a response that wait for the socket after their encryption.

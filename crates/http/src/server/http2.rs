@@ -23,14 +23,14 @@ use tower_service::Service as _;
 use super::activity::Activity;
 use super::connection::reach;
 use super::meters::Limit;
-use super::service::{is_probe, no_room};
+use super::service::{is_probe, overloaded};
 use super::wire::Stream;
 use crate::Peer;
 
 /// The bytes with which a caller begins HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Maximum number of requests of one connection at a time. A caller may also cancel so many at once.
-const STREAMS: u32 = 16_384;
+const MAX_STREAMS: u32 = 16_384;
 /// Bytes that a caller may send ahead for one request, and for all requests of its connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
@@ -65,7 +65,7 @@ pub(super) async fn detect(
 }
 
 /// Serves a connection until it ends. After `last_request`, it takes no further request.
-pub(super) async fn converse(
+pub(super) async fn serve_requests(
     stream: Box<dyn Stream>,
     peer: Peer,
     last_request: Option<SystemTime>,
@@ -73,10 +73,11 @@ pub(super) async fn converse(
 ) {
     let context = &activity.context;
     // The connection may carry streams at any time, so it never gives way to another one. But strangers must
-    // not occupy all places: without a certificate, a connection keeps its place after a call that has succeeded.
+    // not occupy all permits: without a certificate, a connection keeps its permit after a call that has
+    // succeeded.
     let is_stranger = peer.is_https && peer.certificate.is_none();
-    let has_room = || is_stranger || activity.begin_request(false).is_ok();
-    has_room();
+    let has_capacity = || is_stranger || activity.begin_request(false).is_ok();
+    has_capacity();
     let service = service_fn(|mut request: Request<Incoming>| {
         let begin = Instant::now();
         request.extensions_mut().insert(peer.clone());
@@ -84,13 +85,13 @@ pub(super) async fn converse(
             request.extensions_mut().insert(ConnectInfo(address));
         }
         let is_probe = is_probe(activity, &request);
-        let routed = if is_probe || has_room() {
+        let routed = if is_probe || has_capacity() {
             Either::Left(context.router.clone().call(request))
         } else {
-            Either::Right(std::future::ready(Ok(no_room(activity, &request))))
+            Either::Right(std::future::ready(Ok(overloaded(activity, &request))))
         };
         let context = context.clone();
-        // A request's task may outlast its connection, and must not keep the connection's place.
+        // A request's task may outlast its connection, and must not keep the connection's permit.
         let on_trial = (is_stranger && !is_probe).then(|| Arc::downgrade(activity));
         async move {
             let response = routed.await?;
@@ -98,7 +99,7 @@ pub(super) async fn converse(
                 && response.status().is_success()
                 && response.headers().get("grpc-status").is_none_or(|code| code == "0")
             {
-                // Without room, it goes on giving way.
+                // At the limit of requests, it goes on giving way.
                 _ = activity.begin_request(false);
             }
             context.meters.answered(response.status(), begin.elapsed());
@@ -108,8 +109,8 @@ pub(super) async fn converse(
     let connection = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .auto_date_header(false)
-        .max_concurrent_streams(STREAMS)
-        .max_pending_accept_reset_streams(STREAMS as usize)
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         .max_local_error_reset_streams(context.limits.stream_errors)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

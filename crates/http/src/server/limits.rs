@@ -20,16 +20,16 @@ pub struct ConnectionLimits {
     pub file_percent: u8,
     /// Maximum number of unfinished TLS handshakes: 1,024. A further one replaces the oldest.
     pub handshakes: usize,
-    /// Longest time of a TLS handshake: 10 s.
+    /// Maximum time of a TLS handshake: 10 s.
     pub handshake_time: Duration,
     /// Maximum bytes of a request's line and headers: 64 KiB.
     pub head_bytes: usize,
-    /// Longest time in which a request's line and headers must arrive: 10 s.
+    /// Maximum time in which a request's line and headers must arrive: 10 s.
     pub head_time: Duration,
-    /// Longest time between two requests of a connection: 2 minutes. With zero, a connection carries one
+    /// Maximum time between two requests of a connection: 2 minutes. With zero, a connection carries one
     /// request.
     pub idle_time: Duration,
-    /// Longest time in which a caller takes no byte of a response: 60 s.
+    /// Maximum time in which a caller takes no byte of a response: 60 s.
     pub write_time: Duration,
     /// Maximum number of streams of one HTTP/2 connection that the server resets for an error of the caller: 4,096. The
     /// next error closes the connection. Without a limit, a caller that reads nothing could fill the memory
@@ -39,7 +39,7 @@ pub struct ConnectionLimits {
     /// data that arrives over 5 s after the server has ended its stream. Cancelled calls and responses with
     /// an error don't count.
     pub stream_errors: usize,
-    /// Longest wait for requests in flight when the server stops: 5 s.
+    /// Maximum wait for requests in flight when the server stops: 5 s.
     pub stop_time: Duration,
 }
 

@@ -20,7 +20,7 @@ use super::{Context, connection};
 const BACKLOG: i32 = 4_096;
 /// Time between two attempts to accept a connection, for example without a free file descriptor.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Shortest time between two warnings.
+/// Minimum time between two warnings.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 /// Silence after which the kernel asks whether the caller's machine still exists.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ pub(super) fn prepare(listener: std::net::TcpListener) -> io::Result<TcpListener
 
 /// Serves until the server stops, and its connections have ended.
 pub(super) async fn serve(listener: TcpListener, context: Arc<Context>) {
-    let room = Arc::new(Semaphore::new(context.places.most_connections));
+    let permits = Arc::new(Semaphore::new(context.connections.max_connections));
     let mut is_stopping = context.is_stopping.clone();
     let mut connections = JoinSet::new();
     let accepting = async {
@@ -44,8 +44,8 @@ pub(super) async fn serve(listener: TcpListener, context: Arc<Context>) {
         loop {
             let (socket, address) = accept(&listener, &context, &mut warned).await;
             while connections.try_join_next().is_some() {}
-            if let Some(room) = find_room(&room, &context).await {
-                connections.spawn(connection::serve(socket, address, Activity::new(context.clone(), room)));
+            if let Some(permit) = acquire_permit(&permits, &context).await {
+                connections.spawn(connection::serve(socket, address, Activity::new(context.clone(), permit)));
             }
         }
     };
@@ -80,7 +80,7 @@ async fn accept(
                     *warned = Some(Instant::now());
                     warn!(%error, "can't accept HTTP connections; if this continues, raise the limit of open files");
                 }
-                context.places.make_room();
+                context.connections.evict_oldest();
                 sleep(PAUSE).await;
             }
         }
@@ -95,13 +95,13 @@ fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE / 3))
 }
 
-/// Returns the room for a new connection. If there is none, a connection without a request gives way.
-async fn find_room(room: &Arc<Semaphore>, context: &Context) -> Option<OwnedSemaphorePermit> {
-    if let Ok(free) = room.clone().try_acquire_owned() {
+/// Returns the permit for a new connection. If there is none, a connection without a request gives way.
+async fn acquire_permit(permits: &Arc<Semaphore>, context: &Context) -> Option<OwnedSemaphorePermit> {
+    if let Ok(free) = permits.clone().try_acquire_owned() {
         return Some(free);
     }
     context.meters.refused(Limit::Connections);
-    // Requests never occupy all places, so this wait is short.
-    context.places.make_room();
-    room.clone().acquire_owned().await.ok()
+    // Requests never occupy all permits, so this wait is short.
+    context.connections.evict_oldest();
+    permits.clone().acquire_owned().await.ok()
 }

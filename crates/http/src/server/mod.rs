@@ -21,13 +21,13 @@
 
 mod activity;
 mod connection;
+mod connection_table;
 mod handshake;
 #[cfg(feature = "http2")]
 mod http2;
 mod limits;
 mod listener;
 mod meters;
-mod places;
 mod refusal;
 mod service;
 mod wire;
@@ -45,14 +45,14 @@ use axum::response::Response;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use self::connection_table::ConnectionTable;
 pub use self::limits::ConnectionLimits;
 use self::meters::Meters;
-use self::places::ConnectionTable;
 use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
 use crate::{Gateway, request};
 
-/// Answers a request with these headers that finds no room.
+/// Answers a request with these headers while the server is at its limit of requests.
 type Refusal = fn(&HeaderMap) -> Response;
 
 /// What all connections of a server share.
@@ -63,7 +63,7 @@ struct Context {
     limits: ConnectionLimits,
     probes: Vec<String>,
     refusal: Option<Refusal>,
-    places: ConnectionTable,
+    connections: ConnectionTable,
     /// Turns for the work of a TLS handshake.
     signing: Arc<Semaphore>,
     meters: Meters,
@@ -156,7 +156,7 @@ impl ServerBuilder {
     ///
     /// Such a connection counts as one request for as long as it lasts. It carries 16,384 at a time, so the
     /// router must limit their memory. With TLS, one without a certificate gives way to new connections. So does one
-    /// that has found no room, and carries only probes.
+    /// that was refused at the limit of requests, and carries only probes.
     #[cfg(feature = "http2")]
     pub fn http2(mut self) -> Self {
         self.has_http2 = true;
@@ -178,13 +178,15 @@ impl ServerBuilder {
         self
     }
 
-    /// Adds a path that is answered even while other requests find no room. Its handler must not wait.
+    /// Adds a path that is answered even while the server is at its limit of requests. Its handler must not
+    /// wait.
     pub fn probe(mut self, path: &str) -> Self {
         self.probes.push(path.into());
         self
     }
 
-    /// Sets the answer to a request that finds no room, for a router with its own form of errors.
+    /// Sets the answer to a request that exceeds the limit of requests, for a router with its own form of
+    /// errors.
     #[doc(hidden)]
     pub fn refusal(mut self, refusal: Refusal) -> Self {
         self.refusal = Some(refusal);
@@ -219,11 +221,11 @@ impl ServerBuilder {
             router: router.with_state(()),
             https,
             has_http2,
-            places: ConnectionTable::new(&limits),
+            connections: ConnectionTable::new(&limits),
             limits,
             probes,
             refusal,
-            signing: Arc::new(Semaphore::new(handshake::AT_ONCE)),
+            signing: Arc::new(Semaphore::new(handshake::MAX_CONCURRENT)),
             meters: Meters::new(&name),
             is_stopping: is_stopping.subscribe(),
         };

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::wire::Stream;
 use crate::problem::{PROBLEM_JSON, Problem};
 
-/// Longest time for which the server drops the rest of a refused request.
+/// Maximum time for which the server drops the rest of a refused request.
 const LINGER: Duration = Duration::from_secs(5);
 /// Time without a byte after which the caller counts as finished.
 const QUIET: Duration = Duration::from_millis(500);

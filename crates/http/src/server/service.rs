@@ -39,7 +39,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         let begin = Instant::now();
         let activity = self.activity.clone();
         let begun = activity.begin_request(is_probe(&activity, &request));
-        let routed = begun.map_err(|_| no_room(&activity, &request)).map(|()| {
+        let routed = begun.map_err(|_| overloaded(&activity, &request)).map(|()| {
             request.extensions_mut().insert(self.peer.clone());
             if let Some(address) = self.peer.address {
                 request.extensions_mut().insert(ConnectInfo(address));
@@ -62,13 +62,14 @@ pub(super) fn is_probe(activity: &Activity, request: &Request<Incoming>) -> bool
     activity.context.probes.iter().any(|path| path == request.uri().path())
 }
 
-pub(super) fn no_room(activity: &Activity, request: &Request<Incoming>) -> Response<Body> {
+pub(super) fn overloaded(activity: &Activity, request: &Request<Incoming>) -> Response<Body> {
     activity.context.meters.refused(Limit::Requests);
     if let Some(refusal) = activity.context.refusal {
         return refusal(request.headers());
     }
-    let most = activity.context.places.most_requests;
-    let detail = format!("this server has room for {most} requests and streams: retry, or use another");
+    let max = activity.context.connections.max_requests;
+    let detail =
+        format!("this server is at its maximum of {max} requests and streams: retry, or use another");
     RefusalForm::of(request).refuse(Problem::new(Code::Limit, detail))
 }
 

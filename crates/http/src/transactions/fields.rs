@@ -9,8 +9,8 @@ use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 use atomix::{Index, Version};
 
-/// Maximum number of slips of the finger between a misspelled name and the one that a message proposes.
-const SLIPS: usize = 2;
+/// Maximum number of typos between a misspelled name and the one that a message proposes.
+const MAX_TYPOS: usize = 2;
 
 /// Characters of a text that a message repeats.
 const SHOWN: usize = 100;
@@ -73,7 +73,7 @@ pub(super) fn unknown(noun: &str, name: &str, known: &[&str]) -> String {
     let name = excerpt(name);
     let slips = |known: &str| strsim::damerau_levenshtein(&name.to_lowercase(), known);
     let nearest = known.iter().min_by_key(|known| slips(known));
-    match nearest.filter(|nearest| slips(nearest) <= SLIPS.min(nearest.len() / 2)) {
+    match nearest.filter(|nearest| slips(nearest) <= MAX_TYPOS.min(nearest.len() / 2)) {
         Some(nearest) => format!("no {noun} \"{name}\": did you mean \"{nearest}\"?"),
         None => format!("no {noun} \"{name}\": choose from \"{}\"", known.join("\", \"")),
     }

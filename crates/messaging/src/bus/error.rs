@@ -23,7 +23,7 @@ pub enum BusError {
     /// No client that serves this name could be reached in time.
     #[error("not done: no consumer with the name {0:?} could be reached")]
     Unreachable(String),
-    /// No consumer had room for the request within its time limit, or this client has too many bytes of
+    /// All consumers' queues stayed full until the request's timeout, or this client has too many bytes of
     /// requests that have not ended. See [the limits](crate::bus#limits).
     #[error("not done: the consumer is busy, and too many bytes of requests wait for it")]
     Busy,

@@ -8,7 +8,7 @@
 //! completes, each other live client that has the bus open knows the address and the name.
 //!
 //! **A request is handled once at most.** It goes to a second client only if no consumer of the first has
-//! seen it. Each request ends with an answer or an error within its time limit. The error distinguishes
+//! seen it. Each request ends with an answer or an error within its timeout. The error distinguishes
 //! whether the request was [certainly not handled](BusError::is_not_done), or [may have
 //! been](BusError::is_unknown).
 //!
@@ -17,7 +17,7 @@
 //! different clients take turns.
 //!
 //! **Consumers that work get the requests.** Consumers of a name take turns, and a fast one gets more than a
-//! slow one. If a consumer gives no answer for 100 ms, or for a quarter of the time limit, later requests go
+//! slow one. If a consumer gives no answer for 100 ms, or for a quarter of the timeout, later requests go
 //! to the others. So do those that it has not taken yet. A consumer that has let a request time out, or has
 //! dropped one, is passed over until it answers again. After 1 to 16 seconds, one request tests it.
 //!
@@ -36,7 +36,7 @@
 //!
 //! # Limits
 //!
-//! Under load, requests wait for their consumer, within their time limit. A request counts for its message
+//! Under load, requests wait for their consumer, within their timeout. A request counts for its message
 //! and 256 bytes.
 //!
 //! | what | limit | beyond it |
@@ -51,7 +51,7 @@
 //! shorter as a rule.
 //!
 //! Clients of the first release with a bus neither report abandoned requests nor give queued ones back. Their
-//! queue holds 1,024 requests. As producers, they don't wait for room, and get [`BusError::Busy`].
+//! queue holds 1,024 requests. As producers, they don't wait while it is full, and get [`BusError::Busy`].
 
 mod error;
 mod handle;

@@ -90,7 +90,7 @@ impl UntypedCall {
             self.attempt
                 .iter()
                 .for_each(|attempt| _ = attempt.settle(Err(SessionError::NotDone(NotDone::Busy))));
-            deferred.hurry();
+            deferred.retry_now();
             return Poll::Ready(Err(deferred.error()));
         }
         let outcome = match &self.attempt {

@@ -119,7 +119,7 @@ impl Deferred {
     }
 
     /// Lets the task ask again now, so that the retry of a refused call may succeed.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn retry_now(&self) {
         self.wanted.notify_one();
     }
 
@@ -128,7 +128,7 @@ impl Deferred {
         self.finish(Err(ResourceError::NotDone(NotDone::SessionEnded)));
     }
 
-    /// Lets `submit` submit a call of `bytes` when the resource is open. If the time limit of calls passes
+    /// Lets `submit` submit a call of `bytes` when the resource is open. If the timeout of calls passes
     /// before, the call ends with [`NotDone::UnknownKind`].
     pub(crate) fn call(
         self: &Arc<Self>,
@@ -156,7 +156,7 @@ impl Deferred {
         }
     }
 
-    /// Waits until the resource is open, within the time limit of calls.
+    /// Waits until the resource is open, within the timeout of calls.
     pub(crate) async fn until_open(self: Arc<Self>) -> Result<(), ResourceError> {
         let (sender, opened) = oneshot::channel();
         let then = move |opened: Result<&Arc<OpenInstance>, NotDone>| _ = sender.send(opened.map(drop));
@@ -172,7 +172,7 @@ impl Deferred {
         }
     }
 
-    /// Attaches a sink when the resource is open, before later calls are submitted. It has no time limit.
+    /// Attaches a sink when the resource is open, before later calls are submitted. It has no timeout.
     pub(crate) fn events(self: &Arc<Self>, sink: EventSink) -> Subscription {
         let (attached, subscription) = oneshot::channel();
         let then = move |opened: Result<&Arc<OpenInstance>, NotDone>| {
@@ -202,7 +202,7 @@ impl Deferred {
             return Subscription::new(|| ());
         }
         if pause < queue.pause() {
-            self.hurry();
+            self.retry_now();
         }
         queue.last += 1;
         queue.bytes += bytes;

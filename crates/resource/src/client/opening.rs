@@ -73,7 +73,7 @@ impl<R: Resource> Opening<R> {
             is_removed_unwritten: R::HOOKS.has_written.is_some(),
             keeps_configuration: R::HOOKS.opened_unused.is_some(),
         };
-        let encode = |most| CodecOf::<R>::encode_request(&[], configuration, most);
+        let encode = |max| CodecOf::<R>::encode_request(&[], configuration, max);
         let untyped = UntypedOpening::new(session, path, kind, &encode, sharing, timeout);
         Opening { untyped, state: PhantomData }
     }

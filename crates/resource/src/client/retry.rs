@@ -57,7 +57,7 @@ fn share_of(time: Duration, session: &dyn Session, salt: u64) -> Duration {
     time * Xoshiro256PlusPlus::seed_from_u64(seed).next_u32() / u32::MAX
 }
 
-/// Returns whether an error of a program's handler says that Atomix has refused a write for lack of room.
+/// Returns whether an error of a handler says that a full quota, disk or queue has refused a write.
 ///
 /// It compares texts, because most error types of handles show a cause without naming it as their source.
 #[doc(hidden)]

@@ -192,8 +192,8 @@ impl<T: Send + 'static> ValueWatch<T> {
         W: Operation<Reply: Send + 'static>,
         U: Operation + From<Sequence> + 'static,
     {
-        let recipe = Arc::new(Recipe::new::<W, U>(watch, read, first));
-        let attempt = move |present: Handle<R>| recipe.watch(&present);
+        let spec = Arc::new(WatchSpec::new::<W, U>(watch, read, first));
+        let attempt = move |present: Handle<R>| spec.watch(&present);
         let handle = handle.clone();
         let values = handle.in_open_session(attempt.clone());
         let resubscribe = Box::new(move |values| {
@@ -209,7 +209,7 @@ impl<T: Send + 'static> ValueWatch<T> {
 }
 
 /// All that is needed to register a watch again. Its command has the reply `P`.
-struct Recipe<R: Resource, P, T> {
+struct WatchSpec<R: Resource, P, T> {
     /// The command is kept encoded, because its type need not be `Clone`, `Send` or `'static`.
     command: Result<Bytes, ResourceError>,
     register: Register<R, P>,
@@ -221,7 +221,7 @@ struct Recipe<R: Resource, P, T> {
 /// Calls [`Watch::begin`] with an encoded command.
 type Register<R, P> = fn(&Handle<R>, &Bytes, Subscription) -> Result<(Watch, Call<P>), EncodingError>;
 
-impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recipe<R, P, T> {
+impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> WatchSpec<R, P, T> {
     fn new<W, U>(watch: &W, read: fn(R::Event) -> WatchEvent<T>, first: fn(P) -> Option<T>) -> Self
     where
         R: Apply<W> + Apply<U>,
@@ -233,7 +233,7 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Recip
         let register: Register<R, P> = |handle, command, events| {
             Ok(Watch::begin::<R, W, U>(handle, &CodecOf::<R>::decode(command)?, events))
         };
-        Recipe { command, register, read, first }
+        WatchSpec { command, register, read, first }
     }
 
     /// Immediately registers a watch in the session of `handle`.

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use super::wire::{Call, Name, Origin, wake_address};
 use crate::receipts::wire::{Hash, hash};
 
-/// Longest time for which a request keeps its place, or a grant waits, without a poll. Other clients may wait
+/// Maximum time for which a request keeps its place, or a grant waits, without a poll. Other clients may wait
 /// that long for a caller that has gone.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
 const REMEMBERED: usize = 1_024;
 /// Maximum number of polls of one request. A poll that is displaced gets no event, and learns the result when it resumes.
-const POLLS: usize = 8;
+const MAX_POLLS: usize = 8;
 
 /// A delegated session. Snapshots contain the fields of this file's types in their order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,7 +254,7 @@ impl Asked {
         linger: Duration,
     ) {
         self.polls.retain(|(other, until)| *other != poll && now < until.plus(linger));
-        if self.polls.len() >= POLLS {
+        if self.polls.len() >= MAX_POLLS {
             self.polls.remove(0);
         }
         self.polls.extend(until.map(|until| (poll, until)));

@@ -15,7 +15,7 @@ use crate::state::ordered::Ordered;
 
 /// Time for which a new leader ends no session and no wait. Within that time, a gateway has either reconnected or
 /// lost its own session.
-const REPRIEVE: Duration = limits::SESSION_TIMEOUT;
+const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
 
 /// The delegated sessions.
 #[derive(Clone, Debug, Default)]
@@ -134,8 +134,8 @@ impl Delegations {
 
     /// Gives gateways the time to find a new leader. A deadline that has passed stays, because a caller may have
     /// learned of it.
-    pub(crate) fn reprieve(&mut self, cx: &mut EntryContext<'_>) {
-        let (now, until) = (cx.time(), cx.time().plus(REPRIEVE));
+    pub(crate) fn postpone_deadlines(&mut self, cx: &mut EntryContext<'_>) {
+        let (now, until) = (cx.time(), cx.time().plus(LEADER_CHANGE_GRACE));
         self.change_all(|delegate| {
             if now < delegate.end() {
                 delegate.kept_until = delegate.kept_until.max(until);

@@ -61,16 +61,16 @@ impl<O: Operations<S>, S> Codec<O, S> {
         if Self::IS_POSTCARD { compact::decode(bytes, Bounds::REPLY) } else { decode_value(bytes) }
     }
 
-    /// Encodes what a client sends, behind `head`. Stops at `most` bytes.
+    /// Encodes what a client sends, behind `head`. Stops at `max` bytes.
     pub(crate) fn encode_request<T: Serialize>(
         head: &[u8],
         value: &T,
-        most: usize,
+        max: usize,
     ) -> Result<Bytes, EncodingError> {
         if Self::IS_POSTCARD {
-            compact::encode(head, value, most, Bounds::REQUEST)
+            compact::encode(head, value, max, Bounds::REQUEST)
         } else {
-            Ok([head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, most)?].concat().into())
+            Ok([head, &serializer::encode::<value::Value, T>(value, CLIENT_DEPTH, max)?].concat().into())
         }
     }
 

@@ -14,7 +14,7 @@ use serde::forward_to_deserialize_any;
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
 use super::stack;
-use super::stack::{MAX_ROOM, StackBudget};
+use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{Input, Integer, Read, Token};
 
 /// Maximum number of options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would
@@ -33,14 +33,14 @@ pub(super) fn decode_request<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: 
 }
 
 fn decode_as<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32, is_request: bool) -> Result<T> {
-    stack::with_room(MAX_ROOM, |room| {
+    stack::with_budget(MAX_STACK_BYTES, |stack_budget| {
         let mut decoder = Decoder::<F> {
             input: Input(bytes),
             peeked: None,
             depth: limit,
             limit,
             wrappers: 0,
-            room,
+            stack_budget,
             is_key: false,
             as_written: false,
             is_request,
@@ -64,7 +64,7 @@ struct Decoder<'d, F> {
     limit: u32,
     /// Options and newtypes that were begun since a token was read.
     wrappers: u16,
-    room: &'d StackBudget,
+    stack_budget: &'d StackBudget,
     /// Whether the value is the key of a map. JSON has only text there, so text is read as a number or bool.
     is_key: bool,
     /// Whether bytes are given as bytes, and not as the list that most types expect.
@@ -104,7 +104,7 @@ impl<'d, F: Read> Decoder<'d, F> {
     }
 
     fn check_stack(&self) -> Result<()> {
-        if self.room.is_used_up() { Err(EncodingError::too_deep_for_stack()) } else { Ok(()) }
+        if self.stack_budget.is_used_up() { Err(EncodingError::too_deep_for_stack()) } else { Ok(()) }
     }
 
     fn visit<V: Visitor<'d>>(&mut self, token: Token<'d>, visitor: V) -> Result<V::Value> {

@@ -28,7 +28,7 @@ use crate::error::ResourceError;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Encoder {
-    pub(crate) most: usize,
+    pub(crate) max: usize,
 }
 
 impl Encoder {
@@ -36,8 +36,8 @@ impl Encoder {
 
     /// Creates an encoder for at most this many bytes.
     #[must_use]
-    pub const fn new(most: usize) -> Self {
-        Encoder { most }
+    pub const fn new(max: usize) -> Self {
+        Encoder { max }
     }
 
     /// As [`encode_value`](super::encode_value).
@@ -45,7 +45,7 @@ impl Encoder {
     /// # Errors
     /// Also if the value is too large.
     pub fn value<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes> {
-        serializer::encode::<value::Value, T>(value, DEPTH, self.most)
+        serializer::encode::<value::Value, T>(value, DEPTH, self.max)
     }
 
     /// As [`encode_readable_value`](super::encode_readable_value).
@@ -78,7 +78,7 @@ impl Encoder {
     /// # Errors
     /// Also if the key is too large.
     pub fn key<T: Serialize + ?Sized>(self, key: &T) -> Result<Bytes> {
-        serializer::encode::<key::Key, T>(key, DEPTH, self.most)
+        serializer::encode::<key::Key, T>(key, DEPTH, self.max)
     }
 
     /// As [`encode_readable_key`](super::encode_readable_key).
@@ -108,7 +108,7 @@ impl Encoder {
     /// # Errors
     /// If the value is too large or too deep, or its type refuses.
     pub fn postcard<T: Serialize + ?Sized>(self, value: &T) -> std::result::Result<Bytes, ResourceError> {
-        compact::encode(&[], value, self.most, Bounds::REQUEST).map_err(EncodingError::of_operation)
+        compact::encode(&[], value, self.max, Bounds::REQUEST).map_err(EncodingError::of_operation)
     }
 }
 

@@ -7,7 +7,7 @@ use atomix_protocol::{Effect, HasEffect};
 use serde::{de, ser};
 use thiserror::Error;
 
-use crate::registry::stopped::REASON;
+use crate::registry::stopped::MAX_REASON_CHARS;
 
 /// The reason in words, such as "missing field `age`". A long reason is [shortened](crate::text::brief).
 #[derive(Clone, PartialEq, Eq, Error)]
@@ -70,9 +70,9 @@ impl EncodingError {
         Self::beyond_limit("it is nested too deep for the stack")
     }
 
-    pub(super) fn too_large(length: usize, most: usize) -> Self {
+    pub(super) fn too_large(length: usize, max: usize) -> Self {
         let cause = Cause::Length(u32::try_from(length).unwrap_or(u32::MAX));
-        Self::caused(cause, format_args!("it is too large: the limit is {most} bytes"))
+        Self::caused(cause, format_args!("it is too large: the limit is {max} bytes"))
     }
 
     /// Returns whether a limit has refused the value, and not its type.
@@ -102,7 +102,7 @@ impl ser::Error for EncodingError {
     /// The reason can become part of a stopped resource's state. So its beginning stays as it is, on servers
     /// of all versions.
     fn custom<T: Display>(reason: T) -> Self {
-        let reason: String = reason.to_string().chars().take(REASON).collect();
+        let reason: String = reason.to_string().chars().take(MAX_REASON_CHARS).collect();
         EncodingError { reason: reason.into(), cause: Cause::Content, effect: Effect::NotDone }
     }
 }

@@ -9,15 +9,15 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
-use super::stack::{MAX_ROOM, StackBudget};
+use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{Group, Integer, Token, Write};
 use super::{scratch, stack};
 
 /// Encodes a value with at most this many levels of lists and maps, and this many bytes.
 pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, bytes: usize) -> Result<Bytes> {
-    stack::with_room(MAX_ROOM, |room| {
+    stack::with_budget(MAX_STACK_BYTES, |stack_budget| {
         let mut out = scratch::take();
-        let limits = Limits { levels, bytes, room };
+        let limits = Limits { levels, bytes, stack_budget };
         value.serialize(Encoder::<F>::new(&mut out, levels, &limits))?;
         limits.check_length(out.len())?;
         Ok(scratch::finish(out))
@@ -28,7 +28,7 @@ pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, by
 struct Limits<'a> {
     levels: u32,
     bytes: usize,
-    room: &'a StackBudget,
+    stack_budget: &'a StackBudget,
 }
 
 impl Limits<'_> {
@@ -39,7 +39,7 @@ impl Limits<'_> {
 
     /// Returns the levels that are left inside one more list or map.
     fn deeper(&self, depth: u32) -> Result<u32> {
-        if self.room.is_used_up() {
+        if self.stack_budget.is_used_up() {
             return Err(EncodingError::too_deep_for_stack());
         }
         depth.checked_sub(1).ok_or_else(|| EncodingError::too_deep(self.levels))
@@ -349,8 +349,8 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
 }
 
 fn exact_length(elements: &impl Iterator) -> Option<usize> {
-    let (least, most) = elements.size_hint();
-    most.filter(|most| *most == least)
+    let (least, max) = elements.size_hint();
+    max.filter(|max| *max == least)
 }
 
 macro_rules! lists {

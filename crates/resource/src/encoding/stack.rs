@@ -10,11 +10,11 @@ use std::sync::{Mutex, PoisonError};
 use self::system::{CAN_SWITCH, Stack};
 
 /// Bytes that an encoder or decoder may use of its caller's stack.
-const FIRST_ROOM: usize = 128 << 10;
-/// Bytes of a stack beyond its room. They hold the frames between two checks.
+const FIRST_STACK_BYTES: usize = 128 << 10;
+/// Bytes of a stack beyond its budget. They hold the frames between two checks.
 const RESERVE: usize = 4 << 20;
 /// Maximum bytes of stack for one value. A command of 1 MiB needs less, even in an unoptimized build.
-pub(crate) const MAX_ROOM: usize = 2 << 30;
+pub(crate) const MAX_STACK_BYTES: usize = 2 << 30;
 /// Sizes of the stack for the code of a program's own resource, in the order in which they are tried.
 const LARGE_SIZES: [usize; 4] = [1 << 30, 256 << 20, 64 << 20, 16 << 20];
 
@@ -31,7 +31,7 @@ thread_local! {
 pub(crate) struct StackBudget {
     floor: usize,
     is_used_up: Cell<bool>,
-    /// Whether no larger room is allowed.
+    /// Whether no larger budget is allowed.
     is_largest: bool,
 }
 
@@ -42,7 +42,7 @@ impl StackBudget {
         StackBudget { floor, is_used_up: Cell::new(false), is_largest }
     }
 
-    /// Returns whether the attempt that has just ended counts: it had enough room, or can't get more.
+    /// Returns whether the attempt that has just ended counts: it had enough stack, or can't get more.
     #[inline]
     fn is_last_attempt(&self) -> bool {
         !self.is_used_up.get() || self.is_largest
@@ -58,36 +58,36 @@ impl StackBudget {
     }
 }
 
-/// Calls `attempt`. While it uses up its room, calls it again on a larger stack, up to `most` bytes.
+/// Calls `attempt`. While it uses up its budget, calls it again on a larger stack, up to `max` bytes.
 ///
 /// # Panics
 /// If the system has no memory for a stack. An error could give a command another result on this server than
 /// on the others.
-pub(crate) fn with_room<T>(most: usize, mut attempt: impl FnMut(&StackBudget) -> T) -> T {
-    let room = StackBudget::below_here(FIRST_ROOM, FIRST_ROOM >= most);
-    if let Some(value) = Some(attempt(&room)).filter(|_| room.is_last_attempt()) {
+pub(crate) fn with_budget<T>(max: usize, mut attempt: impl FnMut(&StackBudget) -> T) -> T {
+    let budget = StackBudget::below_here(FIRST_STACK_BYTES, FIRST_STACK_BYTES >= max);
+    if let Some(value) = Some(attempt(&budget)).filter(|_| budget.is_last_attempt()) {
         return value;
     }
     let mut result = None;
-    repeat_until_it_fits(most, &mut |room| {
+    repeat_until_it_fits(max, &mut |budget| {
         // A discarded result can be as deep as the stack that built it. Only that stack can drop it.
-        result = Some(attempt(room)).filter(|_| room.is_last_attempt());
+        result = Some(attempt(budget)).filter(|_| budget.is_last_attempt());
     });
     result.expect("the last attempt keeps its result")
 }
 
-/// The loop of [`with_room`]. It has no type parameter, so that it is compiled once and not for each value.
+/// The loop of [`with_budget`]. It has no type parameter, so that it is compiled once and not for each value.
 #[cold]
-fn repeat_until_it_fits(most: usize, attempt: &mut dyn FnMut(&StackBudget)) {
-    let mut bytes = FIRST_ROOM;
+fn repeat_until_it_fits(max: usize, attempt: &mut dyn FnMut(&StackBudget)) {
+    let mut bytes = FIRST_STACK_BYTES;
     let mut is_done = false;
     while !is_done {
-        bytes = bytes.saturating_mul(4).min(most);
+        bytes = bytes.saturating_mul(4).min(max);
         let mut stack = Stack::new(bytes + RESERVE).expect("no memory for the stack that a deep value needs");
         run(&mut stack, &mut || {
-            let room = StackBudget::below_here(bytes, bytes >= most);
-            attempt(&room);
-            is_done = room.is_last_attempt();
+            let budget = StackBudget::below_here(bytes, bytes >= max);
+            attempt(&budget);
+            is_done = budget.is_last_attempt();
         });
     }
 }

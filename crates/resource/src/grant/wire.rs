@@ -47,8 +47,8 @@ pub enum Refusal {
     /// Other clients hold the grant, and the request does not wait.
     #[error("held by another client")]
     Held,
-    /// The time limit passed while it waited.
-    #[error("the time limit has passed")]
+    /// The timeout passed while it waited.
+    #[error("the timeout has passed")]
     TimedOut,
     /// Too many requests wait already ([`LOCK_WAITERS`](crate::limits::LOCK_WAITERS)).
     #[error("too many requests wait")]

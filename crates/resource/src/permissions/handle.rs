@@ -12,7 +12,7 @@ use super::state::{PATH, Permissions};
 use crate::client::handle::{Handle, ResourceHandle, open};
 use crate::error::{CallError, ResourceError};
 
-/// Shortest token in bytes. A shorter one could be guessed.
+/// Minimum length of a token in bytes. A shorter one could be guessed.
 const MIN_TOKEN: usize = 16;
 
 /// Reads and changes the rules and tokens of a cluster.

@@ -21,9 +21,9 @@ use crate::state::size::StateSize;
 /// The one path at which servers look for the permissions.
 pub const PATH: &str = "/.atomix/permissions";
 
-/// Maximum number of rules, and most tokens. So a [`Listing`] fits into one frame.
-const MOST: usize = 4_096;
-/// Longest name of a client.
+/// Maximum number of rules, and of tokens. So a [`Listing`] fits into one frame.
+const MAX_ENTRIES: usize = 4_096;
+/// Maximum length of the name of a client.
 const NAME_BYTES: usize = 128;
 /// About the bytes of a rule or a token in a snapshot.
 const ENTRY_BYTES: usize = 64;
@@ -119,7 +119,7 @@ impl Permissions {
         if client == ANONYMOUS || belongs_to_another {
             return Err(PermissionRefusal::BadToken);
         }
-        if self.tokens.len() >= MOST && !self.tokens.contains_key(&hash) {
+        if self.tokens.len() >= MAX_ENTRIES && !self.tokens.contains_key(&hash) {
             return Err(PermissionRefusal::TooMany);
         }
         self.changed = index;
@@ -134,7 +134,7 @@ impl Permissions {
         if !rules.iter().any(|rule| rule.right == Right::Manage && rule.prefix == "/") {
             return Err(PermissionRefusal::NoManager);
         }
-        if rules.len() > MOST {
+        if rules.len() > MAX_ENTRIES {
             return Err(PermissionRefusal::TooMany);
         }
         self.rules = rules;

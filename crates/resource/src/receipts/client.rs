@@ -37,7 +37,7 @@ pub enum Finding {
     Applied,
     /// The key belongs to another request.
     Reused,
-    /// There is no room for the receipt of a new key.
+    /// The table of receipts is full, so a new key is refused.
     Full,
     /// A server has an earlier version.
     Unsupported,

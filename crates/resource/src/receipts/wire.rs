@@ -80,7 +80,7 @@ pub(crate) enum Verdict {
     Applied,
     /// The key has the receipt of another request.
     Reused,
-    /// The key is new, and there is no room for its receipt.
+    /// The key is new, and the table of receipts is full.
     Full,
     /// A resource of the command was deleted.
     Deleted,

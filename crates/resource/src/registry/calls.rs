@@ -11,13 +11,13 @@ use super::state::State;
 use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, is_user_defined, reason};
 use crate::state::context::{Context, Work, with_query_revision};
 use crate::state::operation::Reply;
-use crate::state::tape::Tape;
+use crate::state::recorder::Recorder;
 
 /// What a call of a program's own resource has in its context beside that of any call.
 struct OwnCall<'a> {
     revision: u16,
     allows_oversize: bool,
-    tape: &'a Tape,
+    recorder: &'a Recorder,
 }
 
 /// The result of a call, and what the call has asked the registry to do.
@@ -104,7 +104,7 @@ impl State {
             encoding: slot.machine.encoding(),
             allows_oversize: own.is_some_and(|own| own.allows_oversize),
             revision: own.map_or(1, |own| own.revision),
-            tape: own.map(|own| own.tape),
+            recorder: own.map(|own| own.recorder),
             work: Work::default(),
             resource,
             alive: &self.alive,
@@ -143,8 +143,8 @@ impl State {
         let timers = self.timers.clone();
         let savepoint = entry.savepoint();
         let allows_oversize = entry.level(OVERSIZE) > 0;
-        let tape = Tape::default();
-        let own = OwnCall { revision, allows_oversize, tape: &tape };
+        let recorder = Recorder::default();
+        let own = OwnCall { revision, allows_oversize, recorder: &recorder };
         match with_query_revision(revision, || guarded(|| self.call(entry, resource, Some(&own), change))) {
             Ok(returned) => {
                 if allows_oversize {
@@ -161,7 +161,7 @@ impl State {
                         time,
                         revision,
                         allows_oversize,
-                        answers: tape.into_answers(),
+                        answers: recorder.into_answers(),
                     })
                 });
                 Ok(returned)

@@ -19,7 +19,7 @@ use crate::registry::Registry;
 const SMALL: u64 = 4 << 10;
 /// Above this size, a state is not hashed, because the next entry would wait too long. Only its effects are.
 const HUGE: u64 = 8 << 20;
-/// Shortest time between two hashes of a state in between, in milliseconds.
+/// Minimum time between two hashes of a state in between, in milliseconds.
 const PAUSE: u64 = 256;
 /// Maximum bytes of states that are hashed per millisecond.
 const BYTES_PER_MILLISECOND: u64 = 4 << 10;

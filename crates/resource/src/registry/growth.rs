@@ -50,7 +50,9 @@ impl Registry {
                 self.growth_by_operation(measure, session, operation, body)
             }
             Request::Open { open, is_marked } => self.growth_by_opening(&open, is_marked),
-            Request::Commit(open) => Some(self.growth_by_transaction(measure, session, &open.configuration, 0)),
+            Request::Commit(open) => {
+                Some(self.growth_by_transaction(measure, session, &open.configuration, 0))
+            }
             Request::Keyed(open) => Some(self.growth_by_keyed(measure, session, &open.configuration)),
             Request::Delegation(command) => Some(self.growth_by_delegation(measure, &command)),
             Request::Delete(_)
@@ -121,7 +123,13 @@ impl Registry {
 
     /// Returns the net effect of an encoded [`Commit`] on the size of the state. `receipt` is the size of its
     /// receipt, or zero.
-    pub(crate) fn growth_by_transaction(&self, measure: Measure, session: SessionId, encoded: &[u8], receipt: usize) -> Growth {
+    pub(crate) fn growth_by_transaction(
+        &self,
+        measure: Measure,
+        session: SessionId,
+        encoded: &[u8],
+        receipt: usize,
+    ) -> Growth {
         let Some(commit) = Commit::decode(encoded) else { return Growth::Stores };
         let rank = |growth: &Growth| match growth {
             Growth::Frees => 0,

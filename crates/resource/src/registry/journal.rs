@@ -20,14 +20,14 @@ use crate::revocation::Revocations;
 use crate::state::context::{Caller, CommandContext, Context, Work, with_query_revision};
 use crate::state::garbage::Garbage;
 use crate::state::operation::Reply;
-use crate::state::tape::{Answers, Tape};
+use crate::state::recorder::{Answers, Recorder};
 
 /// Up to this size, a state has no journal between calls. Its clone costs less than a record.
 const SMALL: u64 = 1 << 10;
 /// A journal may take this many times the encoded size of its state. A clone takes about as much.
 const BYTES_PER_BYTE: u64 = 2;
 /// Maximum bytes of one journal.
-const MOST_BYTES: u64 = 64 << 20;
+const MAX_BYTES: u64 = 64 << 20;
 /// Time of calls that a journal may always have. A replay takes as long, and other requests wait for it.
 const MIN_REPLAY: Duration = Duration::from_millis(20);
 /// A replay may also take this many times as long as the clone did. So clones cost a bounded share of all time.
@@ -116,13 +116,13 @@ impl Record {
             &mut timers,
             &mut published,
         );
-        let tape = Tape::playing(self.answers.clone());
+        let recorder = Recorder::playing(self.answers.clone());
         let context = Context {
             entry: &mut entry,
             encoding: machine.encoding(),
             allows_oversize: self.allows_oversize,
             revision: self.revision,
-            tape: Some(&tape),
+            recorder: Some(&recorder),
             work: Work::default(),
             resource,
             alive: &OrdSet::new(),
@@ -136,7 +136,7 @@ impl Record {
             garbage: &mut Garbage::default(),
             checked: None,
         };
-        with_query_revision(self.revision, || self.call.repeat(machine, context)) && tape.is_at_end()
+        with_query_revision(self.revision, || self.call.repeat(machine, context)) && recorder.is_at_end()
     }
 }
 
@@ -171,7 +171,7 @@ impl Journal {
     /// Returns whether the journal has cost enough to pay for a new base.
     fn is_due(&self) -> bool {
         let longest = MIN_REPLAY.max(self.clone_time.unwrap_or_default() * REPLAY_PER_CLONE);
-        self.bytes >= MOST_BYTES.min(self.state_bytes * BYTES_PER_BYTE) || self.call_time >= longest
+        self.bytes >= MAX_BYTES.min(self.state_bytes * BYTES_PER_BYTE) || self.call_time >= longest
     }
 
     fn is_idle(&self, time: ClusterTime) -> bool {

@@ -275,7 +275,7 @@ impl Registry {
         let Some(resource) = self.state.paths.get(delete.path.as_str()).copied() else {
             return DeleteReply::NotThere;
         };
-        self.state.note_entrance(cx, resource, "the deletion");
+        self.state.note_entry_point(cx, resource, "the deletion");
         let deletion = self
             .state
             .change(cx, resource, |machine, mut context| machine.delete(&mut context, delete.force));

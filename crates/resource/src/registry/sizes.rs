@@ -168,9 +168,9 @@ impl Registry {
     }
 }
 
-/// Encodes a state to learn its size. Stops after `most` bytes.
-fn measure(machine: &dyn Machine, most: u64) -> StateSize {
-    let mut counter = ByteCounter { bytes: 0, most };
+/// Encodes a state to learn its size. Stops after `max` bytes.
+fn measure(machine: &dyn Machine, max: u64) -> StateSize {
+    let mut counter = ByteCounter { bytes: 0, max };
     // A state that can't be written is reported when a snapshot is due.
     let _ = guarded(|| machine.write(&mut counter));
     StateSize::measured(guarded(|| machine.count_entries()).unwrap_or(0), counter.bytes)
@@ -178,12 +178,12 @@ fn measure(machine: &dyn Machine, most: u64) -> StateSize {
 
 struct ByteCounter {
     bytes: u64,
-    most: u64,
+    max: u64,
 }
 
 impl Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes > self.most {
+        if self.bytes > self.max {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         self.bytes += bytes.len() as u64;

@@ -61,7 +61,7 @@ impl LastCall {
 }
 
 impl State {
-    pub(super) fn note_entrance(&self, cx: &EntryContext<'_>, resource: ResourceId, words: &'static str) {
+    pub(super) fn note_entry_point(&self, cx: &EntryContext<'_>, resource: ResourceId, words: &'static str) {
         if let Some(slot) = self.resources.get(&resource) {
             self.last_call.note_at(cx.index(), slot, EntryPoint::Other(words));
         }

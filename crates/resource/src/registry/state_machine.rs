@@ -246,7 +246,7 @@ impl StateMachine for Registry {
     }
 
     fn leader_changed(&mut self, cx: &mut EntryContext<'_>) {
-        self.state.delegations.reprieve(cx);
+        self.state.delegations.postpone_deadlines(cx);
         if self.is_on(cx, Feature::LeaderChanges) {
             self.note_leader(cx);
         }

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::journal::Call;
 use super::state::State;
 
-/// Longest reason, in characters.
-pub(crate) const REASON: usize = 1_000;
+/// Maximum length of a reason, in characters.
+pub(crate) const MAX_REASON_CHARS: usize = 1_000;
 
 /// The end of a reason, if the state could not return to what it was before.
 pub(crate) const NOT_REPEATABLE: &str = "The state may contain changes of this entry, because earlier calls \
@@ -86,7 +86,7 @@ impl State {
             Notification::Timer(_) => "a timer",
             Notification::End(_) => "the clean-up after a session",
         };
-        self.note_entrance(entry, resource, words);
+        self.note_entry_point(entry, resource, words);
         let outcome = self.change_recorded(
             entry,
             resource,
@@ -131,7 +131,8 @@ pub(crate) fn is_user_defined(kind: &str) -> bool {
 
 /// Calls the code of a program's own resource. Returns a panic as an error.
 pub(crate) fn guarded<T>(call: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| message_of(&*panic).chars().take(REASON).collect())
+    catch_unwind(AssertUnwindSafe(call))
+        .map_err(|panic| message_of(&*panic).chars().take(MAX_REASON_CHARS).collect())
 }
 
 fn message_of(panic: &(dyn Any + Send)) -> &str {

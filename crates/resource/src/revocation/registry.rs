@@ -22,7 +22,7 @@ use crate::{audit_log, permissions};
 const REMEMBERED: usize = 1_024;
 /// Maximum number of holders whose clients a reply describes, so that it fits a frame.
 const DESCRIBED: usize = 100;
-/// Longest grace period. Its timer stays until the end, also after a release.
+/// Maximum grace period. Its timer stays until the end, also after a release.
 const MAX_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 
 /// The revocations and expulsions that are in progress. It stays empty until the first order, at which an

@@ -15,7 +15,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use serde::{Deserialize, Serialize};
 
 use super::garbage::Garbage;
-use super::tape::Tape;
+use super::recorder::Recorder;
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
@@ -108,7 +108,7 @@ pub(crate) struct Work {
 }
 
 /// What a resource can read and do while its state changes.
-// A replay of a call has empty surroundings. So each answer that depends on them must pass the tape.
+// A replay of a call has empty surroundings. So each answer that depends on them must pass the recorder.
 #[derive(Debug)]
 pub struct Context<'a> {
     pub(crate) entry: &'a mut dyn AnyEntryContext,
@@ -120,7 +120,7 @@ pub struct Context<'a> {
     pub(crate) revision: u16,
     /// Records the answers of this context, or gives those of the call that is repeated. `None` for Atomix's
     /// own kinds.
-    pub(crate) tape: Option<&'a Tape>,
+    pub(crate) recorder: Option<&'a Recorder>,
     /// What this call of the resource has done so far.
     pub(crate) work: Work,
     pub(crate) resource: ResourceId,
@@ -162,12 +162,12 @@ impl Context<'_> {
         self.revision
     }
 
-    fn taped(&self, present: u64) -> u64 {
-        self.tape.map_or(present, |tape| tape.number(present))
+    fn recorded(&self, present: u64) -> u64 {
+        self.recorder.map_or(present, |recorder| recorder.number(present))
     }
 
-    fn taped_flag(&self, present: bool) -> bool {
-        self.taped(present.into()) != 0
+    fn recorded_flag(&self, present: bool) -> bool {
+        self.recorded(present.into()) != 0
     }
 
     /// Returns the fencing token for a grant that this resource makes now: the index of the entry. From then
@@ -195,7 +195,7 @@ impl Context<'_> {
     /// Returns whether a resource with this id exists, and was not deleted.
     #[must_use]
     pub fn exists(&self, resource: ResourceId) -> bool {
-        self.taped_flag(self.alive.contains(&resource))
+        self.recorded_flag(self.alive.contains(&resource))
     }
 
     /// Publishes an event to the instances of these callers. Each instance gets the event once, however often
@@ -229,8 +229,8 @@ impl Context<'_> {
         }
         let event = self.encode(event);
         let mut left_out = self.entry.publish_optional(to, event);
-        if let Some(tape) = self.tape {
-            left_out = tape.instances(&left_out);
+        if let Some(recorder) = self.recorder {
+            left_out = recorder.instances(&left_out);
         }
         if !left_out.is_empty() {
             self.entry.publish(left_out.clone(), Bytes::new());
@@ -248,7 +248,7 @@ impl Context<'_> {
     /// the log. All replicas agree on them. A resource can hold back large events while this is high.
     #[must_use]
     pub fn backlog_bytes(&self, session: SessionId) -> u64 {
-        self.taped(self.entry.backlog_bytes(session))
+        self.recorded(self.entry.backlog_bytes(session))
     }
 
     /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that further large events
@@ -256,7 +256,7 @@ impl Context<'_> {
     /// version.
     #[must_use]
     pub fn is_congested(&self, session: SessionId) -> bool {
-        self.taped_flag(self.entry.is_congested(session))
+        self.recorded_flag(self.entry.is_congested(session))
     }
 
     /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines).
@@ -264,7 +264,7 @@ impl Context<'_> {
     /// client gets them all in one frame.
     pub(crate) fn event_bytes(&mut self) -> usize {
         let of_entry = self.entry.entry_event_bytes();
-        let of_entry = usize::try_from(self.taped(of_entry)).unwrap_or(usize::MAX);
+        let of_entry = usize::try_from(self.recorded(of_entry)).unwrap_or(usize::MAX);
         self.work.event_bytes.max(of_entry)
     }
 
@@ -286,7 +286,7 @@ impl Context<'_> {
     pub fn set_timer(&mut self, deadline: ClusterTime) -> TimerId {
         let timer = self.entry.timers().set(deadline);
         self.timers.insert(timer, self.resource);
-        TimerId(self.taped(timer.0))
+        TimerId(self.recorded(timer.0))
     }
 
     /// Sets a timer of this resource that fires once at least `delay` has passed.
@@ -302,15 +302,15 @@ impl Context<'_> {
             self.timers.remove(&timer);
             was_pending = self.entry.timers().cancel(timer);
         }
-        self.taped_flag(was_pending)
+        self.recorded_flag(was_pending)
     }
 
     /// Returns a random number generator that gives the same numbers on every replica. Its seed is the index
     /// of the entry.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
         let random = self.entry.random();
-        if let Some(tape) = self.tape {
-            tape.random(random);
+        if let Some(recorder) = self.recorder {
+            recorder.random(random);
         }
         random
     }
@@ -320,18 +320,18 @@ impl Context<'_> {
     /// the session.
     #[must_use]
     pub fn has_ended(&self, session: SessionId) -> bool {
-        self.taped_flag(self.ending.contains_key(&session))
+        self.recorded_flag(self.ending.contains_key(&session))
     }
 
     /// Returns whether a session is [expelled](crate::revocation), and waits for its end. It keeps what it
     /// holds, but its client learns of nothing new. So it would leave a further grant unused.
     #[must_use]
     pub fn is_expelled(&self, session: SessionId) -> bool {
-        self.taped_flag(self.revocations.is_expelled(session))
+        self.recorded_flag(self.revocations.is_expelled(session))
     }
 }
 
-/// What only Atomix's own kinds use. The tape does not record it.
+/// What only Atomix's own kinds use. The recorder does not record it.
 impl Context<'_> {
     /// Returns whether this entry may use a feature.
     #[doc(hidden)]

@@ -133,8 +133,8 @@ impl Draft {
         Ok(Call { operation: Operation { instance, number }, body })
     }
 
-    /// Counts a new part of this many bytes. `most` is the client's limit for a command.
-    pub(super) fn count(&mut self, part: &Part, bytes: usize, most: usize) -> Result<(), TransactionError> {
+    /// Counts a new part of this many bytes. `max` is the client's limit for a command.
+    pub(super) fn count(&mut self, part: &Part, bytes: usize, max: usize) -> Result<(), TransactionError> {
         let room = MOST_PARTS - self.conditions.len() - self.effects.len();
         if self.reads.len() >= room {
             self.reads.forget_unwanted();
@@ -144,7 +144,7 @@ impl Draft {
             return Err(TransactionError::declined(part.clone(), reason));
         }
         self.bytes += bytes + PART_BYTES;
-        if self.bytes > most {
+        if self.bytes > max {
             return Err(TransactionError::Failed(part.clone(), ResourceError::NotDone(NotDone::TooLarge)));
         }
         Ok(())

@@ -21,7 +21,7 @@ pub enum TransactionError {
     /// A condition does not hold.
     #[error("not done: {0} does not hold")]
     Unmet(Part),
-    /// A resource has refused an effect. For example, a queue is full, or the task in hand is lost.
+    /// A resource has refused an effect. For example, a queue is full, or the task in progress is lost.
     #[error("not done: {0} was refused: {1}")]
     Refused(Part, Refusal),
     /// Another task or client has changed what the transaction has read.

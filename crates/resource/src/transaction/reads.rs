@@ -69,7 +69,7 @@ pub(super) struct Reads {
     /// The server's snapshot of that state.
     pub(super) snapshot: Option<Lease>,
     snapshot_wish: SnapshotPolicy,
-    request: Option<(Completion, Asked)>,
+    request: Option<(Completion, PendingRead)>,
     /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
     /// other.
     waiters: Arc<Waiters>,
@@ -87,7 +87,7 @@ enum SnapshotPolicy {
 }
 
 /// What the request that is in progress has asked for.
-struct Asked {
+struct PendingRead {
     /// Its reads, in order.
     keys: Vec<Key>,
     /// The moment before it was sent. `None` if it reads from the snapshot.
@@ -226,7 +226,7 @@ impl Draft {
     }
 
     /// Submits a request for the new reads alone, if the snapshot can answer them.
-    fn ask_snapshot(&mut self) -> Option<(Completion, Asked)> {
+    fn ask_snapshot(&mut self) -> Option<(Completion, PendingRead)> {
         let Reads { known, new, snapshot, is_old, bytes, .. } = &mut self.reads;
         let snapshot = snapshot.as_ref().filter(|_| !*is_old && *bytes <= READ_BYTES)?.id;
         let mut keys = std::mem::take(new);
@@ -240,11 +240,11 @@ impl Draft {
         // Only a closure's own writes are followed. Other programs could miss theirs in an old snapshot.
         let query = SupportQuery::ReadSnapshot { snapshot, reads, must_be_current: self.runner.is_none() };
         let completion = self.targets.submit(Request::Support(query), self.bytes);
-        Some((completion, Asked { keys, at: None, needs_support: true }))
+        Some((completion, PendingRead { keys, at: None, needs_support: true }))
     }
 
     /// Submits a request for all reads in the present state.
-    fn ask_all(&mut self) -> (Completion, Asked) {
+    fn ask_all(&mut self) -> (Completion, PendingRead) {
         let reads = &mut self.reads;
         reads.snapshot = None;
         reads.new.clear();
@@ -262,7 +262,7 @@ impl Draft {
         } else {
             Request::Reading(reading)
         };
-        let asked = Asked {
+        let asked = PendingRead {
             keys: reads.known.keys().cloned().collect(),
             at: Some(Moment::now()),
             needs_support: takes_snapshot,
@@ -288,7 +288,7 @@ impl Draft {
     fn take_answer(
         &mut self,
         outcome: Result<Outcome, SessionError>,
-        asked: &Asked,
+        asked: &PendingRead,
     ) -> Result<(), TransactionError> {
         let reads = &mut self.reads;
         if let Ok(Outcome { body, .. }) = &outcome

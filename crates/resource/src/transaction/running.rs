@@ -20,7 +20,7 @@ use crate::turns::{Update, Updates};
 
 /// Time after which no further attempt begins. It counts from the first conflict, or from the end of the wait
 /// behind the client's other closures.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run<T, E, F>(mut closure: impl FnMut(Transaction) -> F) -> Result<T, E>
 where
@@ -179,7 +179,7 @@ impl Conflicts {
     async fn wait_to_retry(&mut self, draft: &mut Draft, turn: &mut Turn, part: Option<&Part>) -> bool {
         let Some(clock) = draft.targets.clock() else { return false };
         let now = clock.now();
-        if now.since(*self.first.get_or_insert(now)) >= PATIENCE {
+        if now.since(*self.first.get_or_insert(now)) >= RETRY_TIMEOUT {
             return false;
         }
         let attempt = self.attempted_at.map_or(Duration::ZERO, |begin| now.since(begin));

@@ -161,7 +161,7 @@ impl<R: Resource> Scope<'_, R> {
     }
 
     fn encode<O: Operation>(&self, operation: &O) -> Encoded {
-        (O::NUMBER, CodecOf::<R>::encode_request(&[], operation, self.handle.encoder().most))
+        (O::NUMBER, CodecOf::<R>::encode_request(&[], operation, self.handle.encoder().max))
     }
 
     fn part(&self, draft: &mut Draft, label: Label) -> Part {
@@ -183,7 +183,7 @@ impl<R: Resource> Scope<'_, R> {
             }
             let key = (path.clone(), call.operation.number, call.body.clone());
             if !draft.reads.has(&key) {
-                draft.count(&part, call.body.len(), self.handle.encoder().most)?;
+                draft.count(&part, call.body.len(), self.handle.encoder().max)?;
             }
             draft.reads.want(key.clone(), part.clone(), call);
             Ok(key)
@@ -202,7 +202,7 @@ impl<R: Resource> Scope<'_, R> {
         let part = self.part(&mut draft, label);
         let added = draft.call(&part, &self.target, query).and_then(|call| {
             let value = if let Expectation::Value(value) = &expectation { value.len() } else { 0 };
-            draft.count(&part, call.body.len() + value, self.handle.encoder().most)?;
+            draft.count(&part, call.body.len() + value, self.handle.encoder().max)?;
             draft.conditions.push(DraftCondition {
                 part,
                 condition: Condition::Query(call, expectation),
@@ -381,7 +381,7 @@ impl<R: Resource> Scope<'_, R> {
         }
         let is_single = is_user_defined(R::KIND) && !R::REPEATABLE_COMMANDS.contains(&command.0);
         let added = draft.call(&part, &self.target, command).and_then(|call| {
-            draft.count(&part, call.body.len(), self.handle.encoder().most)?;
+            draft.count(&part, call.body.len(), self.handle.encoder().max)?;
             let changes = draft.changes.entry(self.target.path.clone()).or_default();
             changes.has_effects = true;
             if is_single && std::mem::replace(&mut changes.has_single_command, true) {

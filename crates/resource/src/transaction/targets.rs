@@ -24,7 +24,7 @@ pub(crate) struct Target {
     /// The client, if the handle goes on in its later sessions.
     pub(crate) client: Option<Arc<RecoveringSession>>,
     /// Whether calls of the handle wait for the next session.
-    pub(crate) is_patient: bool,
+    pub(crate) waits_for_session: bool,
     pub(crate) path: Arc<str>,
     pub(crate) kind: &'static str,
     pub(crate) keys_read: KeysReadBy,
@@ -103,7 +103,7 @@ impl Targets {
     pub(super) fn submit(&self, request: Request, bytes: usize) -> Completion {
         let client = self.client();
         let completion = match &client {
-            Some(client) if self.0.iter().all(|target| target.is_patient) => {
+            Some(client) if self.0.iter().all(|target| target.waits_for_session) => {
                 let kind = request.kind();
                 let targets = self.clone();
                 client.submit_across_sessions(kind, bytes, move || targets.submit_now(request.clone(), None))

@@ -30,7 +30,7 @@ pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
 /// First byte of a [`Decision`].
 const DECISION: u8 = 61;
-/// Longest reply that an [`Expectation`] repeats. Of a longer one, it has the hash.
+/// Maximum size of a reply that an [`Expectation`] repeats. Of a longer one, it has the hash.
 const SHORT_REPLY: usize = 48;
 
 /// An operation with its arguments.

@@ -28,7 +28,7 @@ const HOLD_MS: u32 = 500;
 /// limits would add up.
 const OUTAGE: Duration = Duration::from_secs(2);
 /// How long the client assumes that servers without turns still lack them.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const RECHECK_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of doublings of a turn.
 const MAX_DOUBLINGS: u32 = 7;
 
@@ -274,7 +274,7 @@ impl Update<'_> {
     }
 
     fn note_lack_of_turns(&self) {
-        let until = self.session.now() + ASK_AGAIN;
+        let until = self.session.now() + RECHECK_AFTER;
         self.updates.queues().lacks_turns_until = until;
     }
 

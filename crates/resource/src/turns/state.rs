@@ -13,7 +13,7 @@ use crate::state::parts::Deadlines;
 
 /// Maximum number of requests at one resource. Their events fit into the outbox of one session.
 const MAX_REQUESTS: usize = 4_096;
-/// Longest turn.
+/// Maximum duration of a turn.
 pub(super) const MAX_HOLD_MS: u32 = 16_000;
 /// Maximum number of requests of an ended session that one log entry removes.
 const PER_SLICE: usize = 128;

@@ -27,7 +27,7 @@ Examples:
   atomix tasks submit /orders 'order 17 paid' --group customer/7 --header traceparent=00-4bf92f-01 --cluster 127.0.0.1:8701
   atomix tasks submit /mails --lines addresses.txt --priority -1 --cluster 127.0.0.1:8701
 
-The task is done at least once, or ends as dead. If a task with its key waits or is in hand, nothing is added, and the exit code is 0.
+The task is done at least once, or ends as dead. If a task with its key waits or is in progress, nothing is added, and the exit code is 0.
 
 --lines skips blank lines, and spaces at the end of a line. It checks all lines before it adds the first task. If it fails later, it exits
 with 4 and names the line at which to go on.
@@ -84,7 +84,7 @@ At SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker takes no new task, waits for i
     },
     /// Prints the numbers of tasks, the settings, and the schedules
     Status(ResourceQuery),
-    /// Prints the tasks that are in hand, wait, or are dead
+    /// Prints the tasks that are in progress (`in hand`), wait, or are dead
     #[command(after_help = "\
 Examples:
   atomix tasks list /mails --cluster 127.0.0.1:8701
@@ -103,7 +103,7 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
         #[arg(long)]
         json: bool,
     },
-    /// Removes a task that waits; exits with 1 if it is in hand, dead or gone
+    /// Removes a task that waits; exits with 1 if it is in progress, dead or gone
     Cancel(ChosenTask),
     /// Prints the dead tasks, whose attempts are used up, one a line: id, attempts, reason of the last
     /// return, task
@@ -144,7 +144,7 @@ Examples:
   atomix tasks schedule /jobs nightly report --cron '30 2 * * *' --time-zone Europe/Berlin --cluster 127.0.0.1:8701
 
 The servers make no ticks: this command must keep running. Run it on several machines with the same name, and each tick still gets exactly
-one task. It goes on after an outage of the cluster. With --key, a tick adds no task while the last one waits or is in hand.")]
+one task. It goes on after an outage of the cluster. With --key, a tick adds no task while the last one waits or is in progress.")]
     Schedule(TaskSchedule),
     /// Prints the schedules that have run on a queue, with their last and next ticks
     Schedules(ResourceQuery),
@@ -213,7 +213,7 @@ pub(crate) struct ChosenTask {
     /// The id, as `atomix tasks list` prints it
     #[arg(required_unless_present = "key")]
     pub(crate) id: Option<u64>,
-    /// The key of a task that waits or is in hand
+    /// The key of a task that waits or is in progress
     #[arg(long, conflicts_with = "id")]
     pub(crate) key: Option<String>,
 }

@@ -19,13 +19,13 @@ pub(crate) struct TaskSettings {
     /// How many workers get a task before it is dead, or `none` [default: any number]
     #[arg(long, value_name = "NUMBER", value_parser = |text: &str| bound(text, attempts))]
     pub(crate) attempts: Option<Bound<u32>>,
-    /// How long a worker may take before another worker gets the task, or `none` [default: any time]
+    /// Timeout after which another worker gets the task, or `none` [default: any time]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, duration))]
     pub(crate) patience: Option<Bound<Duration>>,
-    /// How long an attempt may take before it is ended, even with --extend, or `none` [default: any time]
+    /// Timeout after which an attempt is ended, even with --extend, or `none` [default: any time]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, positive_duration))]
     pub(crate) time_limit: Option<Bound<Duration>>,
-    /// Wait after a failed attempt, which doubles up to the longest; one duration is a constant wait
+    /// Wait after a failed attempt, which doubles up to the maximum; one duration is a constant wait
     /// [default: 250ms..5m]
     #[arg(long, value_name = "FIRST..LONGEST", value_parser = backoff)]
     pub(crate) backoff: Option<(Duration, Duration)>,
@@ -47,7 +47,7 @@ pub(crate) struct Submission {
     /// From -128 to 127; workers get tasks with a higher priority first [default: 0]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) priority: Option<i8>,
-    /// Do not add the task while another one with this key waits or is in hand
+    /// Do not add the task while another one with this key waits or is in progress
     #[arg(long, value_parser = task_key)]
     pub(crate) key: Option<String>,
     /// If a worker has the task with the same key, add this one all the same, to run afterwards

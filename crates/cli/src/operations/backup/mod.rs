@@ -199,7 +199,7 @@ fn not_restored(error: Error, source: &Path) -> Failure {
         _ if files::is_explained(&error.to_string()) => return error.into(),
         DirectoryProblem::InUse => "stop the server or the restore that uses it",
         _ if path != source => {
-            "nothing was restored: check the room on its disk and the rights to it, or choose another --data-dir"
+            "nothing was restored: check the free space on its disk and the rights to it, or choose another --data-dir"
         }
         DirectoryProblem::Corrupt => &format!(
             "`atomix log verify {}` reports what is wrong; restore from the directory of another server, or from a backup",

@@ -27,11 +27,11 @@ const V0_1_2: u64 = 1_002;
 
 /// Time before a request is repeated that was refused for a moment.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Shortest wait for the answer to a request, even if the time of the command is up.
-const LEAST: Duration = Duration::from_millis(200);
+/// Minimum wait for the answer to a request, even if the time of the command is up.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time that a new server has to answer before the leader is asked for a relay.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Longest wait for the status of a server.
+/// Maximum wait for the status of a server.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends the requests of one command.
@@ -259,7 +259,7 @@ impl Operator {
     }
 
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
-        let left = self.until.saturating_duration_since(Instant::now()).max(LEAST);
+        let left = self.until.saturating_duration_since(Instant::now()).max(MIN_REQUEST_TIMEOUT);
         let servers = self.addresses.iter().map(String::as_str);
         let transport = self.transport.clone();
         let outcome = match self.cluster_id {

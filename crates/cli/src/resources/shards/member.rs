@@ -44,7 +44,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
         signals.interrupt(session::connect(&args.at.cluster, args.job.session_timeout, true)).await?;
     let result = async {
         let shards = signals.interrupt(open(&atomix, args)).await?;
-        let starts = Starts::default();
+        let starts = StartState::default();
         let mut can_start = true;
         let stop = async {
             tokio::select! {
@@ -63,7 +63,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
         Ok(())
     };
     let result = session::explained(&atomix, result.await);
-    session::close(&atomix, session::COURTESY).await;
+    session::close(&atomix, session::CLOSE_TIMEOUT).await;
     result
 }
 
@@ -77,7 +77,7 @@ async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result
         match opened {
             Err(error) if is_shortage(&error) => {
                 if !std::mem::replace(&mut has_told, true) {
-                    note(&format!("waiting for room to create {}: {error}", at.path));
+                    note(&format!("waiting for free quota or disk space to create {}: {error}", at.path));
                 }
                 sleep(SHORTAGE_PAUSE).await;
             }
@@ -97,7 +97,7 @@ async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result
 
 /// What the commands of all shards share.
 #[derive(Default)]
-struct Starts {
+struct StartState {
     /// One command starts at a time. Between two starts, those that run learn their next deadline.
     turn: Mutex<()>,
     /// Whether a command is known to have started. After that, a failed start may pass.
@@ -107,7 +107,7 @@ struct Starts {
 }
 
 /// Runs the command for one shard, until it ends or must stop.
-async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &Starts) -> HandlerResult {
+async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &StartState) -> HandlerResult {
     let turn = starts.turn.lock().await;
     yield_now().await;
     drop(turn);

@@ -12,7 +12,7 @@ use crate::output::table::{Table, or_dash};
 use crate::output::text::{name, or_unreadable, shown};
 
 /// Maximum number of shards without an owner that the text names.
-const NAMED: usize = 10;
+const MAX_NAMED_SHARDS: usize = 10;
 
 pub(super) async fn run(StatusQuery { look: ResourceQuery { at, json }, long }: StatusQuery) -> Result {
     let (found, named) = at.status(async |shards: AnyShards| Ok(shards.inspect().await?)).await?;
@@ -36,12 +36,14 @@ fn text(found: &Inspection) -> String {
         text += "\nthe number of shards is changing: none is granted until all owners have stopped";
     }
     if !found.unowned.is_empty() {
-        let first = found.unowned.iter().take(NAMED).map(|(shard, member)| match member {
+        let first = found.unowned.iter().take(MAX_NAMED_SHARDS).map(|(shard, member)| match member {
             Some(member) => format!("{shard} ({member})"),
             None => shard.to_string(),
         });
         text += &format!("\nwithout an owner: {}", name(&Vec::from_iter(first).join(", ")));
-        if let more @ 1.. = (found.shards.saturating_sub(found.owned) as usize).saturating_sub(NAMED) {
+        if let more @ 1.. =
+            (found.shards.saturating_sub(found.owned) as usize).saturating_sub(MAX_NAMED_SHARDS)
+        {
             text += &format!(", and {more} more");
         }
     }

@@ -17,7 +17,7 @@ use crate::output::text::field;
 const LIMIT: u64 = 100;
 /// Maximum number of rows that wait in memory. A longer list is printed as several tables.
 const TABLE_ROWS: usize = 1_000;
-/// Shortest wait of a task that the text of `status` mentions.
+/// Minimum wait of a task that the text of `status` mentions.
 const NOTABLE_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs `atomix tasks list`.

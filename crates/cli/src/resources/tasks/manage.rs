@@ -26,7 +26,9 @@ impl ChosenTask {
 pub(super) fn absent(chosen: &ChosenTask) -> Failure {
     let path = &chosen.at.path;
     match &chosen.key {
-        Some(key) => failure!("{path} has no task with the key `{}` that waits or is in hand", excerpt(key)),
+        Some(key) => {
+            failure!("{path} has no task with the key `{}` that waits or is in progress", excerpt(key))
+        }
         None => failure!("{path} has no task {}: it may be done, or removed", chosen.index()),
     }
 }
@@ -44,7 +46,7 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
         let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
         match state {
             TaskState::Dead => bail!("task {id} is dead: remove it with `atomix tasks discard`"),
-            TaskState::InHand => bail!("task {id} is in hand: only a task that waits can be cancelled"),
+            TaskState::InHand => bail!("task {id} is in progress: only a task that waits can be cancelled"),
             _ => bail!("task {id} was not waiting a moment ago: retry"),
         }
     });

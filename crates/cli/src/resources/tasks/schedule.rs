@@ -23,7 +23,7 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
     args.options.check(false)?;
     let schedule = schedule(args)?;
     let task = read(Some(&args.value), None, args.json)?;
-    // The library logs when a tick waits for room in the queue.
+    // The library logs when a tick waits because the queue is full.
     session::print_warnings(&format!("{},atomix_collections=warn", session::TLS_WARNINGS));
     session::with_client(cluster, true, async |atomix| {
         let mut signals = Signals::to(INTERRUPTS)?;

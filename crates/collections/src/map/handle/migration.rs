@@ -18,7 +18,7 @@ use crate::map::table::When;
 use crate::map::table::op::Entry;
 
 /// Maximum number of writes in progress.
-const OUTSTANDING: usize = 256;
+const MAX_OUTSTANDING: usize = 256;
 
 impl<K, V> DistributedMap<K, V>
 where
@@ -107,7 +107,7 @@ where
                 Err(error) => writes.failure = Some(error.of_call_that_is(Effect::NotDone)),
             }
             number += 1;
-            writes.wait_until(OUTSTANDING - 1).await;
+            writes.wait_until(MAX_OUTSTANDING - 1).await;
             if writes.failure.is_some() {
                 break;
             }
@@ -153,8 +153,8 @@ struct Writes {
 
 impl Writes {
     /// Waits until at most this many writes are outstanding.
-    async fn wait_until(&mut self, most: usize) {
-        while self.outstanding.len() > most
+    async fn wait_until(&mut self, max: usize) {
+        while self.outstanding.len() > max
             && let Some(write) = self.outstanding.pop_front()
         {
             let error = write.reply.await.err();

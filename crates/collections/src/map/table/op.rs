@@ -12,7 +12,8 @@ use thiserror::Error;
 
 use super::span::Span;
 
-/// Longest key. It is above that of the first release, because keys now hold the types of their parts.
+/// Maximum length of a key. It is above that of the first release, because keys now hold the types of their
+/// parts.
 pub const KEY_BYTES: usize = 256 << 10;
 
 /// Maximum number of watches of one map.

@@ -35,8 +35,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Submits a command about the item. It waits for room. It goes only to the session that has the item: in
-    /// a later one, its sequence number could name another item.
+    /// Submits a command about the item. It waits out backpressure. It goes only to the session that has the
+    /// item: in a later one, its sequence number could name another item.
     fn report<O: Operation>(
         &self,
         handle: &Handle<Queue>,
@@ -86,8 +86,8 @@ impl<T> Taken<T> {
     /// Removes the item from the queue. Returns `false` if it was not in this client's hands any more,
     /// because the patience of the queue was over. Then another client can have it too.
     ///
-    /// The report waits for room at the client and at the servers. It takes effect even if the future is
-    /// dropped.
+    /// The report waits out backpressure at the client and at the servers. It takes effect even if the future
+    /// is dropped.
     ///
     /// # Errors
     /// *not done*: the item returns to its place. *unknown*: it was removed, or returns.

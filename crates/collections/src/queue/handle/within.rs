@@ -1,4 +1,4 @@
-//! Queues, task queues and the item in hand, as parts of a transaction.
+//! Queues, task queues and the item in progress, as parts of a transaction.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -144,7 +144,7 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.enqueue("submit_with", task, options)
     }
 
-    /// Removes a task that waits. The result is `false` if it is in hand, dead or gone.
+    /// Removes a task that waits. The result is `false` if it is in progress, dead or gone.
     pub fn cancel(&self, id: Index) -> Deferred<bool> {
         self.0.scope.effect("cancel", &Cancel { task: Selector::Id(id) })
     }
@@ -166,7 +166,7 @@ impl Completion {
     }
 }
 
-/// The task or item in hand, as a part of a [transaction](atomix_resource::transaction).
+/// The task or item in progress, as a part of a [transaction](atomix_resource::transaction).
 pub struct TakenWithin<'a> {
     pub(super) transaction: &'a Transaction,
     /// The queue in the session that has the task, or why that session has ended.

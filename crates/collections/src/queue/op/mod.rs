@@ -193,6 +193,7 @@ pub struct Inspection {
     /// Number of items that wait. This includes tasks that wait for the end of a delay or a backoff.
     pub ready: u64,
     /// Number of items that are handed out.
+    #[doc(alias("in_flight", "in_progress"))]
     pub in_hand: u64,
     /// Number of dead items.
     pub dead: u64,

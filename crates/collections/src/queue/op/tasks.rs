@@ -27,7 +27,7 @@ pub struct NewTask {
     pub delay_ms: u64,
     /// Tasks with a higher priority are handed out first.
     pub priority: i8,
-    /// No two tasks that wait or are in hand have the same key.
+    /// No two tasks that wait or are in progress have the same key.
     pub key: Option<String>,
 }
 
@@ -37,7 +37,7 @@ pub struct NewTask {
 pub struct Submitted {
     /// Id of the new task, or of the task that has its key.
     pub id: Index,
-    /// Whether the task was added. It is not if a task with its key waits or is in hand.
+    /// Whether the task was added. It is not if a task with its key waits or is in progress.
     pub is_new: bool,
 }
 
@@ -123,7 +123,7 @@ pub enum Retry {
 pub enum Selector {
     /// The task with this id.
     Id(Index),
-    /// The task with this key that waits or is in hand.
+    /// The task with this key that waits or is in progress.
     Key(String),
 }
 
@@ -134,6 +134,7 @@ pub enum TaskState {
     /// It waits for a worker, or for its time.
     Waiting,
     /// A worker has it.
+    #[doc(alias("InFlight", "InProgress"))]
     InHand,
     /// It is put aside until a client revives or discards it.
     Dead,
@@ -150,7 +151,7 @@ pub struct Overview {
     pub is_timing_declared: bool,
     /// Whether [`Configure`](super::Configure) has set the settings.
     pub is_configured: bool,
-    /// Numbers of the tasks that wait, are in hand, and are dead.
+    /// Numbers of the tasks that wait, are in progress, and are dead.
     pub tasks: [u64; 3],
 }
 
@@ -165,6 +166,7 @@ pub struct TaskCounts {
     /// Tasks that wait because a worker could not decode them.
     pub unreadable: u64,
     /// Tasks that workers have.
+    #[doc(alias("in_flight", "in_progress"))]
     pub in_hand: u64,
     /// Dead tasks.
     pub dead: u64,

@@ -21,7 +21,7 @@ impl Queue {
         task.item.attempts = 0;
         // A late worker may have buried the task during its backoff.
         task.details.due = task.details.due.min(cx.time());
-        self.line_up(id, task);
+        self.add_waiting(id, task);
         self.lead_group(id);
         true
     }

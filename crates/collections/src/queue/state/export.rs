@@ -26,7 +26,7 @@ pub struct StoredQueue<I> {
     pub is_configured: bool,
     /// Whether it is paused.
     pub is_paused: bool,
-    /// Its tasks in the order of their ids, and then its schedules. Tasks in hand count as waiting.
+    /// Its tasks in the order of their ids, and then its schedules. Tasks in progress count as waiting.
     pub records: I,
 }
 

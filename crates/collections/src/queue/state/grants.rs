@@ -278,7 +278,7 @@ impl Queue {
             task.record(cx.time(), because, String::new());
             self.retry(cx, grant.task, task, Retry::AfterBackoff);
         } else if self.has_no_attempt_left(&task) {
-            self.bury(cx, grant.task, task);
+            self.mark_dead(cx, grant.task, task);
         } else {
             self.waiting.insert(grant.task, task);
         }
@@ -305,14 +305,14 @@ impl Queue {
 
     /// Lets a worker keep its task for at least this long, within its time limit. Returns whether it still
     /// owns the task.
-    pub(super) fn prolong(&mut self, cx: &mut Context<'_>, owner: Caller, by: Duration) -> bool {
+    pub(super) fn extend_grant(&mut self, cx: &mut Context<'_>, owner: Caller, by: Duration) -> bool {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             return false;
         };
         let left = match self.waiting.remove(id) {
             // The worker is late, but no other one has taken the task.
             Some(mut task) => {
-                task.pardon();
+                task.remove_last_error();
                 task.details.due = task.details.due.min(cx.time());
                 self.in_hand.insert(id, task);
                 Some(Duration::ZERO)
@@ -334,7 +334,7 @@ impl Queue {
         if matches!(retry, Retry::Unreadable(_) | Retry::Postponed(_)) {
             task.item.attempts = task.item.attempts.saturating_sub(1);
         } else if retry == Retry::Never || self.has_no_attempt_left(&task) {
-            return self.bury(cx, id, task);
+            return self.mark_dead(cx, id, task);
         }
         let random = scrambled(id.0 ^ cx.index().0.rotate_left(32));
         let wait = match retry {

@@ -31,7 +31,7 @@ impl GroupPosition {
     }
 }
 
-/// The places of all tasks with a group that wait or are in hand.
+/// The places of all tasks with a group that wait or are in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Groups(OrdSet<GroupPosition>);
 

@@ -30,7 +30,7 @@ impl Queue {
             self.dead.insert(id, task);
             return;
         }
-        // The task that a rerun follows was in hand at the export, and waits now.
+        // The task that a rerun follows was in progress at the export, and waits now.
         let followed = task.key().and_then(|key| self.keys.get(key)).filter(|_| is_rerun);
         match task.key().map_or(Admission::Free, |key| self.admission(key, false, followed.as_slice())) {
             Admission::Taken(_) => return,

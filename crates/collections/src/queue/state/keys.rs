@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use super::Queue;
 use super::task::Task;
 
-/// The keys of the tasks that wait or are in hand.
+/// The keys of the tasks that wait or are in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskKeys {
     first: OrdMap<String, Index>,

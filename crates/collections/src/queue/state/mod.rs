@@ -256,19 +256,19 @@ impl Queue {
     fn add(&mut self, cx: &mut Context<'_>, task: Task) -> Index {
         let id = self.next_number(cx);
         self.watchers.tell(cx, [()], &QueueEvent::Added(task.item.value.clone()));
-        self.line_up(id, task);
+        self.add_waiting(id, task);
         id
     }
 
     /// Lets a new or revived task wait.
-    fn line_up(&mut self, id: Index, mut task: Task) {
+    fn add_waiting(&mut self, id: Index, mut task: Task) {
         self.keys.insert(id, &task);
         self.groups.join(id, &mut task);
         self.waiting.insert(id, task);
     }
 
     /// Puts a task aside as dead.
-    fn bury(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
+    fn mark_dead(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
         self.settle(cx, id, &task, Outcome::Dead);
         self.dead.insert(id, task);
     }

@@ -29,14 +29,14 @@ pub(super) struct Pacing {
     begun: VecDeque<(ClusterTime, u32)>,
     /// The workers whose last task has failed.
     #[serde(with = "atomix_resource::ordered")]
-    failing: OrdMap<SessionId, Streak>,
+    failing: OrdMap<SessionId, FailureStreak>,
     /// When another worker last seemed sound. Zero while none fails.
     last_sound: ClusterTime,
 }
 
 /// The failures of a worker since its last success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Streak {
+pub(super) struct FailureStreak {
     pub(super) since: ClusterTime,
     last: ClusterTime,
     pub(super) failures: u32,
@@ -81,7 +81,7 @@ impl Pacing {
     }
 
     /// Returns the workers that keep failing while others don't.
-    pub(super) fn sick_workers(&self) -> impl Iterator<Item = (&SessionId, &Streak)> {
+    pub(super) fn unhealthy_workers(&self) -> impl Iterator<Item = (&SessionId, &FailureStreak)> {
         self.failing.iter().filter(|(_, streak)| {
             streak.failures >= FAILURES_BEFORE_PAUSE
                 && self.last_sound > streak.since
@@ -89,16 +89,18 @@ impl Pacing {
         })
     }
 
-    fn is_over(&self, streak: &Streak) -> bool {
+    fn is_over(&self, streak: &FailureStreak) -> bool {
         self.last_sound.since(streak.last) >= FAILURE_MEMORY
     }
 
     /// Counts the failure of a first attempt. The worker whose last failure is oldest makes room.
     fn count_failure(&mut self, worker: SessionId, now: ClusterTime) {
-        let first = Streak { since: now, last: now, failures: 0, resumes_at: ClusterTime::ZERO };
+        let first = FailureStreak { since: now, last: now, failures: 0, resumes_at: ClusterTime::ZERO };
         let earlier = *self.failing.get(&worker).filter(|streak| !self.is_over(streak)).unwrap_or(&first);
-        self.failing
-            .insert(worker, Streak { last: now, failures: earlier.failures.saturating_add(1), ..earlier });
+        self.failing.insert(
+            worker,
+            FailureStreak { last: now, failures: earlier.failures.saturating_add(1), ..earlier },
+        );
         if self.failing.len() > MAX_FAILING_WORKERS
             && let Some((&oldest, _)) = self.failing.iter().min_by_key(|(_, streak)| streak.last)
         {

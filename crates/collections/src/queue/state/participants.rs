@@ -27,7 +27,7 @@ impl Queue {
                 None => waiter.since_entry(*id),
             };
         }
-        for (worker, streak) in self.pacing.sick_workers() {
+        for (worker, streak) in self.pacing.unhealthy_workers() {
             let detail = format!(
                 "{FAILING}it has failed {} tasks in a row while other workers have not, so it gets few tasks",
                 streak.failures

@@ -45,7 +45,7 @@ struct ExtensionForm<'a, D> {
     extension: Extension,
     #[serde(with = "ordered")]
     leases: OrdMap<Caller, Grant>,
-    /// The details of the tasks that wait, are in hand, and are dead, each in the order of their ids.
+    /// The details of the tasks that wait, are in progress, and are dead, each in the order of their ids.
     details: [D; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     additions: Option<AdditionsForm<'a>>,
@@ -57,7 +57,7 @@ struct AdditionsForm<'a> {
     pacing: Pacing,
     #[serde(with = "ordered")]
     local_ticks: OrdMap<String, Vec<Span>>,
-    /// The additions of the tasks that wait, are in hand, and are dead, each in the order of their ids.
+    /// The additions of the tasks that wait, are in progress, and are dead, each in the order of their ids.
     tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     imports: Option<Vec<(ImportId, u64)>>,

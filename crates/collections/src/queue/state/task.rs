@@ -77,7 +77,7 @@ impl Decliners {
 
     /// Returns whether a reader gets the task before it is due, because only other readers have failed. Once
     /// all places are used, each reader that has failed at any task may have failed at this one.
-    pub(super) fn welcomes(self, reader: Reader) -> bool {
+    pub(super) fn accepts_reader(self, reader: Reader) -> bool {
         let is_full = !self.0.contains(&Reader::ANY);
         !self.is_empty() && (reader == Reader::ANY || !is_full && !self.0.contains(&reader))
     }
@@ -239,7 +239,7 @@ impl Task {
     }
 
     /// Removes the last error, because its attempt goes on.
-    pub(super) fn pardon(&mut self) {
+    pub(super) fn remove_last_error(&mut self) {
         self.rare().errors.pop();
     }
 

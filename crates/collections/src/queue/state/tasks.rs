@@ -143,7 +143,7 @@ impl Apply<Extend> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Extend { request, by_ms }: Extend) -> bool {
         self.extend();
         let owner = Caller { sequence: request, ..cx.caller() };
-        let owns = self.prolong(cx, owner, Duration::from_millis(by_ms));
+        let owns = self.extend_grant(cx, owner, Duration::from_millis(by_ms));
         self.set_alarm(cx);
         owns
     }

@@ -174,13 +174,13 @@ impl WaitingTasks {
     /// Returns the task that a reader gets next. [`Reader::ANY`] gets a task if any reader does.
     pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
         // A task that other readers can't decode goes first, because only this one may be able to.
-        let rank = |head: &SortKey| (!head.decliners.welcomes(reader), head.due, head.number);
+        let rank = |head: &SortKey| (!head.decliners.accepts_reader(reader), head.due, head.number);
         let mut best: Option<SortKey> = None;
         for head in self.heads() {
             if best.is_some_and(|best| best.priority != head.priority) {
                 break;
             }
-            let is_candidate = head.due <= now || head.decliners.welcomes(reader);
+            let is_candidate = head.due <= now || head.decliners.accepts_reader(reader);
             if is_candidate && best.is_none_or(|best| rank(&head) < rank(&best)) {
                 best = Some(head);
             }

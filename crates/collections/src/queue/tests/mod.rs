@@ -498,7 +498,7 @@ fn released_operations_never_change() {
     assert_eq!(postcard::to_allocvec(&events).unwrap(), bytes);
 }
 
-/// Removes all tasks of a queue that has none in hand.
+/// Removes all tasks of a queue that has none in progress.
 fn remove_all(queue: &Numbers) {
     for state in [TaskState::Waiting, TaskState::Dead] {
         for task in ready(queue.list(state, None)).unwrap() {

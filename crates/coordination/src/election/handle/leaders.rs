@@ -68,7 +68,7 @@ pub(super) fn read(
 }
 
 /// Reads the leader, until that succeeds or a retry can't help.
-async fn read_patiently(handle: Handle<Election>) -> Result<Option<LeaderWithData>, StreamEnd> {
+async fn read_with_retries(handle: Handle<Election>) -> Result<Option<LeaderWithData>, StreamEnd> {
     handle.retry(|| read(&handle)).await.map_err(|_| StreamEnd::Ended)
 }
 
@@ -116,7 +116,7 @@ impl LeaderWatch {
             let Some(read) = reading else {
                 let change = ready!(Pin::new(&mut self.changes).poll_next(cx)).ok_or(StreamEnd::Ended)??;
                 if change.value().is_some_and(|leader| Some(leader) != self.last) {
-                    *reading = Some(Box::pin(read_patiently(self.handle.clone())));
+                    *reading = Some(Box::pin(read_with_retries(self.handle.clone())));
                 }
                 continue;
             };

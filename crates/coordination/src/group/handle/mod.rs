@@ -140,7 +140,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     ///
     /// # Errors
     /// [`GroupError::NoMember`] if this client has not joined.
-    /// [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group has no room for the data; the client then
+    /// [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group is too full for the data; the client then
     /// stays a member with its earlier data. *Not done* or *unknown*.
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();

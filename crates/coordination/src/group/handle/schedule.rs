@@ -13,7 +13,7 @@ use crate::group::op::Stalls;
 /// Time between two ticks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How many tasks run at the same time, beside those of stuck handlers.
-const AT_ONCE: usize = 64;
+const MAX_RUNNING: usize = 64;
 /// Ticks after which a task has run or waited for long. That is at least a second.
 const LONG: u64 = 11;
 /// Ticks after which a task can displace an abandoned one. By then, it is known if its own caller never
@@ -23,7 +23,7 @@ const SETTLED: u64 = 2;
 /// have.
 const LARGE_BYTES: usize = 8 << 10;
 /// Maximum number of abandoned tasks that wait for long.
-const ABANDONED: usize = 256;
+const MAX_ABANDONED: usize = 256;
 /// Maximum bytes of these tasks.
 const ABANDONED_BYTES: usize = 4 << 20;
 
@@ -105,7 +105,9 @@ impl Schedule {
     /// Returns the next task that can start, and counts it as running.
     pub(super) fn start_next(&mut self) -> Option<Assignment> {
         let is_free = |entry: &Entry| !self.stuck.contains(&entry.name);
-        if self.queue.is_empty() || self.running.values().filter(|entry| is_free(entry)).count() >= AT_ONCE {
+        if self.queue.is_empty()
+            || self.running.values().filter(|entry| is_free(entry)).count() >= MAX_RUNNING
+        {
             return None;
         }
         let mut free = self.queue.iter().enumerate().filter(|(_, queued)| is_free(&queued.entry)).peekable();
@@ -143,7 +145,7 @@ impl Schedule {
     }
 
     fn find_stuck(&self) -> BTreeSet<String> {
-        if self.running.len() < AT_ONCE {
+        if self.running.len() < MAX_RUNNING {
             return BTreeSet::new();
         }
         let mut by_name: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
@@ -151,7 +153,7 @@ impl Schedule {
             by_name.entry(&entry.name).or_default().push(entry);
         }
         by_name.retain(|_, entries| {
-            entries.len() * self.handlers >= AT_ONCE && entries.iter().all(|entry| self.is_long(entry))
+            entries.len() * self.handlers >= MAX_RUNNING && entries.iter().all(|entry| self.is_long(entry))
         });
         by_name.into_keys().map(str::to_owned).collect()
     }
@@ -194,7 +196,7 @@ impl Schedule {
             }
             tasks += 1;
             bytes += entry.size;
-            let fits = tasks <= ABANDONED && bytes <= ABANDONED_BYTES;
+            let fits = tasks <= MAX_ABANDONED && bytes <= ABANDONED_BYTES;
             if !fits {
                 decisions.stop.push((*task, false));
             }

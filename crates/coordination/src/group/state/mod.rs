@@ -26,7 +26,7 @@ use super::op::{
     SetData, Stalls, Status, TaskEnd, Unwatch, Watch,
 };
 
-/// Longest id of a member.
+/// Maximum length of the id of a member.
 const ID_BYTES: usize = 256;
 /// Maximum data of all members together.
 const DATA_BYTES: usize = 1 << 20;
@@ -169,8 +169,8 @@ impl Group {
         let Some(client) = self.members.get(id).map(|member| member.client) else { return };
         if self.member_of(instance_of(client)).as_deref() == Some(id) {
             self.update(instance_of(client), |client| client.member = None);
-            self.abandon_in_hand(cx, id, client);
-            self.lose_in_hand(cx, id);
+            self.abandon_in_progress(cx, id, client);
+            self.lose_in_progress(cx, id);
         }
     }
 
@@ -367,8 +367,8 @@ impl Apply<Join> for Group {
         }
         if let Some(earlier) = replaced {
             self.update(instance_of(earlier), |earlier| earlier.member = None);
-            self.abandon_in_hand(cx, &id, earlier);
-            self.lose_in_hand(cx, &id);
+            self.abandon_in_progress(cx, &id, earlier);
+            self.lose_in_progress(cx, &id);
             cx.publish([earlier], &GroupEvent::Dismissed);
         }
         self.forget.clear(cx, &id);

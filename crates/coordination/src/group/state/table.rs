@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use crate::group::op::Stalls;
 
 /// Maximum number of tasks of a group.
-const TASKS: usize = 16_384;
+const MAX_TASKS: usize = 16_384;
 /// Maximum bytes of all tasks.
 const TASK_BYTES: usize = 64 << 20;
 /// Maximum number of tasks that one member has at the same time, beside its stalls.
-const IN_HAND: usize = 256;
+const MAX_IN_PROGRESS: usize = 256;
 /// Maximum bytes of these tasks. A single task may be larger.
-const IN_HAND_BYTES: usize = 1 << 20;
+const MAX_IN_PROGRESS_BYTES: usize = 1 << 20;
 /// The member of [held](TaskStage::Held) tasks. No member has this id.
 pub(super) const NO_MEMBER: &str = "";
 
@@ -156,7 +156,7 @@ pub(super) struct Load {
 
 impl Load {
     pub(super) fn has_room_for(self, size: usize) -> bool {
-        self.tasks < IN_HAND && (self.bytes == 0 || self.bytes + size <= IN_HAND_BYTES)
+        self.tasks < MAX_IN_PROGRESS && (self.bytes == 0 || self.bytes + size <= MAX_IN_PROGRESS_BYTES)
     }
 
     pub(super) fn with(self, size: usize) -> Self {
@@ -210,7 +210,7 @@ impl Tasks {
 
     /// Returns whether a further task fits into the group. Removes orphaned tasks until it does.
     pub(super) fn make_room(&mut self, size: usize) -> bool {
-        while self.all.len() >= TASKS || self.bytes + size > TASK_BYTES {
+        while self.all.len() >= MAX_TASKS || self.bytes + size > TASK_BYTES {
             let Some(orphan) = self.indexes.orphans.get_max().copied() else { return false };
             self.take(orphan);
         }
@@ -230,8 +230,8 @@ impl Tasks {
             let is_stuck = || self.all.get(index).is_some_and(|task| stalls.handlers.contains(&task.name));
             stalls.tasks.contains(index) || !stalls.handlers.is_empty() && is_stuck()
         };
-        let in_hand = self.by_member.at(id, TaskStage::InHand);
-        let moving = in_hand.filter(|(index, _)| !stalls.is_some_and(|stalls| is_stalled(index, stalls)));
+        let in_progress = self.by_member.at(id, TaskStage::InHand);
+        let moving = in_progress.filter(|(index, _)| !stalls.is_some_and(|stalls| is_stalled(index, stalls)));
         moving.fold(Load::default(), |load, (_, size)| load.with(size))
     }
 

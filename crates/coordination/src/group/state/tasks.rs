@@ -42,9 +42,9 @@ impl Group {
     }
 
     /// Ends the unfinished tasks of a member. They may have run, so no other member gets them.
-    pub(super) fn lose_in_hand(&mut self, cx: &mut Context<'_>, id: &str) {
-        let in_hand: Vec<_> = self.tasks.by_member.at(id, TaskStage::InHand).collect();
-        for (task, _) in in_hand {
+    pub(super) fn lose_in_progress(&mut self, cx: &mut Context<'_>, id: &str) {
+        let in_progress: Vec<_> = self.tasks.by_member.at(id, TaskStage::InHand).collect();
+        for (task, _) in in_progress {
             self.end_task(cx, task, &TaskEnd::Lost { may_have_run: true });
         }
     }
@@ -141,7 +141,7 @@ impl Group {
     }
 
     /// Abandons all tasks of a client that is no longer the member `id`.
-    pub(super) fn abandon_in_hand(&self, cx: &mut Context<'_>, id: &str, client: Caller) {
+    pub(super) fn abandon_in_progress(&self, cx: &mut Context<'_>, id: &str, client: Caller) {
         for (task, _) in self.tasks.by_member.at(id, TaskStage::InHand) {
             self.abandon(cx, task, client);
         }
@@ -260,7 +260,7 @@ impl Apply<StopServing> for Group {
         let member = self.member_of(instance_of(client));
         self.update(instance_of(client), |client| client.serves = Serves::Nothing);
         if let Some(id) = member {
-            self.lose_in_hand(cx, &id);
+            self.lose_in_progress(cx, &id);
             // Scheduled tasks wait until it serves again.
             let refused = TaskEnd::Refused(TaskRefusal::NotServed);
             self.lose_waiting(cx, &id, |task| !task.is_scheduled, &refused);

@@ -60,7 +60,7 @@ pub enum LockEvent {
         /// Index of the event.
         token: Index,
     },
-    /// The time limit passed while the request waited.
+    /// The timeout passed while the request waited.
     TimedOut {
         /// The [`Acquire`].
         contender: Sequence,

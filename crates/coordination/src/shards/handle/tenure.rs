@@ -23,7 +23,7 @@ use crate::waiting::unless;
 pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
 /// Pause before a handler starts again that has ended by itself. It doubles with each early end.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-/// Longest such pause. After a handler has run for this long, the pause is the first one again.
+/// Maximum backoff. After a handler has run for this long, the pause is the first one again.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 pub(super) struct Tenure {

@@ -16,12 +16,12 @@ use crate::shards::MOST_MEMBERS;
 use crate::shards::layout::ShardId;
 use crate::shards::op::{Fail, Terms};
 
-/// Failures of one shard, or short lives in a row, that make a member sick.
-const STRIKES: u32 = 3;
+/// Failures of one shard, or short lives in a row, that make a member unhealthy.
+const FAILURE_THRESHOLD: u32 = 3;
 /// A shard must have failed for this long, so that a brief fault moves nothing.
 const MIN_FAILING: Duration = Duration::from_secs(5);
 /// Time without a failure after which those of a shard don't count any more.
-const STRIKE_MEMORY: Duration = Duration::from_secs(120);
+const FAILURE_WINDOW: Duration = Duration::from_secs(120);
 /// Another member counts as sound once its handlers have not failed for this long, or for twice the time between
 /// two failures of the suspect. It exceeds the longest pause before a handler starts again.
 const MIN_QUIET: Duration = Duration::from_secs(15);
@@ -32,8 +32,8 @@ const MAX_SUSPENSION: Duration = Duration::from_secs(300);
 const PROBATION: Duration = Duration::from_secs(60);
 /// Time without trouble after which a record is removed.
 const RECORD_MEMORY: Duration = Duration::from_secs(600);
-/// Shortest time between two examinations of a member, each of which visits all shards.
-const EXAMINATION_PAUSE: Duration = Duration::from_secs(1);
+/// Minimum time between two examinations of a member, each of which visits all shards.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RECORDS: usize = 2 * MOST_MEMBERS;
 /// Maximum bytes of a handler's error in the reason for a suspension.
 pub(in crate::shards) const ERROR_BYTES: usize = 200;
@@ -43,19 +43,19 @@ pub(in crate::shards) const ERROR_BYTES: usize = 200;
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     records: OrdMap<String, Record>,
-    /// The end of each record's present standing.
+    /// The end of each record's present status.
     reviews: Deadlines<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
-    standing: Standing,
+    standing: HealthStatus,
     /// Number of its suspensions so far.
     suspensions: u32,
     /// Processes in a row that have had a short life.
     short_lives: u32,
     #[serde(with = "atomix_resource::ordered")]
-    strikes: OrdMap<ShardId, Strikes>,
+    strikes: OrdMap<ShardId, RecentFailures>,
     last_failure: ClusterTime,
     last_short_life: ClusterTime,
     next_examination: ClusterTime,
@@ -64,7 +64,7 @@ struct Record {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-enum Standing {
+enum HealthStatus {
     #[default]
     Trusted,
     Suspended {
@@ -76,7 +76,7 @@ enum Standing {
 
 /// The recent failures of one shard at one member.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Strikes {
+struct RecentFailures {
     /// Zero after the failures have led to a suspension.
     count: u32,
     first: ClusterTime,
@@ -91,24 +91,26 @@ impl Health {
     /// Returns the most shards that a member may have.
     pub(super) fn limit_of(&self, name: &str) -> Option<usize> {
         match self.records.get(name)?.standing {
-            Standing::Trusted => None,
-            Standing::Suspended { .. } => Some(0),
-            Standing::OnProbation => Some(1),
+            HealthStatus::Trusted => None,
+            HealthStatus::Suspended { .. } => Some(0),
+            HealthStatus::OnProbation => Some(1),
         }
     }
 
     /// Returns the reason and the beginning of a member's suspension.
     pub(super) fn suspension_of(&self, name: &str) -> Option<(&str, ClusterTime)> {
-        let Standing::Suspended { reason, since } = &self.records.get(name)?.standing else { return None };
+        let HealthStatus::Suspended { reason, since } = &self.records.get(name)?.standing else {
+            return None;
+        };
         Some((reason, *since))
     }
 
     /// Returns whether a shard has recently kept failing at another member. Then the shard is at fault.
     fn has_failed_elsewhere(&self, now: ClusterTime, shard: &ShardId, name: &str) -> bool {
         let others = self.records.iter().filter(|(other, _)| *other != name);
-        others
-            .filter_map(|(_, record)| record.strikes.get(shard))
-            .any(|strikes| !(1..STRIKES).contains(&strikes.count) && now.since(strikes.last) < STRIKE_MEMORY)
+        others.filter_map(|(_, record)| record.strikes.get(shard)).any(|strikes| {
+            !(1..FAILURE_THRESHOLD).contains(&strikes.count) && now.since(strikes.last) < FAILURE_WINDOW
+        })
     }
 
     pub(super) fn forgive(&mut self, cx: &mut Context<'_>, name: &str) {
@@ -124,7 +126,7 @@ impl Health {
         }
         let record = self.records.entry(name.into()).or_default();
         record.release = release;
-        if record.standing == Standing::Trusted {
+        if record.standing == HealthStatus::Trusted {
             self.reviews.set(cx, name.into(), RECORD_MEMORY);
         }
         Some(record)
@@ -134,16 +136,18 @@ impl Health {
         let Some(record) = self.records.get_mut(name) else { return };
         let time =
             FIRST_SUSPENSION.saturating_mul(2u32.saturating_pow(record.suspensions)).min(MAX_SUSPENSION);
-        record.standing = Standing::Suspended { reason, since: cx.time() };
+        record.standing = HealthStatus::Suspended { reason, since: cx.time() };
         record.suspensions = record.suspensions.saturating_add(1);
-        let spent = |(shard, strikes): (ShardId, Strikes)| (shard, Strikes { count: 0, ..strikes });
+        let spent =
+            |(shard, strikes): (ShardId, RecentFailures)| (shard, RecentFailures { count: 0, ..strikes });
         record.strikes = std::mem::take(&mut record.strikes).into_iter().map(spent).collect();
         self.reviews.set(cx, name.into(), time);
     }
 }
 
 impl Shards {
-    /// Returns whether a member could take the shards of a sick one. If none can, the fault is probably shared.
+    /// Returns whether a member could take the shards of an unhealthy one. If none can, the fault is probably
+    /// shared.
     fn has_sound_member(&self, now: ClusterTime, beside: &str, quiet: Duration) -> bool {
         let share = self.slots.len().div_ceil(self.members.len().max(1));
         let is_sound = |member: &Member| {
@@ -153,7 +157,7 @@ impl Shards {
                 self.supervision.terms.get(&process).is_some_and(|(_, since)| now.since(*since) < SHORT_LIFE);
             let fails = now.since(record.last_failure) < quiet && 2 * record.strikes.len() >= share.max(1);
             let restarts = record.short_lives > 0 && is_young;
-            record.standing == Standing::Trusted && !fails && !restarts
+            record.standing == HealthStatus::Trusted && !fails && !restarts
         };
         self.members.values().any(is_sound)
     }
@@ -177,7 +181,7 @@ impl Shards {
         record.short_lives = record.short_lives.saturating_add(1);
         record.last_short_life = cx.time();
         let lives = record.short_lives;
-        if lives >= STRIKES
+        if lives >= FAILURE_THRESHOLD
             && health.suspension_of(name).is_none()
             && self.has_sound_member(cx.time(), name, MIN_QUIET)
         {
@@ -202,14 +206,14 @@ impl Shards {
         let now = cx.time();
         let records = &self.supervision.health.records;
         let is_recent =
-            |record: &Record| record.short_lives > 0 && now.since(record.last_short_life) < STRIKE_MEMORY;
+            |record: &Record| record.short_lives > 0 && now.since(record.last_short_life) < FAILURE_WINDOW;
         let ended = records.iter().filter(|(_, record)| record.release == release && is_recent(record));
         let mut gone = BTreeSet::from_iter(ended.map(|(name, _)| name));
         for member in self.members.values().filter(|member| member.process.is_some()) {
             gone.remove(&member.name);
         }
         let count = gone.len();
-        if count >= STRIKES as usize
+        if count >= FAILURE_THRESHOLD as usize
             && !records.contains_key(name)
             && self.has_sound_member(now, name, MIN_QUIET)
         {
@@ -225,9 +229,9 @@ impl Shards {
         while let Some(name) = reviews.next_due(cx, timer) {
             let Some(mut record) = records.remove(&name) else { continue };
             let (standing, time) = match record.standing {
-                Standing::Suspended { .. } => (Standing::OnProbation, PROBATION),
-                Standing::OnProbation => (Standing::Trusted, RECORD_MEMORY),
-                Standing::Trusted => continue,
+                HealthStatus::Suspended { .. } => (HealthStatus::OnProbation, PROBATION),
+                HealthStatus::OnProbation => (HealthStatus::Trusted, RECORD_MEMORY),
+                HealthStatus::Trusted => continue,
             };
             record.standing = standing;
             reviews.set(cx, name.clone(), time);
@@ -238,14 +242,16 @@ impl Shards {
     /// Returns whether most shards of a member keep failing. Forgets the failures that don't count any more.
     fn examine(&mut self, now: ClusterTime, member: MemberId, name: &str) -> bool {
         let Some(record) = self.supervision.health.records.get_mut(name) else { return false };
-        record.next_examination = now.plus(EXAMINATION_PAUSE);
+        record.next_examination = now.plus(HEALTH_CHECK_INTERVAL);
         let is_own = |shard: &ShardId| self.slots.get(shard).is_some_and(|slot| slot.member == Some(member));
-        let counts =
-            |(shard, strikes): &(ShardId, Strikes)| is_own(shard) && now.since(strikes.last) < STRIKE_MEMORY;
+        let counts = |(shard, strikes): &(ShardId, RecentFailures)| {
+            is_own(shard) && now.since(strikes.last) < FAILURE_WINDOW
+        };
         record.strikes = std::mem::take(&mut record.strikes).into_iter().filter(counts).collect();
-        let min_failing = if record.standing == Standing::OnProbation { Duration::ZERO } else { MIN_FAILING };
-        let is_failing = |(_, strikes): &(&ShardId, &Strikes)| {
-            strikes.count >= STRIKES && now.since(strikes.first) >= min_failing
+        let min_failing =
+            if record.standing == HealthStatus::OnProbation { Duration::ZERO } else { MIN_FAILING };
+        let is_failing = |(_, strikes): &(&ShardId, &RecentFailures)| {
+            strikes.count >= FAILURE_THRESHOLD && now.since(strikes.first) >= min_failing
         };
         let strikes = record.strikes.clone();
         let health = &self.supervision.health;
@@ -271,13 +277,13 @@ impl Apply<Fail> for Shards {
         let earlier = record
             .strikes
             .get(&shard)
-            .filter(|strikes| strikes.count > 0 && now.since(strikes.last) < STRIKE_MEMORY);
+            .filter(|strikes| strikes.count > 0 && now.since(strikes.last) < FAILURE_WINDOW);
         let count = earlier.map_or(1, |strikes| strikes.count.saturating_add(1));
         let first = earlier.map_or(now, |strikes| strikes.first);
         let quiet = earlier.map_or(MIN_QUIET, |strikes| MIN_QUIET.max(2 * now.since(strikes.last)));
-        record.strikes.insert(shard, Strikes { count, first, last: now });
+        record.strikes.insert(shard, RecentFailures { count, first, last: now });
         record.last_failure = now;
-        let is_due = count >= STRIKES && now >= record.next_examination;
+        let is_due = count >= FAILURE_THRESHOLD && now >= record.next_examination;
         if is_due && self.has_sound_member(now, &name, quiet) && self.examine(now, grant.member, &name) {
             let error = &error[..error.floor_char_boundary(ERROR_BYTES)];
             self.supervision.health.suspend(cx, &name, format!("most of its handlers keep failing: {error}"));

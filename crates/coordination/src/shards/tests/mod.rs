@@ -5,7 +5,7 @@
 //! | `model` | the state against a naive model, with processes that obey late or never |
 //! | `team` | members with real handles, which a test polls |
 //! | `handovers` | joins, departures, restarts and changes of the layout |
-//! | `supervision` | sick members, deadlines, ranks and releases |
+//! | `supervision` | unhealthy members, deadlines, ranks and releases |
 //! | `handlers` | handlers that fail or are slow, operators, and limits |
 
 mod handlers;

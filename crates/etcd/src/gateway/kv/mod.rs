@@ -9,7 +9,7 @@ pub(super) use self::replies::key_value;
 pub(super) use self::steps::span;
 use super::call::{Call, in_background};
 use super::local::View;
-use super::{Result, refusals, room};
+use super::{Result, refusals, reply_budget};
 use crate::store::op::{Compact, Done, Output, Refusal, Remove, RemoveMany, Write, WriteMany};
 use crate::store::txn::{Detail, Step, Txn};
 use crate::store::{Budget, Finished};
@@ -67,7 +67,7 @@ fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
     finished.pages.pop().unwrap_or_default()
 }
 
-/// Runs a transaction, and reserves the room for its reply.
+/// Runs a transaction, and reserves the memory for its reply.
 pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result<Finished> {
     txn.check()?;
     if txn.only_reads() {
@@ -79,7 +79,7 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
             }
             finished => {
                 drop(view);
-                with_room(call, txn, finished?).await
+                reserve_reply(call, txn, finished?).await
             }
         };
     }
@@ -87,7 +87,7 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
     call.shared.written.notify_one();
     let done = done?;
     let finished = match complete(done) {
-        Ok(finished) => with_room(call, txn, finished).await,
+        Ok(finished) => reserve_reply(call, txn, finished).await,
         Err(done) => {
             async {
                 scan(call, txn, call.shared.local.at_least(index).await?, |view| view.finish(done, LONG))
@@ -136,7 +136,7 @@ fn complete(done: Done) -> std::result::Result<Finished, Done> {
     Ok(Finished { revision: done.revision, decisions: done.decisions, pages: pages.collect() })
 }
 
-/// Does a long read. It keeps its turn until its reply has room, so that few results wait in memory.
+/// Does a long read. It keeps its turn until its reply has a permit, so that few results wait in memory.
 async fn scan(
     call: &Call,
     txn: &Txn,
@@ -145,7 +145,7 @@ async fn scan(
 ) -> Result<Finished> {
     let turn = call.shared.scans.clone().acquire_owned().await;
     let only_keys = has_only_keys(txn);
-    let read = move || read(&view).map(|finished| (room_for(&finished, only_keys), finished));
+    let read = move || read(&view).map(|finished| (reply_size(&finished, only_keys), finished));
     // The thread goes on if the caller leaves, so it holds the turn.
     let (finished, _turn) = in_background(move || (read(), turn)).await?;
     match finished {
@@ -154,15 +154,15 @@ async fn scan(
             Err(refusals::own(Code::ResourceExhausted, text))
         }
         finished => {
-            let (room, finished) = finished?;
-            call.outlet.reserve(room).await?;
+            let (size, finished) = finished?;
+            call.reply_writer.reserve(size).await?;
             Ok(finished)
         }
     }
 }
 
-async fn with_room(call: &Call, txn: &Txn, finished: Finished) -> Result<Finished> {
-    call.outlet.reserve(room_for(&finished, has_only_keys(txn))).await?;
+async fn reserve_reply(call: &Call, txn: &Txn, finished: Finished) -> Result<Finished> {
+    call.reply_writer.reserve(reply_size(&finished, has_only_keys(txn))).await?;
     Ok(finished)
 }
 
@@ -170,8 +170,8 @@ fn has_only_keys(txn: &Txn) -> bool {
     txn.steps().all(|step| matches!(step, Step::Read(read) if read.detail != Detail::Values))
 }
 
-fn room_for(finished: &Finished, only_keys: bool) -> usize {
+fn reply_size(finished: &Finished, only_keys: bool) -> usize {
     let entries = || finished.pages.iter().flat_map(|(_, page)| &page.entries);
     let bytes = entries().map(|entry| if only_keys { entry.key.len() } else { entry.bytes() }).sum();
-    room::size_of(entries().count(), bytes)
+    reply_budget::size_of(entries().count(), bytes)
 }

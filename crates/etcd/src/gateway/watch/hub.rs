@@ -15,9 +15,9 @@ use crate::gateway::{Result, Shared, refusals};
 use crate::store::txn::Span;
 
 /// Maximum number of watches of a gateway.
-const WATCHES: usize = 200_000;
+const MAX_WATCHES: usize = 200_000;
 /// Maximum number of changes that one step examines. After more, all watches search the history themselves.
-const CHANGES: usize = 50_000;
+const MAX_CHANGES: usize = 50_000;
 
 /// The watches of one span, by subscriber and id, each with its first revision.
 type Watchers = BTreeMap<(u64, i64), i64>;
@@ -104,9 +104,9 @@ impl Table {
                 inbox.wake.notify_one();
             }
         };
-        let changes = new.keys.changes(&Span::From(Bytes::new()), first).take(CHANGES);
+        let changes = new.keys.changes(&Span::From(Bytes::new()), first).take(MAX_CHANGES);
         let mut keys = Vec::from_iter(changes.map(|change| &change.entry.key));
-        if keys.len() == CHANGES || first < new.kept_from {
+        if keys.len() == MAX_CHANGES || first < new.kept_from {
             return by_key.values().chain(by_range.values()).for_each(wake);
         }
         keys.sort_unstable();
@@ -163,8 +163,9 @@ impl Subscriber {
     /// Adds a watch with a new id, for the changes from the revision `start` on.
     pub(in crate::gateway) fn add(&mut self, id: i64, span: Span, start: i64, view: View) -> Result<()> {
         let mut table = self.shared.hub.table.lock();
-        if table.watches >= WATCHES {
-            let text = format!("this server has {WATCHES} watches: watch prefixes, or use another server");
+        if table.watches >= MAX_WATCHES {
+            let text =
+                format!("this server has {MAX_WATCHES} watches: watch prefixes, or use another server");
             return Err(refusals::own(Code::ResourceExhausted, text));
         }
         let resource = view.resource();

@@ -13,7 +13,7 @@ use super::Subscriber;
 use crate::gateway::call::Call;
 use crate::gateway::local::View;
 use crate::gateway::requests::Requests;
-use crate::gateway::{Result, kv, room};
+use crate::gateway::{Result, kv, reply_budget};
 use crate::store::Change;
 use crate::store::txn::Span;
 use crate::wire::messages::{DELETE, Event, PUT, WatchCreateRequest, WatchRequest, WatchResponse};
@@ -97,7 +97,7 @@ impl Stream {
     async fn next(&mut self) -> Result<Option<WatchResponse>> {
         loop {
             if let Some(Ready { response, changes }) = self.ready.pop_front() {
-                self.call.outlet.reserve(changes.iter().map(size_of).sum()).await?;
+                self.call.reply_writer.reserve(changes.iter().map(size_of).sum()).await?;
                 return Ok(Some(WatchResponse { events: changes.iter().map(event).collect(), ..response }));
             }
             if let Some(request) = self.requests.as_mut().and_then(|requests| requests.next().now_or_never())
@@ -261,13 +261,13 @@ impl Stream {
             }
         }
         watch.is_quiet &= found.is_empty();
-        let most = if watch.allows_fragments { FRAGMENT_BYTES } else { usize::MAX };
+        let max = if watch.allows_fragments { FRAGMENT_BYTES } else { usize::MAX };
         while !found.is_empty() {
             let sums = found.iter().scan(0, |sum, change| {
                 *sum += size_of(change);
                 Some(*sum)
             });
-            let rest = found.split_off(sums.take_while(|sum| *sum <= most).count().max(1));
+            let rest = found.split_off(sums.take_while(|sum| *sum <= max).count().max(1));
             // Some clients continue after the revision in the header, so it promises no more than was sent.
             let response = WatchResponse { fragment: !rest.is_empty(), ..self.response(id, through) };
             self.ready.push_back(Ready { response, changes: std::mem::replace(&mut found, rest) });
@@ -307,7 +307,10 @@ impl SearchCost {
 }
 
 fn size_of(change: &Change) -> usize {
-    room::size_of(2, change.entry.bytes() + change.previous.as_ref().map_or(0, |previous| previous.bytes()))
+    reply_budget::size_of(
+        2,
+        change.entry.bytes() + change.previous.as_ref().map_or(0, |previous| previous.bytes()),
+    )
 }
 
 fn event(change: &Change) -> Event {

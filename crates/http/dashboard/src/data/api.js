@@ -7,7 +7,7 @@ import { parse } from "./json.js";
 const BASE = new URL("../../v1/", import.meta.url);
 const TOKEN_KEY = `atomix token ${BASE.pathname}`;
 /** Longer than the gateway's own wait for the cluster, so that its explanation arrives. */
-const PATIENCE_MS = 25_000;
+const TIMEOUT_MS = 25_000;
 
 /** @typedef {Record<string, string | number | null | undefined>} Query */
 /** @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: number }} Options */
@@ -111,7 +111,7 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
  * @returns {Promise<any>}
  */
 export async function call(route, options = {}) {
-  const limit = AbortSignal.timeout(PATIENCE_MS);
+  const limit = AbortSignal.timeout(TIMEOUT_MS);
   const signal = options.signal ? AbortSignal.any([options.signal, limit]) : limit;
   const text = await (await send(route, { ...options, signal })).text();
   return text ? parse(text, options.raw ?? []) : null;

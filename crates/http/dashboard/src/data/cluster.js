@@ -7,11 +7,11 @@ import { usePoll } from "./poll.js";
 
 /** The time that the charts show. */
 export const WINDOW_MS = 120_000;
-/** Longest time between two points that a line connects. */
+/** Maximum time between two points that a line connects. */
 export const GAP_MS = 3500;
 const STATUS_PAUSE_MS = 200;
 const SAMPLE_MS = 1000;
-const MOST_CHANGES = 50;
+const MAX_CHANGES = 50;
 
 export const history = {
   /** @type {Point[]} */ writes: [],
@@ -103,7 +103,7 @@ function noteChanges(before, now) {
   /** @type {(text: string, tone: string, isElection?: boolean) => void} */
   const note = (text, tone, isElection = false) => {
     history.changes.unshift({ at: performance.now(), time: new Date(), text, tone, isElection });
-    history.changes.splice(MOST_CHANGES);
+    history.changes.splice(MAX_CHANGES);
   };
   for (const { server, status } of now.members) {
     const then = before.members.find((member) => member.server === server);

@@ -29,7 +29,7 @@ import { groupView, shardsView } from "./groups.js";
 /** @import { Poll } from "../data/poll.js" */
 
 const MAP_PAGE = 50;
-const MOST_MESSAGES = 100;
+const MAX_MESSAGES = 100;
 /** Number of elements in a full sample of a set or a multimap. */
 const SAMPLE = 100;
 
@@ -189,7 +189,7 @@ function topicView(path) {
     if (name !== "message" && name !== "gap") return;
     log.received += 1;
     log.messages.unshift({ key: log.received, time: new Date(), json: name === "gap" ? null : data });
-    log.messages.splice(MOST_MESSAGES);
+    log.messages.splice(MAX_MESSAGES);
   };
   const stream = use(`topic ${path}`, () => new Stream("topics", path, listener));
   const hold = () => {

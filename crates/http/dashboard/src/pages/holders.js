@@ -8,12 +8,12 @@ import { useState } from "../live.js";
 import { empty, filterField, loaded, NAME_A_FOLDER, notice, pageHead, scopeField } from "../parts/blocks.js";
 import { participantTable, reported, verified } from "../parts/clients.js";
 
-const MOST = 5000;
+const MAX_ROWS = 5000;
 
 /** @returns {import("../dom.js").View} */
 export function holders() {
   /** @type {import("../data/poll.js").Poll<ParticipantPage>} */
-  const poll = useRoute("cluster/participants", 1000, { query: { under: scope.under, limit: MOST } });
+  const poll = useRoute("cluster/participants", 1000, { query: { under: scope.under, limit: MAX_ROWS } });
   const state = useState("holders", { filter: "" });
   const wanted = state.filter.trim().toLowerCase();
   /** @param {Participant} participant */
@@ -27,7 +27,7 @@ export function holders() {
       total > participants.length &&
         notice(
           "plain",
-          `These are the first ${count(MOST)} of ${count(total)}. Enter a folder to see others.`,
+          `These are the first ${count(MAX_ROWS)} of ${count(total)}. Enter a folder to see others.`,
         ),
       rows.length > 0
         ? participantTable(rows, { hasPaths: true, hasClients: true })

@@ -15,7 +15,7 @@ const ROW = 32;
 /** Rows beyond each edge, which appear while the next frame is drawn. */
 const SPARE = 10;
 /** Browsers limit the height of an element. A longer list moves faster than its scroll bar. */
-const MOST_HEIGHT = 8_000_000;
+const MAX_HEIGHT = 8_000_000;
 /** A tree with at most so many nodes begins open. */
 const SMALL = 60;
 
@@ -97,7 +97,7 @@ class Tree {
   viewport() {
     const sight = this.element?.clientHeight ?? innerHeight;
     const full = this.rows.length * ROW;
-    const height = Math.min(full, MOST_HEIGHT);
+    const height = Math.min(full, MAX_HEIGHT);
     const ratio = full > height ? (full - sight) / (height - sight) : 1;
     const scrolled = Math.max(0, Math.min(this.element?.scrollTop ?? 0, height - sight));
     return { sight, height, ratio, scrolled, top: scrolled * ratio };

@@ -21,7 +21,7 @@ use crate::holding::refusals;
 use crate::holding::rejection::Rejection;
 use crate::problem::{Code, Problem, Result};
 
-/// Longest time for which a request keeps its place without a poll. Other clients may wait that long for a
+/// Maximum time for which a request keeps its place without a poll. Other clients may wait that long for a
 /// caller that has gone.
 const LINGER: Duration = Duration::from_secs(2);
 
@@ -34,18 +34,18 @@ pub(super) struct GrantRequest {
 }
 
 /// The cluster's first answer.
-pub(super) enum Asked {
+pub(super) enum FirstAnswer {
     Granted(Held),
     /// The future waits for the grant. It is polled only if the caller waits.
     Busy(BoxFuture<'static, Result<Held>>),
 }
 
-impl Asked {
+impl FirstAnswer {
     pub(super) fn or_wait(
         granted: Option<Held>,
         wait: impl Future<Output = Result<Held>> + Send + 'static,
     ) -> Self {
-        granted.map_or_else(|| Asked::Busy(Box::pin(wait)), Asked::Granted)
+        granted.map_or_else(|| FirstAnswer::Busy(Box::pin(wait)), FirstAnswer::Granted)
     }
 }
 
@@ -104,10 +104,10 @@ impl Ticket {
         request.may_wait
     }
 
-    async fn run(self, session: Weak<Session>, ask: impl Future<Output = Result<Asked>>) {
+    async fn run(self, session: Weak<Session>, ask: impl Future<Output = Result<FirstAnswer>>) {
         let decided = match ask.await {
-            Ok(Asked::Granted(held)) => Ok(Some(held)),
-            Ok(Asked::Busy(wait)) => {
+            Ok(FirstAnswer::Granted(held)) => Ok(Some(held)),
+            Ok(FirstAnswer::Busy(wait)) => {
                 let busy = |request: &Request| {
                     if request.may_wait { Progress::Waiting } else { Progress::Decided(Ok(None)) }
                 };
@@ -124,19 +124,20 @@ impl Ticket {
 
 /// One HTTP request that waits for a [`Request`].
 struct Poll<'a> {
-    visit: &'a SessionRequest,
+    session_request: &'a SessionRequest,
     ticket: Ticket,
 }
 
 impl Drop for Poll<'_> {
     fn drop(&mut self) {
-        let session = &self.visit.session;
+        let session = &self.session_request.session;
         let mut state = session.state.lock();
         let Some(request) = self.ticket.request(&mut state) else { return };
         request.polls -= 1;
         request.lingers_until = session.cluster.now() + LINGER.min(session.ttl);
         // A take that lingered would keep an item from the workers that do wait.
-        let may_linger = !self.ticket.name.kind.is_taken() && !*self.visit.shared.is_stopping.borrow();
+        let may_linger =
+            !self.ticket.name.kind.is_taken() && !*self.session_request.shared.is_stopping.borrow();
         if request.polls == 0 && !may_linger {
             state.requests.remove(&self.ticket.name);
         }
@@ -146,7 +147,7 @@ impl Drop for Poll<'_> {
 impl Poll<'_> {
     /// Returns `false` if the request still waits at the time `until`.
     async fn decided(&mut self, until: LocalTime) -> Result<bool> {
-        let SessionRequest { session, shared, arrived } = self.visit;
+        let SessionRequest { session, shared, arrived } = self.session_request;
         let mut is_stopping = shared.is_stopping.subscribe();
         loop {
             self.ticket.changes.mark_unchanged();
@@ -177,7 +178,7 @@ impl SessionRequest {
     pub(super) async fn acquire_with(
         &self,
         wanted: GrantRequest,
-        ask: impl Future<Output = Result<Asked>> + Send + 'static,
+        ask: impl Future<Output = Result<FirstAnswer>> + Send + 'static,
     ) -> Result<Option<Grant>> {
         let longest = self.shared.limits.wait_time.min(self.session.ttl.saturating_mul(WAIT_FACTOR));
         let wait = Duration::from_millis(wanted.wait_ms.unwrap_or(0)).min(longest);
@@ -198,7 +199,7 @@ impl SessionRequest {
         &self,
         GrantRequest { name, terms, .. }: &GrantRequest,
         may_wait: bool,
-        ask: impl Future<Output = Result<Asked>> + Send + 'static,
+        ask: impl Future<Output = Result<FirstAnswer>> + Send + 'static,
     ) -> Result<Option<Poll<'_>>> {
         let session = &self.session;
         let mut state = session.open_state()?;
@@ -215,11 +216,11 @@ impl SessionRequest {
         {
             state.requests.remove(name);
         }
-        let most = self.shared.limits.session_grants;
-        let is_full = state.requests.len() + state.grants.len() >= most;
+        let max = self.shared.limits.session_grants;
+        let is_full = state.requests.len() + state.grants.len() >= max;
         let request = match state.requests.entry(name.clone()) {
             Entry::Occupied(request) => request.into_mut(),
-            Entry::Vacant(_) if is_full => return Err(refusals::too_many_grants(most)),
+            Entry::Vacant(_) if is_full => return Err(refusals::too_many_grants(max)),
             Entry::Vacant(place) => {
                 let (changed, changes) = watch::channel(());
                 let ticket = Ticket { name: name.clone(), changes };
@@ -244,7 +245,7 @@ impl SessionRequest {
         request.may_wait |= may_wait;
         request.polls += 1;
         Ok(Some(Poll {
-            visit: self,
+            session_request: self,
             ticket: Ticket { name: name.clone(), changes: request.changed.subscribe() },
         }))
     }

@@ -11,7 +11,7 @@ use atomix::{
 };
 use futures_util::FutureExt;
 
-use super::acquiring::{Asked, GrantRequest};
+use super::acquiring::{FirstAnswer, GrantRequest};
 use super::held::{Claim, Deadlines, Held, beyond_drift};
 use super::item::Items;
 use super::{Name, SessionRequest};
@@ -59,7 +59,7 @@ impl SessionRequest {
     }
 }
 
-async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<Asked> {
+async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<FirstAnswer> {
     let (atomix, path) = (&client.atomix, &*path);
     match wanted {
         Wanted::Lock { is_shared: false } => client.create(path, ask_exclusive).await,
@@ -67,7 +67,7 @@ async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<Asked>
         Wanted::Permits { permits, count } => {
             let semaphore: DistributedSemaphore = atomix.open(path, &permits, Sharing::Shared).await?;
             let held = semaphore.try_acquire(count).await?.map(Held::Permits);
-            Ok(Asked::or_wait(held, async move { Ok(Held::Permits(semaphore.acquire(count).await?)) }))
+            Ok(FirstAnswer::or_wait(held, async move { Ok(Held::Permits(semaphore.acquire(count).await?)) }))
         }
         Wanted::Leadership { data } => client.create(path, |election| stand(election, data.as_ref())).await,
         Wanted::Membership { id, data } => {
@@ -77,7 +77,7 @@ async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<Asked>
                 Some(id) => group.join_as(&id, &data).await?,
                 None => group.join_with(&data).await?,
             };
-            Ok(Asked::Granted(Held::Membership(group, member.id().into())))
+            Ok(FirstAnswer::Granted(Held::Membership(group, member.id().into())))
         }
         Wanted::Item { .. } => {
             let session = atomix.session().await?;
@@ -90,17 +90,17 @@ async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<Asked>
     }
 }
 
-async fn ask_exclusive(lock: DistributedLock) -> Result<Asked> {
+async fn ask_exclusive(lock: DistributedLock) -> Result<FirstAnswer> {
     let guard = lock.try_lock().await?;
-    Ok(Asked::or_wait(guard.map(Held::Lock), async move { Ok(Held::Lock(lock.lock().await?)) }))
+    Ok(FirstAnswer::or_wait(guard.map(Held::Lock), async move { Ok(Held::Lock(lock.lock().await?)) }))
 }
 
-async fn ask_shared(lock: DistributedReadWriteLock) -> Result<Asked> {
+async fn ask_shared(lock: DistributedReadWriteLock) -> Result<FirstAnswer> {
     let guard = lock.try_read().await?;
-    Ok(Asked::or_wait(guard.map(Held::Share), async move { Ok(Held::Share(lock.read().await?)) }))
+    Ok(FirstAnswer::or_wait(guard.map(Held::Share), async move { Ok(Held::Share(lock.read().await?)) }))
 }
 
-async fn stand(election: Election, data: Option<&Any>) -> Result<Asked> {
+async fn stand(election: Election, data: Option<&Any>) -> Result<FirstAnswer> {
     let mut candidacy = match data {
         Some(data) => election.on_election_with(data).await?,
         None => election.on_election().await?,
@@ -108,7 +108,7 @@ async fn stand(election: Election, data: Option<&Any>) -> Result<Asked> {
     // The reply to the candidacy has told the client whether it leads.
     let leadership = candidacy.next().now_or_never().transpose()?;
     let wait = async move { Ok(Held::Leadership(candidacy.next().await?)) };
-    Ok(Asked::or_wait(leadership.map(Held::Leadership), wait))
+    Ok(FirstAnswer::or_wait(leadership.map(Held::Leadership), wait))
 }
 
 /// A queue, as one of its two handles.
@@ -164,9 +164,9 @@ impl Source {
         Ok(Some(held))
     }
 
-    async fn ask(self, session: Arc<dyn Session>) -> Result<Asked> {
+    async fn ask(self, session: Arc<dyn Session>) -> Result<FirstAnswer> {
         let held = self.take(&*session, false).await?;
-        Ok(Asked::or_wait(held, async move {
+        Ok(FirstAnswer::or_wait(held, async move {
             loop {
                 if let Some(held) = self.take(&*session, true).await? {
                     return Ok(held);

@@ -65,7 +65,7 @@ fn give_back(queue: &Handle<State>, hold: Hold, because: Returned) {
     hold.ended();
 }
 
-/// An item in hand. Dropping it returns it to its queue.
+/// An item in progress. Dropping it returns it to its queue.
 pub(super) struct Item {
     queue: Handle<State>,
     /// `None` after [`Item::end`].

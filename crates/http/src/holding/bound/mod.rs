@@ -30,7 +30,7 @@ use crate::callers::Client;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
-/// Longest time between two checks of a session.
+/// Maximum time between two checks of a session.
 const UPKEEP: Duration = Duration::from_secs(1);
 /// Time between two checks of a validity that is missing. No event announces its return.
 const VALIDITY_POLL: Duration = Duration::from_millis(10);
@@ -65,10 +65,10 @@ struct Session {
 
 #[derive(Default)]
 struct State {
-    /// Invariant: while there is no visit, no promise ends later.
+    /// Invariant: while no HTTP request is in progress, no promise ends later.
     alive_until: LocalTime,
     /// Requests in progress. The session does not expire under them.
-    visits: usize,
+    http_requests: usize,
     /// Whether an answer has promised the session. Before that, the caller does not have its id.
     is_promised: bool,
     has_ended: bool,
@@ -115,7 +115,7 @@ impl Session {
 
     /// Closes the session in the cluster, after [`Session::end`].
     async fn close(&self) {
-        // An item that is still in hand at the closing would use up an attempt.
+        // An item that is still in progress at the closing would use up an attempt.
         self.askers.closed().await;
         // After an error, the cluster has ended the session, or will do so at its timeout.
         let _ = self.client.atomix.close().await;
@@ -129,7 +129,7 @@ impl Session {
             // The cluster keeps the grants for the session's timeout, unless the client gives them back.
             self.leave_if_promised(&state);
             self.end(&mut state);
-        } else if state.visits == 0 && state.alive_until <= now {
+        } else if state.http_requests == 0 && state.alive_until <= now {
             state.grants.abandon_all();
             self.end(&mut state);
         }
@@ -179,7 +179,7 @@ pub(super) struct SessionRequest {
 
 impl SessionRequest {
     fn begin(session: Arc<Session>, shared: Arc<Shared>) -> Result<Self> {
-        session.open_state()?.visits += 1;
+        session.open_state()?.http_requests += 1;
         Ok(SessionRequest { arrived: session.cluster.now(), session, shared })
     }
 
@@ -190,9 +190,9 @@ impl SessionRequest {
 
     /// Waits until the client is in contact with the leader, and has a validity. The leader breaks the
     /// contact with a client that has lost its rights.
-    async fn confirmed(&self, patience: Duration) -> Result<()> {
+    async fn confirmed(&self, max_wait: Duration) -> Result<()> {
         let cluster = &self.session.cluster;
-        let give_up = cluster.now() + patience.min(self.shared.limits.operation_time);
+        let give_up = cluster.now() + max_wait.min(self.shared.limits.operation_time);
         loop {
             drop(self.session.open_state()?);
             let now = cluster.now();
@@ -234,7 +234,7 @@ impl SessionRequest {
 impl Drop for SessionRequest {
     fn drop(&mut self) {
         let mut state = self.session.state.lock();
-        state.visits -= 1;
+        state.http_requests -= 1;
         if state.is_promised {
             // Each promise was made before now, and for at most the time to live.
             state.alive_until = self.session.cluster.now() + self.session.ttl;

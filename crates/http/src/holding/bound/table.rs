@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 
 use super::{Session, SessionRequest};
 use crate::callers::Caller;
-use crate::holding::places::SessionPermit;
 use crate::holding::refusals;
-use crate::holding::visit::{Connection, Opened, random};
+use crate::holding::session_permits::SessionPermit;
+use crate::holding::session_request::{Connection, Opened, random};
 use crate::problem::Result;
 
 /// The open sessions.
@@ -23,7 +23,7 @@ pub(in crate::holding) struct Table {
 struct Registration {
     open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
     id: String,
-    _place: SessionPermit,
+    _permit: SessionPermit,
 }
 
 impl Drop for Registration {
@@ -40,23 +40,27 @@ impl Table {
 
     /// Keeps a connection as a session. The session ends at once if the cluster does not confirm it.
     pub(in crate::holding) async fn open(&self, caller: &Caller, connection: Connection) -> Result<Opened> {
-        let Connection { atomix, cluster, ttl, place } = connection;
+        let Connection { atomix, cluster, ttl, permit } = connection;
         let id = format!("{}{:016x}{:016x}", self.prefix, random()?, random()?);
         let number = cluster.id().0;
         let session = Arc::new(Session::new(caller.identity(), ttl, atomix, cluster));
-        let visit = SessionRequest::begin(session.clone(), caller.shared.clone())?;
+        let request = SessionRequest::begin(session.clone(), caller.shared.clone())?;
         self.open.lock().insert(id.clone(), session.clone());
-        let registration = Registration { open: self.open.clone(), id: id.clone(), _place: place };
+        let registration = Registration { open: self.open.clone(), id: id.clone(), _permit: permit };
         tokio::spawn(async move {
             session.keep().await;
             drop(registration);
         });
-        visit.confirmed(caller.shared.limits.operation_time).await?;
-        Ok(Opened { id, number, valid_for_ms: visit.renew().await?.valid_for_ms })
+        request.confirmed(caller.shared.limits.operation_time).await?;
+        Ok(Opened { id, number, valid_for_ms: request.renew().await?.valid_for_ms })
     }
 
     /// Begins a request in a session. `None` if another process has made the id.
-    pub(in crate::holding) fn visit(&self, id: &str, caller: &Caller) -> Option<Result<SessionRequest>> {
+    pub(in crate::holding) fn begin_request(
+        &self,
+        id: &str,
+        caller: &Caller,
+    ) -> Option<Result<SessionRequest>> {
         let found = id.starts_with(&self.prefix).then(|| self.open.lock().get(id).cloned())?;
         Some(match found {
             Some(session) if session.identity == caller.identity() => {

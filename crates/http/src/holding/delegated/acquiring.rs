@@ -18,7 +18,7 @@ use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::Data;
 
-/// Longest time between two commands of a poll. If its gateway dies, the request stays for that time.
+/// Maximum time between two commands of a poll. If its gateway dies, the request stays for that time.
 const ROUND: Duration = Duration::from_secs(10);
 
 impl SessionRequest {
@@ -51,7 +51,7 @@ impl SessionRequest {
             biased;
             grant = polling.run() => grant,
             _ = is_stopping.wait_for(|is_stopping| *is_stopping) => Err(Problem::stopping()),
-            () = contact.is_lost(self.patience().max(RECONNECTION)) => {
+            () = contact.is_lost(self.leader_timeout().max(RECONNECTION)) => {
                 Err(Problem { code: Code::OutcomeUnknown, ..refusals::unconfirmed() })
             }
         };
@@ -112,7 +112,10 @@ impl Polling<'_> {
     /// Returns the next round of the poll.
     fn poll(&self, now: LocalTime) -> Poll {
         let left = (self.contact.arrived + self.wait).since(now);
-        Poll { number: self.number, wait_ms: milliseconds(left.min(self.contact.visit.id.ttl).min(ROUND)) }
+        Poll {
+            number: self.number,
+            wait_ms: milliseconds(left.min(self.contact.session_request.id.ttl).min(ROUND)),
+        }
     }
 
     async fn ask(&self, poll: Poll) -> Result<(Request, Reply)> {
@@ -135,7 +138,7 @@ impl Polling<'_> {
     }
 
     fn max_grants(&self) -> usize {
-        self.contact.visit.caller.shared.limits.session_grants
+        self.contact.session_request.caller.shared.limits.session_grants
     }
 
     fn problem(&self, request: &Request, refusal: Answer) -> Problem {
@@ -157,10 +160,10 @@ impl Polling<'_> {
 impl Contact<'_> {
     /// Waits until the clients that follow a group know of a member, as a join in Rust does.
     async fn await_delivery(&self, index: atomix::Index) -> Result<()> {
-        let patience = self.visit.caller.shared.limits.operation_time;
+        let max_wait = self.session_request.caller.shared.limits.operation_time;
         // The answers to renewals would wait behind this query.
-        let session = self.visit.caller.client().await?.atomix.session().await?;
-        let delivered = timeout(patience, delegation::await_delivery(&*session, index)).await;
+        let session = self.session_request.caller.client().await?.atomix.session().await?;
+        let delivered = timeout(max_wait, delegation::await_delivery(&*session, index)).await;
         Ok(delivered
             .map_err(|_| Problem::new(Code::OutcomeUnknown, "not all clients know of the member yet"))??)
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use atomix::SessionId;
 use atomix::resource::delegation::{Key, digest};
 
-use crate::holding::visit::random;
+use crate::holding::session_request::random;
 use crate::json::milliseconds;
 use crate::problem::Result;
 

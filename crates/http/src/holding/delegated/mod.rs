@@ -23,12 +23,12 @@ use self::id::Id;
 use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, despite_drift};
 use super::refusals;
 use super::rejection::Rejection;
-use super::visit::{Connection, Opened};
+use super::session_request::{Connection, Opened};
 use crate::callers::{Caller, Client};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
-/// Shortest time for which a request waits for a connection to the leader. It outlasts an election.
+/// Minimum time for which a request waits for a connection to the leader. It outlasts an election.
 const RECONNECTION: Duration = Duration::from_secs(2);
 
 /// Delegates the session of a connection, and drops the connection.
@@ -39,7 +39,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     caller.holding_client().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a new id can be read");
-    let (most, share) = sessions.places.limits(&identity);
+    let (max, share) = sessions.permits.limits(&identity);
     let share = share.unwrap_or(usize::MAX);
     let of_caller = digest(&[&sessions.gateway.to_le_bytes(), identity.as_bytes()]);
     let terms = Terms {
@@ -50,7 +50,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
             gateway: sessions.gateway,
             caller: u64::from_le_bytes(std::array::from_fn(|at| of_caller[at])),
         },
-        gateway_sessions: most as u64,
+        gateway_sessions: max as u64,
         caller_sessions: share as u64,
     };
     match delegation::send(&**cluster, &Command::Delegate(terms)).await?.1 {
@@ -61,8 +61,8 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
             let valid_for_ms = milliseconds(despite_drift(Duration::from_millis(renewal.valid_ms)));
             Ok(Opened { id, number: key.session.0, valid_for_ms })
         }
-        Answer::Full(Shortage::CallerSessions) => Err(refusals::too_many_own_sessions(share, most)),
-        Answer::Full(_) => Err(refusals::too_many_sessions(most)),
+        Answer::Full(Shortage::CallerSessions) => Err(refusals::too_many_own_sessions(share, max)),
+        Answer::Full(_) => Err(refusals::too_many_sessions(max)),
         _ => Err(refusals::unconfirmed()),
     }
 }
@@ -75,7 +75,7 @@ pub(in crate::holding) struct SessionRequest {
 
 /// The way of one request to the cluster.
 struct Contact<'a> {
-    visit: &'a SessionRequest,
+    session_request: &'a SessionRequest,
     client: Arc<Client>,
     /// The gateway's own session for the caller's credentials.
     session: Arc<dyn Session>,
@@ -111,16 +111,17 @@ impl SessionRequest {
         Some(SessionRequest { id: Id::read(id, &caller.identity())?, caller })
     }
 
-    /// Returns the longest wait for a leader. An early refusal leaves the caller the time to try another gateway.
-    fn patience(&self) -> Duration {
+    /// Returns the maximum wait for a leader. An early refusal leaves the caller the time to try another
+    /// gateway.
+    fn leader_timeout(&self) -> Duration {
         self.id.ttl / 4
     }
 
     async fn contact(&self) -> Result<Contact<'_>> {
-        let client = timeout(self.patience().max(RECONNECTION), self.caller.holding_client()).await;
+        let client = timeout(self.leader_timeout().max(RECONNECTION), self.caller.holding_client()).await;
         let client = client.map_err(|_| refusals::unconfirmed())??;
         let session = client.atomix.session().await?;
-        Ok(Contact { visit: self, arrived: session.now(), client, session })
+        Ok(Contact { session_request: self, arrived: session.now(), client, session })
     }
 
     /// Sends an action that promises nothing.
@@ -134,7 +135,7 @@ impl SessionRequest {
         let Reply { answer, sent, .. } = tokio::select! {
             biased;
             reply = contact.send("", Action::Renew) => reply.map_err(Problem::of_read)?,
-            () = contact.is_lost(self.patience()) => return Err(refusals::unconfirmed()),
+            () = contact.is_lost(self.leader_timeout()) => return Err(refusals::unconfirmed()),
         };
         let Answer::Renewed(delegation::Renewal { valid_ms, grants, lost }) = answer else {
             return Err(unexpected());
@@ -210,7 +211,8 @@ impl Contact<'_> {
     /// Sends an action at a path. The answers that refuse the session itself become problems.
     async fn send(&self, path: &str, action: Action) -> Result<Reply> {
         let sent = self.session.now();
-        let reply = delegation::send(&*self.session, &Command::Act(self.visit.id.key, action)).await;
+        let reply =
+            delegation::send(&*self.session, &Command::Act(self.session_request.id.key, action)).await;
         match reply.map_err(|error| self.client.explain(path, error.into()))? {
             (_, Answer::Ended) => Err(refusals::gone()),
             (_, Answer::Foreign) => Err(refusals::foreign()),
@@ -219,11 +221,11 @@ impl Contact<'_> {
     }
 
     /// Completes when the gateway has had no contact with a leader for this long.
-    async fn is_lost(&self, patience: Duration) {
+    async fn is_lost(&self, max_wait: Duration) {
         let mut states = self.session.states();
         while states.wait_for(|state| *state != SessionState::Connected).await.is_ok() {
             let returns = async { states.wait_for(|state| *state == SessionState::Connected).await.is_ok() };
-            if timeout(patience, returns).await != Ok(true) {
+            if timeout(max_wait, returns).await != Ok(true) {
                 return;
             }
         }

@@ -16,8 +16,8 @@ use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
 use crate::request::{NoParams, Params};
 
-/// Longest wait for a server's verdict on the caller.
-const VERDICT_WAIT: Duration = Duration::from_secs(2);
+/// Maximum wait for a server's verdict on the caller.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(in crate::operators) fn routes(controls: Controls) -> Routes {
     Routes::new().routes(routes!(list_dev_servers, set_dev_server)).layer(Extension(controls))
@@ -97,7 +97,7 @@ async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
     let server = running.max_by_key(Server::applied).ok_or_else(unavailable)?;
     let transport = &*caller.transport();
     let asking = async { Ok::<_, Error>(StatusLink::open(transport, &server.address).await?.setup().await?) };
-    match timeout(VERDICT_WAIT, asking).await.map_err(|_| unavailable())? {
+    match timeout(VERDICT_TIMEOUT, asking).await.map_err(|_| unavailable())? {
         Ok(_) => Ok(()),
         // Another request may have ended the server meanwhile.
         Err(_) if !controls.servers().iter().any(|now| now.id == server.id && now.is_running()) => {

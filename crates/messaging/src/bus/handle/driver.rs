@@ -47,14 +47,14 @@ pub(super) enum Order {
 /// A request of the program that has not ended.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    pub(super) room: BufferReservation,
+    pub(super) reservation: BufferReservation,
     pub(super) answer: oneshot::Sender<Result<Bytes, BusError>>,
 }
 
 impl PendingRequest {
     fn end(self, result: Result<Bytes, BusError>) {
-        // The program may use the room as soon as it has the result.
-        drop(self.room);
+        // The program may use the buffer as soon as it has the result.
+        drop(self.reservation);
         let _ = self.answer.send(result);
     }
 }

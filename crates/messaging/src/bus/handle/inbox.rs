@@ -170,8 +170,8 @@ impl Inbox {
         let Some(queue) = self.queues.get_mut(&name).filter(|_| !self.is_over) else {
             return self.effects.push(Effect::Refuse(asker, End::NoConsumer));
         };
-        let most = (QUEUE_BYTES + QUEUE_BYTES_PER_CALLER * self.callers).saturating_sub(charge(&message));
-        if queue.bytes > most || self.known.contains_key(&asker) {
+        let max = (QUEUE_BYTES + QUEUE_BYTES_PER_CALLER * self.callers).saturating_sub(charge(&message));
+        if queue.bytes > max || self.known.contains_key(&asker) {
             return self.effects.push(Effect::Refuse(asker, End::Busy));
         }
         self.last_arrival += 1;

@@ -1,6 +1,6 @@
 //! The limits of a bus. The page of the module states them for users.
 
-/// Longest request or answer in bytes.
+/// Maximum size of a request or answer in bytes.
 pub(in crate::bus) const MESSAGE_BYTES: usize = 2 << 20;
 /// Default for the bytes of a client's requests that have not ended.
 pub(in crate::bus) const UNFINISHED_BYTES: usize = 256 << 20;

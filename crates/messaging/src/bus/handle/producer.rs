@@ -18,7 +18,7 @@ use super::limits::{UNFINISHED_BYTES, charge};
 use super::message::encode;
 use crate::bus::error::BusError;
 
-/// Default time limit of a request.
+/// Default timeout of a request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends requests to the consumers of a name.
@@ -35,7 +35,7 @@ impl Producer {
         Producer { bus, name: name.into(), timeout: DEFAULT_TIMEOUT, buffer: UNFINISHED_BYTES }
     }
 
-    /// Sets how long a request may take, its wait for room included. The default is 10 seconds.
+    /// Sets how long a request may take, including its wait under backpressure. The default is 10 seconds.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -83,7 +83,7 @@ impl Producer {
     fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {
         let message = encode(message)?;
         let opened = self.bus.inner()?;
-        let room = BufferReservation::reserve(&opened.unfinished, charge(&message), self.buffer)
+        let reservation = BufferReservation::reserve(&opened.unfinished, charge(&message), self.buffer)
             .ok_or(BusError::Busy)?;
         let (answer, receiver) = oneshot::channel();
         let number = Arc::new(AtomicU64::new(0));
@@ -92,7 +92,7 @@ impl Producer {
             message,
             within: self.timeout,
             number: number.clone(),
-            asking: PendingRequest { room, answer },
+            asking: PendingRequest { reservation, answer },
         };
         opened.orders.send(order).map_err(|_| BusError::NotOpen)?;
         Ok(Answer { receiver, orders: opened.orders.downgrade(), number, when_dropped: Some(Order::Detach) })
@@ -107,11 +107,11 @@ pub(super) struct BufferReservation {
 }
 
 impl BufferReservation {
-    /// Returns `None` if the total would exceed `most`. A single request always has room.
-    fn reserve(used: &Arc<AtomicUsize>, bytes: usize, most: usize) -> Option<Self> {
+    /// Returns `None` if the total would exceed `max`. A single request always fits.
+    fn reserve(used: &Arc<AtomicUsize>, bytes: usize, max: usize) -> Option<Self> {
         let before = used.fetch_add(bytes, Ordering::Relaxed);
-        let room = BufferReservation { used: used.clone(), bytes };
-        (before == 0 || before + bytes <= most).then_some(room)
+        let reservation = BufferReservation { used: used.clone(), bytes };
+        (before == 0 || before + bytes <= max).then_some(reservation)
     }
 }
 

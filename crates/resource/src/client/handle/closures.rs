@@ -21,7 +21,7 @@ impl<R: Resource> Handle<R> {
 
     /// Describes the query that an update is about to send.
     pub(crate) fn read_of_update<O: Operation>(&self, query: &O) -> SeenRead {
-        let body = CodecOf::<R>::encode_request(&[], query, self.untyped.encoder.most).ok();
+        let body = CodecOf::<R>::encode_request(&[], query, self.untyped.encoder.max).ok();
         let keys = body.and_then(|body| (R::HOOKS.keys_read)(O::NUMBER, &body, None));
         SeenRead { place: self.untyped.place(), keys, asked_at: Moment::now(), part: None }
     }

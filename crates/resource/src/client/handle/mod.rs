@@ -95,7 +95,7 @@ impl<R: Resource> Handle<R> {
     /// handle gets a new one. For example, it is then a contender of its own for a lock.
     ///
     /// During an upgrade that adds one of a program's own kinds, the opening succeeds if some server has the
-    /// kind. Calls then wait for the end of the upgrade. After their time limit, they fail with
+    /// kind. Calls then wait for the end of the upgrade. After their timeout, they fail with
     /// [`ResourceError::UnknownKind`]. Until the resource is really open, its ids are zero, and
     /// [`Handle::command_numbered`] waits only inside [`Handle::in_open_session`].
     ///
@@ -126,7 +126,7 @@ impl<R: Resource> Handle<R> {
     }
 
     /// Returns this handle for commands that the library sends by itself, such as a release or the report
-    /// that a task is done. They wait for room, however many calls of the program wait.
+    /// that a task is done. Under backpressure they wait, however many calls of the program wait.
     #[must_use]
     pub fn reserved(&self) -> Self {
         Handle::new(self.untyped.reserved())

@@ -43,14 +43,14 @@ impl<R: Resource> Handle<R> {
         F: Future<Output = Result<T, ResourceError>> + Send,
         A: FnMut(Self) -> F + Send,
     {
-        let patient = self.patient_client().map(|client| (client.clone(), client.now(), self.clone()));
+        let waiting_client = self.waiting_client().map(|client| (client.clone(), client.now(), self.clone()));
         let first = if self.is_deferred() { Err(self.clone()) } else { Ok(attempt(self.present())) };
         async move {
             let mut result = match first {
                 Ok(first) => first.await,
                 Err(deferred) => deferred.attempt_when_open(&mut attempt).await,
             };
-            let Some((client, since, handle)) = patient else { return result };
+            let Some((client, since, handle)) = waiting_client else { return result };
             while result.as_ref().is_err_and(is_between_sessions) && client.reopened(since).await {
                 result = handle.attempt_when_open(&mut attempt).await;
             }
@@ -66,7 +66,7 @@ impl<R: Resource> Handle<R> {
         attempt(self.present()).await
     }
 
-    /// Waits for a deferred opening, within the time limit of calls.
+    /// Waits for a deferred opening, within the timeout of calls.
     pub(crate) fn until_open(&self) -> impl Future<Output = Result<(), ResourceError>> + Send {
         self.untyped.until_open()
     }
@@ -84,7 +84,7 @@ impl<R: Resource> Handle<R> {
         attach: impl FnOnce(Self) -> Subscription + Send + 'static,
     ) -> Subscription {
         let present = self.present();
-        let Some(client) = self.patient_client().filter(|_| present.session().state().is_final()) else {
+        let Some(client) = self.waiting_client().filter(|_| present.session().state().is_final()) else {
             return attach(present);
         };
         let (attached, subscription) = oneshot::channel();
@@ -118,8 +118,8 @@ impl<R: Resource> Handle<R> {
     }
 
     /// Returns the client, if the calls of this handle wait for its next session.
-    pub(crate) fn patient_client(&self) -> Option<&Arc<RecoveringSession>> {
-        self.untyped.patient_client()
+    pub(crate) fn waiting_client(&self) -> Option<&Arc<RecoveringSession>> {
+        self.untyped.waiting_client()
     }
 
     /// Returns what a transaction keeps of this handle.
@@ -127,7 +127,7 @@ impl<R: Resource> Handle<R> {
         Target {
             instance: self.untyped.instance_ref.clone(),
             client: self.untyped.client.clone(),
-            is_patient: self.patient_client().is_some(),
+            waits_for_session: self.waiting_client().is_some(),
             path: self.untyped.path.clone(),
             kind: R::KIND,
             keys_read: R::HOOKS.keys_read,
@@ -147,7 +147,7 @@ impl<R: Resource> Handle<R> {
             number: O::NUMBER,
             commands_of_readers: R::COMMANDS_OF_READERS,
             keys_written: R::HOOKS.keys_written,
-            encode: &|head, most| CodecOf::<R>::encode_request(head, operation, most),
+            encode: &|head, max| CodecOf::<R>::encode_request(head, operation, max),
         })
     }
 

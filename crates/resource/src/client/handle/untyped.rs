@@ -129,7 +129,7 @@ impl UntypedHandle {
     }
 
     /// Returns the client, if the calls of this handle wait for its next session.
-    pub(super) fn patient_client(&self) -> Option<&Arc<RecoveringSession>> {
+    pub(super) fn waiting_client(&self) -> Option<&Arc<RecoveringSession>> {
         self.client.as_ref().filter(|client| {
             client.lets_calls_wait() && matches!(self.instance_ref, InstanceRef::Recovering(_))
         })
@@ -152,7 +152,7 @@ impl UntypedHandle {
         let mut call = match submission {
             Submission::Plain if let Some(call) = self.keyed_call(command, wrapped) => call,
             Submission::Fenced if let Some(call) = self.keyed_call(command, Some(Form::Marked)) => call,
-            Submission::Plain if let Some(client) = self.patient_client() => {
+            Submission::Plain if let Some(client) = self.waiting_client() => {
                 self.call_across_sessions(client, command, CallKind::Command, move |session, encoded| {
                     submit(session, is_reserved, encoded, &mut |_| ())
                 })
@@ -186,7 +186,7 @@ impl UntypedHandle {
 
     pub(super) fn query(&self, query: &Request<'_>, consistency: Consistency) -> UntypedCall {
         let send = move |session: &dyn Session, encoded| session.query(encoded, consistency);
-        match self.patient_client() {
+        match self.waiting_client() {
             Some(client) => self.call_across_sessions(client, query, CallKind::Query, send),
             None if self.is_deferred() => self.deferred_call(query, CallKind::Query, send),
             None => self.call(query, send),
@@ -239,13 +239,13 @@ impl UntypedHandle {
         if enclosing.is_empty() {
             return None;
         }
-        let body = (command.encode)(&[], self.encoder.most).ok()?;
+        let body = (command.encode)(&[], self.encoder.max).ok()?;
         let keys = (command.keys_written)(command.number, &body);
         (keys != KeysWritten::Nothing).then(|| enclosing.note(self.place(), keys))
     }
 
     fn encode(&self, instance: InstanceId, request: &Request<'_>) -> Result<Bytes, EncodingError> {
-        (request.encode)(&head(instance, request.number), self.encoder.most)
+        (request.encode)(&head(instance, request.number), self.encoder.max)
     }
 
     /// Prepares an encoded command that is about to be submitted.

@@ -38,7 +38,7 @@ pub struct ViewChanges<R: Content> {
 impl<R: Content> ViewChanges<R> {
     pub(super) fn new(view: View<R>) -> Self {
         let (feed, batches) = stream(limits::STREAM_EVENTS);
-        let number = view.keeper.copy().add_feed(feed);
+        let number = view.updater.copy().add_feed(feed);
         ViewChanges {
             view,
             number,
@@ -60,9 +60,9 @@ impl<R: Content> ViewChanges<R> {
 
     /// Polls for the next change, like [`ViewChanges::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Change<R>, StreamEnd>> {
-        if self.view.keeper.has_no_task() {
+        if self.view.updater.has_no_task() {
             let slot = self.stand_in.get_mut().unwrap_or_else(PoisonError::into_inner);
-            let work = slot.get_or_insert_with(|| Box::pin(self.view.keeper.clone().stand_in()));
+            let work = slot.get_or_insert_with(|| Box::pin(self.view.updater.clone().stand_in()));
             if work.as_mut().poll(cx).is_ready() {
                 *slot = None;
             }
@@ -81,7 +81,7 @@ impl<R: Content> ViewChanges<R> {
     /// causes no gap.
     pub fn resubscribing(self) -> Resubscribing<ViewChange<R::Key, R::Value>, StreamEnd> {
         let view = self.view.clone();
-        let handle = self.view.keeper.handle.clone();
+        let handle = self.view.updater.handle.clone();
         let interruption =
             |end: &StreamEnd| if *end == StreamEnd::Lagged { Interruption::Gap } else { Interruption::End };
         Resubscribing::new(&handle, self, interruption, move |_| ready(Ok(view.changes())))
@@ -107,7 +107,7 @@ impl<R: Content> Stream for ViewChanges<R> {
 
 impl<R: Content> Drop for ViewChanges<R> {
     fn drop(&mut self) {
-        self.view.keeper.copy().remove_feed(self.number);
+        self.view.updater.copy().remove_feed(self.number);
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod changes;
 mod copy;
-mod keeper;
+mod updater;
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::changes::ViewChanges;
 use self::copy::Freshness;
-use self::keeper::Keeper;
+use self::updater::Updater;
 use super::handle::Handle;
 use super::stream::StreamEnd;
 use crate::error::ResourceError;
@@ -89,7 +89,7 @@ pub struct ViewChange<K, V> {
 ///
 /// Clones share the copy. Each clone remembers for itself which changes [`View::changed`] has reported.
 pub struct View<R: Content> {
-    keeper: Arc<Keeper<R>>,
+    updater: Arc<Updater<R>>,
     /// The background task, which stops with the last clone.
     task: Arc<Subscription>,
     /// Version of the copy that this clone has seen.
@@ -102,15 +102,15 @@ impl<R: Content> View<R> {
     /// # Errors
     /// As [`Handle::command`].
     pub async fn new(handle: Handle<R>) -> Result<Self, ResourceError> {
-        let (keeper, task) = Keeper::start(handle).await?;
-        let seen = AtomicU64::new(keeper.version());
-        Ok(View { keeper, task: Arc::new(task), seen })
+        let (updater, task) = Updater::start(handle).await?;
+        let seen = AtomicU64::new(updater.version());
+        Ok(View { updater, task: Arc::new(task), seen })
     }
 
     /// Returns the values as they are now. After the [end](View::end), these are the last known values.
     #[must_use]
     pub fn values(&self) -> OrdMap<R::Key, R::Value> {
-        self.keeper.copy().values.clone()
+        self.updater.copy().values.clone()
     }
 
     /// Returns the values, unless they will stay old without the program's doing. After the program has
@@ -120,7 +120,7 @@ impl<R: Content> View<R> {
     /// Those that [`View::end`] returns.
     pub fn try_values(&self) -> Result<OrdMap<R::Key, R::Value>, ResourceError> {
         match self.end() {
-            Some(end) if self.keeper.handle.session().end() != Some(SessionEnd::Closed) => Err(end),
+            Some(end) if self.updater.handle.session().end() != Some(SessionEnd::Closed) => Err(end),
             _ => Ok(self.values()),
         }
     }
@@ -129,15 +129,15 @@ impl<R: Content> View<R> {
     /// may not read the resource.
     #[must_use]
     pub fn end(&self) -> Option<ResourceError> {
-        self.keeper.end()
+        self.updater.end()
     }
 
     /// Returns whether the copy has all changes that completed before the client was last in contact with the
     /// cluster, and the client is in contact.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
-        let session = self.keeper.handle.session();
-        self.keeper.freshness() == Freshness::Exact && session.valid_until() > session.now()
+        let session = self.updater.handle.session();
+        self.updater.freshness() == Freshness::Exact && session.valid_until() > session.now()
     }
 
     /// Waits until the copy has all changes that completed before this call.
@@ -145,18 +145,18 @@ impl<R: Content> View<R> {
     /// # Errors
     /// As [`Handle::query`]; [`ResourceError::Deleted`].
     pub async fn refresh(&self) -> Result<(), ResourceError> {
-        let keeper = &self.keeper;
+        let updater = &self.updater;
         let attempt = |present: Handle<R>| async move {
             loop {
-                keeper.read(&present).await?;
+                updater.read(&present).await?;
                 // The answer arrives after all events that precede it.
                 present.synchronize().await?;
-                if keeper.freshness() == Freshness::Exact {
+                if updater.freshness() == Freshness::Exact {
                     return Ok(());
                 }
             }
         };
-        keeper.handle.in_open_session(attempt).await
+        updater.handle.in_open_session(attempt).await
     }
 
     /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's
@@ -165,7 +165,7 @@ impl<R: Content> View<R> {
     /// # Errors
     /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](View::end).
     pub async fn changed(&self) -> Result<(), StreamEnd> {
-        let version = self.keeper.version_after(self.seen.load(Ordering::Relaxed)).await?;
+        let version = self.updater.version_after(self.seen.load(Ordering::Relaxed)).await?;
         self.seen.fetch_max(version, Ordering::Relaxed);
         Ok(())
     }
@@ -173,12 +173,12 @@ impl<R: Content> View<R> {
     /// Returns whether there is a change that this clone has not seen.
     #[must_use]
     pub fn has_changed(&self) -> bool {
-        self.keeper.version() > self.seen.load(Ordering::Relaxed)
+        self.updater.version() > self.seen.load(Ordering::Relaxed)
     }
 
     /// Marks all changes so far as seen by this clone.
     pub fn mark_unchanged(&self) {
-        self.seen.fetch_max(self.keeper.version(), Ordering::Relaxed);
+        self.seen.fetch_max(self.updater.version(), Ordering::Relaxed);
     }
 
     /// Returns all later changes.
@@ -191,12 +191,12 @@ impl<R: Content> View<R> {
 impl<R: Content> Clone for View<R> {
     fn clone(&self) -> Self {
         let seen = AtomicU64::new(self.seen.load(Ordering::Relaxed));
-        View { keeper: self.keeper.clone(), task: self.task.clone(), seen }
+        View { updater: self.updater.clone(), task: self.task.clone(), seen }
     }
 }
 
 impl<R: Content> fmt::Debug for View<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("View").field("handle", &self.keeper.handle).finish_non_exhaustive()
+        f.debug_struct("View").field("handle", &self.updater.handle).finish_non_exhaustive()
     }
 }

@@ -17,7 +17,7 @@ use self::reader::Reader;
 use self::writer::Writer;
 use super::error::{EncodingError, Result};
 use super::stack;
-use super::stack::{MAX_ROOM, StackBudget};
+use super::stack::{MAX_STACK_BYTES, StackBudget};
 
 /// Limits of one value.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Bounds {
 impl Bounds {
     /// For what a client sends, and a leader logs.
     pub(crate) const REQUEST: Bounds =
-        Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_ROOM };
+        Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_STACK_BYTES };
 
     /// For what a client reads. The program drops the value on the stack of its own thread. That takes a
     /// small part of the stack that decoding takes.
@@ -41,13 +41,14 @@ impl Bounds {
 
     /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its
     /// result. So only a number of empty items is refused at which those servers stood still.
-    pub(crate) const STORED: Bounds = Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MAX_ROOM };
+    pub(crate) const STORED: Bounds =
+        Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MAX_STACK_BYTES };
 }
 
 /// What one attempt has left of its [`Bounds`].
 struct Budget<'a> {
     left: Bounds,
-    room: &'a StackBudget,
+    stack_budget: &'a StackBudget,
     /// The limit that was exceeded. Postcard's error type can't hold it.
     exceeded: Option<Limit>,
 }
@@ -60,8 +61,8 @@ enum Limit {
 }
 
 impl<'a> Budget<'a> {
-    fn new(left: Bounds, room: &'a StackBudget) -> Self {
-        Budget { left, room, exceeded: None }
+    fn new(left: Bounds, stack_budget: &'a StackBudget) -> Self {
+        Budget { left, stack_budget, exceeded: None }
     }
 
     fn exceed(&mut self, limit: Limit) -> postcard::Result<()> {
@@ -72,7 +73,7 @@ impl<'a> Budget<'a> {
     /// Begins a struct or tuple. It is no level, because the bytes don't decide how deep it goes.
     #[inline]
     fn check_stack(&mut self) -> postcard::Result<()> {
-        if self.room.is_used_up() { self.exceed(Limit::Stack) } else { Ok(()) }
+        if self.stack_budget.is_used_up() { self.exceed(Limit::Stack) } else { Ok(()) }
     }
 
     #[inline]
@@ -108,25 +109,25 @@ impl<'a> Budget<'a> {
     }
 }
 
-/// Appends a value to `head`. Stops as soon as both together exceed `most` bytes.
+/// Appends a value to `head`. Stops as soon as both together exceed `max` bytes.
 pub(crate) fn encode<T: Serialize + ?Sized>(
     head: &[u8],
     value: &T,
-    most: usize,
+    max: usize,
     bounds: Bounds,
 ) -> Result<Bytes> {
-    encode_with(head, most, bounds, &|writer| value.serialize(writer))
+    encode_with(head, max, bounds, &|writer| value.serialize(writer))
 }
 
 /// The body of [`encode`]. It has no type parameter, so that it is compiled once.
 fn encode_with(
     head: &[u8],
-    most: usize,
+    max: usize,
     bounds: Bounds,
     write: &dyn Fn(&mut Writer<'_>) -> postcard::Result<()>,
 ) -> Result<Bytes> {
-    stack::with_room(bounds.stack, |room| {
-        let mut writer = Writer::new(head, most, Budget::new(bounds, room));
+    stack::with_budget(bounds.stack, |stack_budget| {
+        let mut writer = Writer::new(head, max, Budget::new(bounds, stack_budget));
         let written = write(&mut writer);
         if let Some(failure) = writer.budget.failure(bounds) {
             return Err(failure);
@@ -158,8 +159,8 @@ fn decode_with(
     bounds: Bounds,
     read: &mut dyn FnMut(&mut Reader<'_, '_>) -> bool,
 ) -> Result<()> {
-    stack::with_room(bounds.stack, |room| {
-        let mut reader = Reader { rest: bytes, budget: Budget::new(bounds, room) };
+    stack::with_budget(bounds.stack, |stack_budget| {
+        let mut reader = Reader { rest: bytes, budget: Budget::new(bounds, stack_budget) };
         if read(&mut reader) {
             return Ok(());
         }

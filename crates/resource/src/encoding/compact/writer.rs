@@ -18,7 +18,7 @@ pub(super) struct Writer<'a> {
 /// Bytes with a limit.
 struct Buffer {
     bytes: Vec<u8>,
-    most: usize,
+    max: usize,
     /// The length that the first refused write would have reached.
     refused: Option<usize>,
 }
@@ -34,7 +34,7 @@ impl Flavor for Buffer {
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> Result<()> {
         let length = self.bytes.len() + bytes.len();
-        if length > self.most {
+        if length > self.max {
             self.refused.get_or_insert(length);
             return Err(Error::SerializeBufferFull);
         }
@@ -56,16 +56,16 @@ impl Flavor for Buffer {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(head: &[u8], most: usize, budget: Budget<'a>) -> Self {
+    pub(super) fn new(head: &[u8], max: usize, budget: Budget<'a>) -> Self {
         let mut bytes = scratch::take();
         bytes.extend_from_slice(head);
-        Writer { postcard: postcard::Serializer { output: Buffer { bytes, most, refused: None } }, budget }
+        Writer { postcard: postcard::Serializer { output: Buffer { bytes, max, refused: None } }, budget }
     }
 
     pub(super) fn finish(self) -> std::result::Result<Bytes, EncodingError> {
-        let Buffer { bytes, most, refused } = self.postcard.output;
+        let Buffer { bytes, max, refused } = self.postcard.output;
         refused
-            .map_or_else(|| Ok(scratch::finish(bytes)), |length| Err(EncodingError::too_large(length, most)))
+            .map_or_else(|| Ok(scratch::finish(bytes)), |length| Err(EncodingError::too_large(length, max)))
     }
 
     fn length(&self) -> usize {

@@ -217,7 +217,7 @@ impl<S: Granting> Requests<S> {
             Repetition::AsWrite => !self.handle.holds_guards(),
             Repetition::Never => false,
         };
-        let patient = self.handle.patient_client().filter(may_repeat).cloned();
+        let waiting_client = self.handle.waiting_client().filter(may_repeat).cloned();
         let is_deferred = self.handle.is_deferred();
         // An operation need not be `Clone`, but it can be encoded.
         let keep = || {
@@ -227,7 +227,7 @@ impl<S: Granting> Requests<S> {
                 CodecOf::<S>::encode_request(&[], command, usize::MAX).ok()?,
             ))
         };
-        let kept = if is_deferred || patient.is_some() { keep() } else { None };
+        let kept = if is_deferred || waiting_client.is_some() { keep() } else { None };
         let first = (!is_deferred).then(|| attempt(self, command));
         async move {
             let mut result = match first {
@@ -240,7 +240,7 @@ impl<S: Granting> Requests<S> {
             };
             loop {
                 if let Some(result) = result.take() {
-                    let (Err(denied), Some(client)) = (&result, &patient) else { return result };
+                    let (Err(denied), Some(client)) = (&result, &waiting_client) else { return result };
                     let was_not_done =
                         matches!(denied, Denied::Resource(error) if is_between_sessions(error));
                     let is_void = repetition == Repetition::Always

@@ -13,7 +13,7 @@ use crate::state::context::{Caller, Context};
 /// How many waiting commands of an ended session are removed with one entry of the log.
 const PER_SLICE: usize = 128;
 
-/// Commands that wait for a grant: first come, first served, each with an optional time limit.
+/// Commands that wait for a grant: first come, first served, each with an optional timeout.
 ///
 /// `T` is what a command wants, such as a number of permits. Use `()` if all want the same.
 ///
@@ -34,11 +34,11 @@ pub struct WaitQueue<T: Clone> {
     /// Waiting commands in the order in which they are served.
     #[serde(with = "crate::ordered")]
     queue: OrdMap<Index, (Caller, T)>,
-    /// Place in the queue of each command, and the timer of its time limit. Invariant: one to one with
+    /// Place in the queue of each command, and the timer of its timeout. Invariant: one to one with
     /// `queue`.
     #[serde(with = "crate::ordered")]
     places: OrdMap<Caller, (Index, Option<TimerId>)>,
-    /// Commands with a time limit. Invariant: one to one with the timers in `places`.
+    /// Commands with a timeout. Invariant: one to one with the timers in `places`.
     #[serde(with = "crate::ordered")]
     limited: OrdMap<TimerId, Caller>,
     #[serde(skip)]
@@ -161,7 +161,7 @@ impl<T: Clone> WaitQueue<T> {
         true
     }
 
-    /// Removes the command whose time limit this timer was.
+    /// Removes the command whose timeout this timer was.
     pub fn timed_out(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Caller> {
         let command = self.limited.get(&timer).copied()?;
         self.leave(cx, command);

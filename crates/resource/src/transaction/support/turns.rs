@@ -12,7 +12,7 @@ use crate::registry::Registry;
 use crate::registry::machine::Kind;
 use crate::transaction::wire::Call;
 
-/// Longest turn, and longest wait of another closure.
+/// Maximum duration of a turn, and maximum wait of another closure.
 pub(in crate::transaction) const MAX_TURN: Duration = Duration::from_secs(4);
 const MAX_TURNS: usize = 64;
 /// Maximum number of pairs of keys that are compared at one resource. More count as an overlap.

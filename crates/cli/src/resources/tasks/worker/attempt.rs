@@ -21,9 +21,9 @@ use crate::output::stderr;
 use crate::output::text::shown;
 use crate::resources::tasks::forms::utc;
 
-/// Longest task that a command can get. Linux limits a variable and its name to 128 KiB.
+/// Maximum size of a task that a command can get. Linux limits a variable and its name to 128 KiB.
 const TASK_BYTES: usize = 131_000;
-/// Longest time between the signals with which a service manager stops the command and this process.
+/// Maximum time between the signals with which a service manager stops the command and this process.
 const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// Probable reasons for the loss of a task.
 const LOSS: &str =

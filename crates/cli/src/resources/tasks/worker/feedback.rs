@@ -21,8 +21,8 @@ const POLL: Duration = Duration::from_millis(100);
 const TAIL_BYTES: usize = 900;
 /// Pause while the reader of standard error is behind.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(2);
-/// Longest wait for the end of standard error. A process that has outlived the command may have it open.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// Maximum wait for the end of standard error. A process that has outlived the command may have it open.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A file that the command touches to keep its task.
 pub(super) struct Progress {
@@ -78,7 +78,7 @@ impl Tail {
 
     /// Waits until all writers have closed the file, and returns the end of the text.
     pub(super) async fn text(self) -> String {
-        let tail = timeout(LAST_WORDS, self.0).await.ok().and_then(Result::ok).unwrap_or_default();
+        let tail = timeout(DRAIN_TIMEOUT, self.0).await.ok().and_then(Result::ok).unwrap_or_default();
         // The cut may have split a character.
         String::from_utf8_lossy(&tail).trim_start_matches(char::REPLACEMENT_CHARACTER).trim().into()
     }

@@ -30,7 +30,7 @@ use crate::signals::Signals;
 
 /// Time before a worker asks again after an error.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest time for which a worker begins no task beside one that may have ended other workers.
+/// Maximum time for which a worker begins no task beside one that may have ended other workers.
 const QUARANTINE: Duration = Duration::from_secs(30);
 
 /// Runs `atomix tasks run`. Returns the exit code.
@@ -94,8 +94,11 @@ pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: 
             Some(Ok(atomix)) => {
                 let result = session::explained(&atomix, worker.serve(&atomix).await);
                 let has_lost_session = atomix.session_end().is_some_and(|end| end != SessionEnd::Closed);
-                session::close(&atomix, if result.is_ok() { at.cluster.timeout } else { session::COURTESY })
-                    .await;
+                session::close(
+                    &atomix,
+                    if result.is_ok() { at.cluster.timeout } else { session::CLOSE_TIMEOUT },
+                )
+                .await;
                 (result, has_lost_session)
             }
         };
@@ -156,7 +159,7 @@ impl Worker<'_> {
         // After a suspect task, no other is taken until this time, or until no command runs.
         let mut quarantine = None;
         loop {
-            let has_room = running.len() < self.concurrency && quarantine.is_none();
+            let has_capacity = running.len() < self.concurrency && quarantine.is_none();
             // The request begins at its first poll, and keeps its place while commands end.
             let mut next = pin!(next_task(atomix, tasks));
             loop {
@@ -168,7 +171,7 @@ impl Worker<'_> {
                         if running.is_empty() {
                             quarantine = None;
                         }
-                        if !has_room {
+                        if !has_capacity {
                             break;
                         }
                     }
@@ -176,7 +179,7 @@ impl Worker<'_> {
                         quarantine = None;
                         break;
                     }
-                    task = &mut next, if has_room => {
+                    task = &mut next, if has_capacity => {
                         let task = task?;
                         quarantine = task.attempt().is_suspect().then(|| Instant::now() + QUARANTINE);
                         running.push(attempt(task));

@@ -13,7 +13,7 @@ use crate::signals::Signals;
 
 /// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
 /// its group.
-const ECHO: Duration = Duration::from_millis(50);
+const DEBOUNCE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
@@ -89,7 +89,7 @@ impl Shutdown {
 }
 
 async fn second_signal(signals: &mut Signals) {
-    let mut echo = std::pin::pin!(sleep(ECHO));
+    let mut echo = std::pin::pin!(sleep(DEBOUNCE));
     loop {
         tokio::select! {
             biased;

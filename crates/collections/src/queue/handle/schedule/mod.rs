@@ -26,7 +26,7 @@ use crate::queue::op::{LocalTick, Rejected, ScheduleRecord, Schedules, Span, Tic
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
-/// Longest sleep between two readings of the wall clock, which may jump.
+/// Maximum sleep between two readings of the wall clock, which may jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
 /// The times at which [`DistributedTaskQueue::schedule`] adds a task.
@@ -132,7 +132,7 @@ impl Schedule {
     }
 
     /// Sets the options of the tasks. With a [key](TaskOptions::key), a tick adds no task while the last one
-    /// waits or is in hand. With a [group](TaskOptions::group), its task waits for the last one.
+    /// waits or is in progress. With a [group](TaskOptions::group), its task waits for the last one.
     pub fn options(self, options: TaskOptions) -> Self {
         Schedule { options, ..self }
     }

@@ -45,7 +45,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this
-    /// id, or if another task with its key waits or is in hand.
+    /// id, or if another task with its key waits or is in progress.
     ///
     /// # Errors
     /// *not done*; *unknown*.

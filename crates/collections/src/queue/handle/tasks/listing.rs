@@ -164,7 +164,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.find(Selector::Id(id))
     }
 
-    /// Returns the task with a key that waits or is in hand.
+    /// Returns the task with a key that waits or is in progress.
     ///
     /// # Errors
     /// *not done*.

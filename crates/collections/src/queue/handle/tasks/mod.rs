@@ -115,7 +115,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next
     /// attempt, and this worker goes on. The handler is dropped when its task is lost. If this future is
     /// dropped, the task returns: see [the module](crate::queue). A client that recovers goes on with the
-    /// next task. While the client or the servers have no room, the worker waits.
+    /// next task. Under backpressure from the client or the servers, the worker waits.
     ///
     /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a
     /// string, an `io::Error`, a `Box<dyn Error>` or an error of this crate. Of other errors it keeps the

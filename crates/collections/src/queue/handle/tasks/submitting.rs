@@ -58,7 +58,7 @@ impl TaskOptions {
         TaskOptions { priority, ..self }
     }
 
-    /// The task is not added while another one with this key waits or is in hand. A key has at most 1,024
+    /// The task is not added while another one with this key waits or is in progress. A key has at most 1,024
     /// bytes.
     pub fn key(self, key: impl Into<String>) -> Self {
         TaskOptions { key: Some(key.into()), ..self }
@@ -174,7 +174,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Removes a task that waits. Returns `false` if it is in hand, dead or gone.
+    /// Removes a task that waits. Returns `false` if it is in progress, dead or gone.
     ///
     /// # Errors
     /// *not done*; *unknown*.
@@ -206,9 +206,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         tasks: Result<Vec<FullTask>, QueueError>,
     ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
-        let most_bytes = self.handle().session().command_bytes().min(limits::COMMAND_BYTES) / 2;
+        let max_bytes = self.handle().session().command_bytes().min(limits::COMMAND_BYTES) / 2;
         let submit = |tasks: Vec<FullTask>| (tasks.len(), add(self.handle(), tasks));
-        let commands = tasks.map(|tasks| batches(tasks, most_bytes).into_iter().map(submit).collect());
+        let commands = tasks.map(|tasks| batches(tasks, max_bytes).into_iter().map(submit).collect());
         async move { results(commands?).await }
     }
 }
@@ -223,13 +223,13 @@ fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
 }
 
 /// Divides tasks among commands.
-fn batches(tasks: Vec<FullTask>, most_bytes: usize) -> Vec<Vec<FullTask>> {
+fn batches(tasks: Vec<FullTask>, max_bytes: usize) -> Vec<Vec<FullTask>> {
     let mut batches = Vec::<Vec<FullTask>>::new();
     let mut bytes = 0;
     for task in tasks {
         let (NewTask { value, key, .. }, extras) = &task;
         let size = value.len() + key.as_ref().map_or(0, String::len) + extras.bytes();
-        match batches.last_mut().filter(|last| last.len() < BATCH_TASKS && bytes + size <= most_bytes) {
+        match batches.last_mut().filter(|last| last.len() < BATCH_TASKS && bytes + size <= max_bytes) {
             Some(last) => {
                 last.push(task);
                 bytes += size;

@@ -60,7 +60,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let acquittal = lost.report(queue.handle());
         let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
         async move {
-            // Only the request has a time limit.
+            // Only the request has a timeout.
             let answer = match select(pin!(acquittal), pin!(request)).await {
                 Either::Left(((), request)) => request.await,
                 Either::Right((answer, _)) => answer,

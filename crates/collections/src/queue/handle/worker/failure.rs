@@ -43,7 +43,7 @@ const GAP: &str = "\n[...]\n";
 pub struct Failure {
     pub(super) text: String,
     pub(super) retry: Retry,
-    /// Whether the worker chooses the retry, because Atomix had no room for a write.
+    /// Whether the worker chooses the retry, because Atomix was too full for a write.
     pub(super) is_shortage: bool,
 }
 

@@ -39,10 +39,10 @@ use crate::queue::op::Leave;
 
 /// Maximum number of open requests of a worker. A queue has room for 10,000 of all its workers.
 const MAX_REQUESTS: usize = 128;
-/// Longest time for which a worker runs a suspect task alone.
+/// Maximum time for which a worker runs a suspect task alone.
 const QUARANTINE: Duration = Duration::from_secs(30);
 /// Time that a stopping worker gives the cluster for its last commands.
-const LAST_WAIT: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Does tasks one after the other, until the queue or the client has ended. `location` is the program's call.
 pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
@@ -84,8 +84,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// A worker that fails five tasks in a row slows down until it succeeds. Its pauses grow from 100 ms to 30 s, as
 /// long as other workers don't fail. So one broken instance does not use up the attempts of a backlog.
 ///
-/// If a task was in hand at two crashes in a row, it may have caused them. Its worker then begins no other
-/// task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
+/// If a task was in progress at two crashes in a row, it may have caused them. Its worker then begins no
+/// other task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
 /// attempts of the tasks beside it.
 ///
 /// ```
@@ -158,7 +158,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         let (phase, receiver) = watch::channel(Phase::Running);
         let claimant = Claimant { location: self.location, phase: Some(receiver) };
         let mut stop = pin!(stop);
-        let mut window = Window { size: 1, most: self.concurrency };
+        let mut window = Window { size: 1, max: self.concurrency };
         let mut claims = FuturesUnordered::new();
         let mut running = Handlers::new();
         let mut quarantine = None::<BoxFuture<'_, ()>>;
@@ -168,8 +168,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
             }
             running.poll(cx);
             quarantine.take_if(|time| running.handlers.is_empty() || time.as_mut().poll(cx).is_ready());
-            let most = if quarantine.is_some() { 0 } else { self.concurrency };
-            while claims.len() < window.size && claims.len() + running.handlers.len() < most {
+            let max = if quarantine.is_some() { 0 } else { self.concurrency };
+            while claims.len() < window.size && claims.len() + running.handlers.len() < max {
                 claims.push(self.tasks.next_claim(&claimant));
             }
             while let Poll::Ready(Some(claimed)) = claims.poll_next_unpin(cx) {
@@ -202,8 +202,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     ) -> Result<(), QueueError> {
         // This command changes nothing. Its reply follows the commands that have withdrawn the requests.
         let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::from(Sequence::ZERO));
-        let withdrawn = select(withdrawn, self.sleep(LAST_WAIT));
-        let mut give_up = self.sleep(self.grace.saturating_add(LAST_WAIT));
+        let withdrawn = select(withdrawn, self.sleep(STOP_TIMEOUT));
+        let mut give_up = self.sleep(self.grace.saturating_add(STOP_TIMEOUT));
         running.failed_report = None;
         phase.send_replace(Phase::Stopping);
         select(poll_fn(|cx| running.poll_end(cx)), self.sleep(self.grace)).await;
@@ -275,14 +275,13 @@ impl<H: Future<Output = Option<Report>>> Handlers<H> {
 /// over all workers.
 struct Window {
     size: usize,
-    most: usize,
+    max: usize,
 }
 
 impl Window {
     /// Grows while the queue has further tasks, and shrinks otherwise.
     fn follow(&mut self, has_more: bool) {
-        self.size =
-            if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.most.min(MAX_REQUESTS));
+        self.size = if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.max.min(MAX_REQUESTS));
     }
 }
 

@@ -1,4 +1,4 @@
-//! The pace of a worker whose handlers find no room in Atomix.
+//! The pace of a worker whose handlers meet backpressure from Atomix.
 //!
 //! Such attempts do not count. Without pauses, the worker would repeat their side effects as fast as it can.
 
@@ -12,7 +12,7 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 /// A worker's pause between two tasks is this part of a task's delay.
 const PAUSES_PER_DELAY: u32 = 10;
 
-/// The first and the last failure for lack of room since the last success. Clones share them.
+/// The first and the last failure from backpressure since the last success. Clones share them.
 #[derive(Clone, Default)]
 pub(in crate::queue::handle) struct Shortage(Arc<Mutex<Option<(LocalTime, LocalTime)>>>);
 

@@ -15,7 +15,7 @@ pub(super) struct Load {
     pub(super) is_new: bool,
     /// `None` without terms.
     pub(super) rank: Option<u64>,
-    /// Maximum number of shards of a member that has been sick.
+    /// Maximum number of shards of a member that has been unhealthy.
     pub(super) limit: Option<usize>,
     /// Whether it has the release that is being deployed.
     pub(super) is_deployed: bool,
@@ -29,8 +29,8 @@ pub(super) fn quotas(shards: usize, mut loads: Vec<Load>, is_deploying: bool) ->
     if loads.iter().any(|load| !load.is_absent && load.limit.is_none()) {
         let share = shards / loads.len();
         for load in loads.extract_if(.., |load| load.limit.is_some()) {
-            let most = if load.is_absent { load.shards.min(share) } else { share };
-            quotas.push((load.member, most.min(load.limit.unwrap_or_default())));
+            let max = if load.is_absent { load.shards.min(share) } else { share };
+            quotas.push((load.member, max.min(load.limit.unwrap_or_default())));
         }
     }
     let left = shards - total(&quotas);
@@ -75,9 +75,9 @@ fn shares(shards: usize, loads: &[Load]) -> impl Iterator<Item = (&Load, usize)>
 /// Each member keeps its shards. Those without a member go to the new release, where they can stay. A member of
 /// that release gets at most twice its even share.
 fn during_deployment(shards: usize, mut loads: Vec<Load>) -> Quotas {
-    let most = 2 * shards.div_ceil(loads.len());
+    let max = 2 * shards.div_ceil(loads.len());
     let turn = |at: usize, load: &Load| {
-        Reverse((!load.is_deployed || load.shards >= most, load.shards, load.rank, at))
+        Reverse((!load.is_deployed || load.shards >= max, load.shards, load.rank, at))
     };
     let active = loads.iter().enumerate().filter(|(_, load)| !load.is_absent);
     let mut turns = BinaryHeap::from_iter(active.map(|(at, load)| turn(at, load)));

@@ -4,7 +4,7 @@ use atomix_resource::Index;
 
 use super::*;
 
-/// A deployment or a sick member can leave the remainder with a member of a high rank.
+/// A deployment or an unhealthy member can leave the remainder with a member of a high rank.
 #[test]
 fn l21_a_lower_rank_takes_no_shard_from_an_even_division() {
     let load = |member, shards| Load {

@@ -22,7 +22,7 @@ use crate::bus::error::BusError;
 use crate::bus::op::Place;
 
 /// A client that does not complete the handshake in this time counts as unreachable.
-const GREETING: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A place that was not reached gets no requests for this time, if there are others.
 const AVOIDED: Duration = Duration::from_secs(5);
 /// Bytes of replies after which this client confirms that it has read them.
@@ -430,7 +430,7 @@ impl Core {
         self.connections.last_link += 1;
         let link = self.connections.last_link;
         self.connections.links.insert(link, state);
-        self.limits.insert((now + GREETING, Limit::Greeting(link)));
+        self.limits.insert((now + HANDSHAKE_TIMEOUT, Limit::Greeting(link)));
         link
     }
 

@@ -15,11 +15,11 @@ use crate::bus::handle::frame::{Body, End, Frame};
 use crate::bus::handle::limits::charge;
 
 /// No request takes longer.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Longest time without an answer before a consumer counts as stalled. It is also the longest wait for a
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// Maximum time without an answer before a consumer counts as stalled. It is also the maximum wait for a
 /// window.
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
-/// A one-way request that still waits for room at its time limit gets this much more time, again and again.
+/// A one-way request that still waits for room at its timeout gets this much more time, again and again.
 const EXTENSION: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Request {
     message: Bytes,
     asked_at: Duration,
     until: Duration,
-    /// [`OVERDUE_AFTER`], or less if the time limit is short.
+    /// [`OVERDUE_AFTER`], or less if the timeout is short.
     overdue_after: Duration,
     /// Places that could not be reached, or that have no consumer any more.
     tried: BTreeSet<u64>,
@@ -57,7 +57,7 @@ impl Core {
     pub fn ask(&mut self, now: Duration, name: Arc<str>, message: Bytes, within: Duration) -> u64 {
         self.last_request += 1;
         let number = self.last_request;
-        let until = now + within.min(LONGEST);
+        let until = now + within.min(MAX_TIMEOUT);
         self.limits.insert((until, Limit::Request(number)));
         let request = Request {
             name,

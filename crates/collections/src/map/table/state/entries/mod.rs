@@ -16,7 +16,8 @@ use super::tree::{Tree, TreeBuilder};
 use crate::map::table::op::Entry;
 use crate::map::table::span::Span;
 
-/// Longest value in the tree. A write copies the values of its neighbours there, and a read copies its own.
+/// Maximum size of a value in the tree. A write copies the values of its neighbours there, and a read copies
+/// its own.
 const PACKED_BYTES: usize = 1 << 10;
 /// Bytes of an entry in a snapshot beside its key and its value: two lengths and the version.
 pub(super) const ENTRY_BYTES: usize = 7;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// Maximum bytes of a leaf with several records. The first write after a snapshot copies that much.
-const MOST_BYTES: usize = 4 << 10;
+const MAX_BYTES: usize = 4 << 10;
 /// Maximum number of records of a leaf. A write moves the positions of all later ones.
 const MAX_RECORDS: usize = 64;
 
@@ -44,16 +44,16 @@ impl Leaf {
 
     /// Returns whether a further record of this many bytes fits.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.bytes.len() + bytes <= MOST_BYTES && self.len() < MAX_RECORDS
+        self.bytes.len() + bytes <= MAX_BYTES && self.len() < MAX_RECORDS
     }
 
     pub(super) fn is_overfull(&self) -> bool {
-        self.len() > MAX_RECORDS || (self.bytes.len() > MOST_BYTES && self.len() > 1)
+        self.len() > MAX_RECORDS || (self.bytes.len() > MAX_BYTES && self.len() > 1)
     }
 
     /// Returns whether both leaves together fill at most half of one, so that writes don't split it again soon.
     pub(super) fn may_absorb(&self, later: &Leaf) -> bool {
-        self.len() + later.len() <= MAX_RECORDS / 2 && self.bytes.len() + later.bytes.len() <= MOST_BYTES / 2
+        self.len() + later.len() <= MAX_RECORDS / 2 && self.bytes.len() + later.bytes.len() <= MAX_BYTES / 2
     }
 
     /// Adds the records of the next leaf.

@@ -15,7 +15,7 @@ use self::leaf::Leaf;
 
 /// Maximum number of children of a branch. Each transaction copies the branches on its paths.
 const MAX_CHILDREN: usize = 24;
-/// Longest separator that needs no more room than a pointer to it would.
+/// Maximum length of an inline separator. It needs no more memory than a pointer to it would.
 const SHORT: usize = 22;
 
 #[derive(Clone, Default)]

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use super::grant::{Ending, Grant, Kind, Renewal, Wanted};
-use super::places::{SessionPermit, SessionPermits};
 use super::rejection::Rejection;
+use super::session_permits::{SessionPermit, SessionPermits};
 use super::{bound, delegated, refusals};
 use crate::Limits;
 use crate::callers::Caller;
@@ -31,15 +31,15 @@ const ID_DIGITS: usize = 48;
 /// The session timeout in the cluster, as a multiple of the time to live. A client sends a keep-alive after a
 /// third of its timeout, and loses a tenth to drift. So the validity of a bound session always covers a whole time to live.
 const TIMEOUT_FACTOR: u32 = 2;
-/// Time limit of the client's operations, which no session reaches. A report must get the cluster's answer
-/// however late, because a repetition asks for it. Each HTTP request has a time limit of its own.
+/// Timeout of the client's operations, which no session reaches. A report must get the cluster's answer
+/// however late, because a repetition asks for it. Each HTTP request has a timeout of its own.
 const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// What a gateway keeps for the sessions of its callers.
 pub(crate) struct Sessions {
     /// A random number of this gateway.
     pub(super) gateway: u64,
-    pub(super) places: SessionPermits,
+    pub(super) permits: SessionPermits,
     /// The number of the next poll in a delegated session.
     pub(super) next_poll: AtomicU64,
     bound: bound::Table,
@@ -50,7 +50,7 @@ pub(super) struct Connection {
     pub(super) atomix: Atomix,
     pub(super) cluster: Arc<dyn Session>,
     pub(super) ttl: Duration,
-    pub(super) place: SessionPermit,
+    pub(super) permit: SessionPermit,
 }
 
 /// A session that is promised to its caller.
@@ -67,23 +67,23 @@ pub(super) fn random() -> Result<u64> {
 impl Sessions {
     pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = RandomState::new().hash_one(());
-        let places = SessionPermits::new(limits.sessions);
-        Sessions { gateway, places, next_poll: AtomicU64::new(0), bound: bound::Table::new(gateway) }
+        let permits = SessionPermits::new(limits.sessions);
+        Sessions { gateway, permits, next_poll: AtomicU64::new(0), bound: bound::Table::new(gateway) }
     }
 
     /// Opens a delegated session, or a bound one if the cluster has no such sessions yet.
     pub(super) async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Opened> {
         let connection = Connection::open(caller, ttl, reported).await.map_err(Problem::of_read)?;
-        let patience = caller.shared.limits.operation_time;
+        let max_wait = caller.shared.limits.operation_time;
         let is_available =
-            match timeout(patience, delegation::is_available::<LockState>(&*connection.cluster)).await {
+            match timeout(max_wait, delegation::is_available::<LockState>(&*connection.cluster)).await {
                 Ok(Err(ResourceError::UnknownKind(_))) => {
                     return Err(Problem::new(Code::Unavailable, "the new cluster waits for a server: retry"));
                 }
                 answer => answer.map_err(|_| refusals::unconfirmed())??,
             };
         let opened = if is_available {
-            timeout(patience, delegated::open(caller, connection))
+            timeout(max_wait, delegated::open(caller, connection))
                 .await
                 .map_err(|_| refusals::unconfirmed())?
         } else {
@@ -96,7 +96,7 @@ impl Sessions {
 
 impl Connection {
     async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Self> {
-        let place = caller.shared.sessions.places.take(caller.identity())?;
+        let permit = caller.shared.sessions.permits.take(caller.identity())?;
         let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
         let label = &reported.label;
         let separator = if label.is_empty() { "" } else { ": " };
@@ -106,7 +106,7 @@ impl Connection {
             .operation_timeout(NO_DEADLINE);
         let builder = builder.on_behalf_of(reported).label(format!("HTTP{from}{separator}{label}"));
         let atomix = builder.connect(caller.shared.reception.servers()).await?;
-        Ok(Connection { cluster: atomix.session().await?, atomix, ttl, place })
+        Ok(Connection { cluster: atomix.session().await?, atomix, ttl, permit })
     }
 }
 
@@ -135,8 +135,8 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
         if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(Problem::malformed("send the `session` of `POST /v1/sessions` as `Atomix-Session`"));
         }
-        if let Some(visit) = caller.shared.sessions.bound.visit(id, &caller) {
-            return visit.map(SessionRequest::Bound);
+        if let Some(request) = caller.shared.sessions.bound.begin_request(id, &caller) {
+            return request.map(SessionRequest::Bound);
         }
         delegated::SessionRequest::of(id, caller).map(SessionRequest::Delegated).ok_or_else(|| {
             let detail = "another server has opened this session before the upgrade was final, or this one before \
@@ -150,16 +150,16 @@ impl SessionRequest {
     /// Promises the session and all its grants.
     pub(super) async fn renew(&self) -> Result<Renewal> {
         match self {
-            SessionRequest::Delegated(visit) => visit.renew().await,
-            SessionRequest::Bound(visit) => visit.renew().await,
+            SessionRequest::Delegated(request) => request.renew().await,
+            SessionRequest::Bound(request) => request.renew().await,
         }
     }
 
     /// Ends the session, and gives everything back.
     pub(super) async fn close(&self) -> Result<()> {
         match self {
-            SessionRequest::Delegated(visit) => visit.close().await,
-            SessionRequest::Bound(visit) => visit.close().await,
+            SessionRequest::Delegated(request) => request.close().await,
+            SessionRequest::Bound(request) => request.close().await,
         }
     }
 
@@ -171,16 +171,16 @@ impl SessionRequest {
         wait_ms: Option<u64>,
     ) -> Result<Option<Grant>> {
         match self {
-            SessionRequest::Delegated(visit) => visit.acquire(path, &wanted, wait_ms).await,
-            SessionRequest::Bound(visit) => visit.acquire(path, wanted, wait_ms).await,
+            SessionRequest::Delegated(request) => request.acquire(path, &wanted, wait_ms).await,
+            SessionRequest::Bound(request) => request.acquire(path, wanted, wait_ms).await,
         }
     }
 
     /// Ends a request that waits.
     pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
         match self {
-            SessionRequest::Delegated(visit) => visit.withdraw(kind, path).await,
-            SessionRequest::Bound(visit) => visit.withdraw(&bound::Name::new(kind, path.into())),
+            SessionRequest::Delegated(request) => request.withdraw(kind, path).await,
+            SessionRequest::Bound(request) => request.withdraw(&bound::Name::new(kind, path.into())),
         }
     }
 
@@ -194,17 +194,17 @@ impl SessionRequest {
         ending: Ending,
     ) -> Result<(), Rejection> {
         match (self, ending) {
-            (SessionRequest::Delegated(visit), ending) => visit.end(kind, path, number, &ending).await,
-            (SessionRequest::Bound(visit), Ending::Release) => visit.release(kind, path, number).await,
-            (SessionRequest::Bound(visit), ending) => visit.finish(kind, path, number, ending).await,
+            (SessionRequest::Delegated(request), ending) => request.end(kind, path, number, &ending).await,
+            (SessionRequest::Bound(request), Ending::Release) => request.release(kind, path, number).await,
+            (SessionRequest::Bound(request), ending) => request.finish(kind, path, number, ending).await,
         }
     }
 
     /// Lets the session keep a task beyond the patience of its queue.
     pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
         match self {
-            SessionRequest::Delegated(visit) => visit.extend(path, number, by).await,
-            SessionRequest::Bound(visit) => visit.extend(path, number, by).await,
+            SessionRequest::Delegated(request) => request.extend(path, number, by).await,
+            SessionRequest::Bound(request) => request.extend(path, number, by).await,
         }
     }
 }

@@ -18,7 +18,7 @@ impl BodyBudget {
         BodyBudget { shared, taken: AtomicUsize::new(0) }
     }
 
-    /// Takes room for the value of this JSON. A list of digits takes many times the bytes of its text.
+    /// Reserves memory for the value of this JSON. A list of digits takes many times the bytes of its text.
     pub(super) fn take(&self, json: &[u8]) -> Result<()> {
         let elements = json.iter().filter(|byte| b",:[".contains(byte)).count();
         let bytes = (json.len() + elements * size_of::<Any>()).min(self.shared.limits.arriving_bytes);

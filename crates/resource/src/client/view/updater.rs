@@ -23,7 +23,7 @@ use crate::error::ResourceError;
 const CLIENT_ENDED: ResourceError = ResourceError::NotDone(NotDone::SessionEnded);
 
 /// What the clones of a view share.
-pub(super) struct Keeper<R: Content> {
+pub(super) struct Updater<R: Content> {
     pub(super) handle: Handle<R>,
     copy: Arc<Mutex<LocalCopy<R>>>,
     /// The watch that keeps the copy exact.
@@ -35,12 +35,12 @@ pub(super) struct Keeper<R: Content> {
     turn: tokio::sync::Mutex<()>,
 }
 
-impl<R: Content> Keeper<R> {
+impl<R: Content> Updater<R> {
     /// Reads the content, and starts the background task.
     pub(super) async fn start(handle: Handle<R>) -> Result<(Arc<Self>, Subscription), ResourceError> {
         let (copy, status) = LocalCopy::new();
         let alive = Arc::new(());
-        let keeper = Arc::new(Keeper {
+        let updater = Arc::new(Updater {
             handle,
             copy: Arc::new(Mutex::new(copy)),
             watch: Mutex::default(),
@@ -48,30 +48,31 @@ impl<R: Content> Keeper<R> {
             task: Arc::downgrade(&alive),
             turn: tokio::sync::Mutex::default(),
         });
-        let reader = &*keeper;
+        let reader = &*updater;
         reader.handle.in_open_session(|present| async move { reader.read(&present).await }).await?;
-        let session = keeper.handle.session();
+        let session = updater.handle.session();
         if let Some(client) = session.client() {
-            let renewal: Arc<dyn Renewal> = keeper.clone();
+            let renewal: Arc<dyn Renewal> = updater.clone();
             client.renew(&client.current(), Arc::downgrade(&renewal));
         }
-        let task = session.spawn(Box::pin(Self::run(Arc::downgrade(&keeper), keeper.status.clone(), alive)));
-        Ok((keeper, task))
+        let task =
+            session.spawn(Box::pin(Self::run(Arc::downgrade(&updater), updater.status.clone(), alive)));
+        Ok((updater, task))
     }
 
     /// The background task. While the copy is exact, it keeps neither the view nor the client alive.
-    async fn run(keeper: Weak<Self>, mut status: watch::Receiver<Status>, _alive: Arc<()>) {
+    async fn run(updater: Weak<Self>, mut status: watch::Receiver<Status>, _alive: Arc<()>) {
         // If the client's runtime drops this task, a waiter on another thread must learn that the view has
         // ended.
-        let last = keeper.clone();
+        let last = updater.clone();
         let _end = Subscription::new(move || {
-            if let Some(keeper) = last.upgrade() {
-                keeper.copy().end(CLIENT_ENDED);
+            if let Some(updater) = last.upgrade() {
+                updater.copy().end(CLIENT_ENDED);
             }
         });
         while status.wait_for(|status| status.freshness == Freshness::Old).await.is_ok() {
-            let Some(keeper) = keeper.upgrade() else { return };
-            keeper.catch_up(true).await;
+            let Some(updater) = updater.upgrade() else { return };
+            updater.catch_up(true).await;
         }
     }
 
@@ -212,15 +213,15 @@ impl<R: Content> Keeper<R> {
 }
 
 /// The copy is exact again before the client reports that it has recovered.
-impl<R: Content> Renewal for Keeper<R> {
+impl<R: Content> Renewal for Updater<R> {
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
-        keep_trying(&self, session, |keeper| async move {
-            if !keeper.handle.recovered().await {
+        keep_trying(&self, session, |updater| async move {
+            if !updater.handle.recovered().await {
                 return false;
             }
-            let _turn = keeper.turn.lock().await;
-            keeper.copy().forget_denial();
-            keeper.attempt().await
+            let _turn = updater.turn.lock().await;
+            updater.copy().forget_denial();
+            updater.attempt().await
         })
     }
 }

@@ -11,11 +11,11 @@ use tonic::Code;
 
 use super::{Result, refusals};
 
-/// Longest reply that needs no room. The limit of calls bounds the memory of those.
+/// Maximum size of a reply that needs no permit. The limit of calls bounds the memory of those.
 pub(super) const SMALL: usize = 8 << 10;
 /// Maximum bytes of a large reply that a connection gets at a time.
 const PART: usize = 32 << 10;
-/// Time without progress after which a reply loses its room, if another one needs it.
+/// Time without progress after which a reply loses its permit, if another one needs it.
 const STALL: Duration = Duration::from_secs(5);
 /// About the memory that a key of a reply needs beside its bytes.
 const ENTRY_OVERHEAD: usize = 160;
@@ -29,14 +29,14 @@ pub(super) struct ReplyBudget {
     /// Counts KiB.
     free: Arc<Semaphore>,
     pub(super) bytes: usize,
-    /// The replies that have had room.
-    parcels: Mutex<Vec<Weak<Mutex<PendingReply>>>>,
+    /// The replies that have had a permit.
+    replies: Mutex<Vec<Weak<Mutex<PendingReply>>>>,
 }
 
 /// A large reply on its way.
 struct PendingReply {
     rest: Bytes,
-    /// `None` after the reply has lost its room.
+    /// `None` after the reply has lost its permit.
     permit: Option<OwnedSemaphorePermit>,
     moved: Instant,
 }
@@ -47,16 +47,16 @@ impl ReplyBudget {
         ReplyBudget {
             free: Arc::new(Semaphore::new(bytes.div_ceil(1_024))),
             bytes,
-            parcels: Mutex::default(),
+            replies: Mutex::default(),
         }
     }
 
     fn evict_stalled(&self) {
-        for parcel in self.parcels.lock().iter().filter_map(Weak::upgrade) {
-            let mut parcel = parcel.lock();
-            if !parcel.rest.is_empty() && parcel.moved.elapsed() >= STALL {
-                parcel.rest = Bytes::new();
-                parcel.permit = None;
+        for pending in self.replies.lock().iter().filter_map(Weak::upgrade) {
+            let mut pending = pending.lock();
+            if !pending.rest.is_empty() && pending.moved.elapsed() >= STALL {
+                pending.rest = Bytes::new();
+                pending.permit = None;
                 metrics::counter!(super::upkeep::STALLED).increment(1);
             }
         }
@@ -65,74 +65,74 @@ impl ReplyBudget {
 
 /// The way of one call's replies, one after the other.
 pub(super) struct ReplyWriter {
-    room: Arc<ReplyBudget>,
-    parcel: Mutex<Option<Arc<Mutex<PendingReply>>>>,
+    budget: Arc<ReplyBudget>,
+    pending: Mutex<Option<Arc<Mutex<PendingReply>>>>,
 }
 
 impl ReplyWriter {
-    pub(super) fn new(room: Arc<ReplyBudget>) -> Self {
-        ReplyWriter { room, parcel: Mutex::default() }
+    pub(super) fn new(budget: Arc<ReplyBudget>) -> Self {
+        ReplyWriter { budget, pending: Mutex::default() }
     }
 
-    /// Waits for room for the next reply, unless that is small or has its room.
+    /// Waits for a permit for the next reply, unless that is small or has one.
     pub(super) async fn reserve(&self, bytes: usize) -> Result<()> {
-        if bytes <= SMALL || self.parcel.lock().is_some() {
+        if bytes <= SMALL || self.pending.lock().is_some() {
             return Ok(());
         }
-        if bytes > self.room.bytes {
-            let (needed, most) = (bytes.div_ceil(1 << 20), self.room.bytes >> 20);
+        if bytes > self.budget.bytes {
+            let (needed, max) = (bytes.div_ceil(1 << 20), self.budget.bytes >> 20);
             let text = format!(
-                "the reply needs {needed} MiB, and the limit is {most} MiB: read in pages, with a limit"
+                "the reply needs {needed} MiB, and the limit is {max} MiB: read in pages, with a limit"
             );
             return Err(refusals::own(Code::ResourceExhausted, text));
         }
         let evicting = async {
             loop {
                 sleep(STALL / 5).await;
-                self.room.evict_stalled();
+                self.budget.evict_stalled();
             }
         };
         let permit = tokio::select! {
             biased;
-            permit = self.room.free.clone().acquire_many_owned(bytes.div_ceil(1_024) as u32) => permit,
+            permit = self.budget.free.clone().acquire_many_owned(bytes.div_ceil(1_024) as u32) => permit,
             never = evicting => never,
         };
-        let parcel = Arc::new(Mutex::new(PendingReply {
+        let pending = Arc::new(Mutex::new(PendingReply {
             rest: Bytes::new(),
             permit: permit.ok(),
             moved: Instant::now(),
         }));
-        let mut parcels = self.room.parcels.lock();
-        if parcels.len() == parcels.capacity() {
-            parcels.retain(|parcel| parcel.strong_count() > 0);
+        let mut replies = self.budget.replies.lock();
+        if replies.len() == replies.capacity() {
+            replies.retain(|pending| pending.strong_count() > 0);
         }
-        parcels.push(Arc::downgrade(&parcel));
-        *self.parcel.lock() = Some(parcel);
+        replies.push(Arc::downgrade(&pending));
+        *self.pending.lock() = Some(pending);
         Ok(())
     }
 
     /// Takes an encoded reply. Returns it if it is small. Otherwise [`ReplyWriter::next`] has its parts.
     pub(super) fn load(&self, reply: Bytes) -> Option<Bytes> {
-        let Some(parcel) = &*self.parcel.lock() else { return Some(reply) };
-        let mut parcel = parcel.lock();
-        parcel.rest = reply;
-        parcel.moved = Instant::now();
+        let Some(pending) = &*self.pending.lock() else { return Some(reply) };
+        let mut pending = pending.lock();
+        pending.rest = reply;
+        pending.moved = Instant::now();
         None
     }
 
-    /// Returns the next part of a large reply, or an error if the reply has lost its room.
+    /// Returns the next part of a large reply, or an error if the reply has lost its permit.
     pub(super) fn next(&self) -> Option<Result<Bytes>> {
-        let mut slot = self.parcel.lock();
-        let mut parcel = slot.as_ref()?.lock();
-        if parcel.permit.is_none() {
+        let mut slot = self.pending.lock();
+        let mut pending = slot.as_ref()?.lock();
+        if pending.permit.is_none() {
             return Some(Err(refusals::own(Code::Unavailable, "the caller has not read its reply")));
         }
         // A copy, so that the buffers of a stalled connection don't keep the whole reply alive.
-        let part = Bytes::copy_from_slice(&parcel.rest[..parcel.rest.len().min(PART)]);
-        parcel.rest.advance(part.len());
-        parcel.moved = Instant::now();
-        let is_last = parcel.rest.is_empty();
-        drop(parcel);
+        let part = Bytes::copy_from_slice(&pending.rest[..pending.rest.len().min(PART)]);
+        pending.rest.advance(part.len());
+        pending.moved = Instant::now();
+        let is_last = pending.rest.is_empty();
+        drop(pending);
         slot.take_if(|_| is_last);
         Some(Ok(part)).filter(|part| part.as_ref().is_ok_and(|part| !part.is_empty()))
     }
@@ -144,8 +144,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_that_is_not_read_gives_way() {
-        let room = Arc::new(ReplyBudget::new(4 * PART));
-        let [stalled, reading] = [(); 2].map(|()| ReplyWriter::new(room.clone()));
+        let budget = Arc::new(ReplyBudget::new(4 * PART));
+        let [stalled, reading] = [(); 2].map(|()| ReplyWriter::new(budget.clone()));
         let reply = Bytes::from(vec![7; 3 * PART]);
         stalled.reserve(reply.len()).await.unwrap();
         assert_eq!(stalled.load(reply.clone()), None);

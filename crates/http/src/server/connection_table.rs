@@ -1,4 +1,4 @@
-//! Decides which connection gives way to a new one, and whether a request finds room.
+//! Decides which connection gives way to a new one, and whether a request is admitted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ pub(super) enum ConnectionClass {
     Request,
 }
 
-/// Why a request finds no room.
+/// The refusal of a request at the limit of concurrent requests.
 #[derive(Debug)]
-pub(super) struct NoRoom;
+pub(super) struct Overloaded;
 
-/// The places of all connections of a server.
+/// The classes of all connections of a server.
 pub(super) struct ConnectionTable {
-    pub(super) most_connections: usize,
-    pub(super) most_requests: usize,
-    most_handshakes: usize,
+    pub(super) max_connections: usize,
+    pub(super) max_requests: usize,
+    max_handshakes: usize,
     table: Mutex<Table>,
 }
 
@@ -39,8 +39,8 @@ struct Table {
 
 impl Table {
     /// Returns `false` if the connection has had to give way.
-    fn leave(&mut self, place: ConnectionClass) -> bool {
-        match place {
+    fn leave(&mut self, class: ConnectionClass) -> bool {
+        match class {
             ConnectionClass::Handshake(position) => self.handshakes.remove(&position).is_some(),
             ConnectionClass::Waiting(position) => self.waiting.remove(&position).is_some(),
             ConnectionClass::Request => {
@@ -62,17 +62,17 @@ fn close_oldest(signals: &mut BTreeMap<u64, Arc<Notify>>) -> bool {
 
 impl ConnectionTable {
     pub(super) fn new(limits: &ConnectionLimits) -> Self {
-        let most_connections = limits.usable_connections();
+        let max_connections = limits.usable_connections();
         ConnectionTable {
-            most_connections,
-            most_requests: most_connections - most_connections.div_ceil(16),
-            most_handshakes: limits.handshakes.max(1),
+            max_connections,
+            max_requests: max_connections - max_connections.div_ceil(16),
+            max_handshakes: limits.handshakes.max(1),
             table: Mutex::default(),
         }
     }
 
     /// Closes the connection that has been without a request for longest.
-    pub(super) fn make_room(&self) {
+    pub(super) fn evict_oldest(&self) {
         let mut table = self.table.lock();
         let first = |signals: &BTreeMap<u64, _>| signals.keys().next().copied().unwrap_or(u64::MAX);
         if first(&table.handshakes) < first(&table.waiting) {
@@ -82,17 +82,17 @@ impl ConnectionTable {
         }
     }
 
-    /// Returns the place of a new connection with TLS, and whether another handshake has had to give way.
+    /// Returns the class of a new connection with TLS, and whether another handshake has had to give way.
     pub(super) fn begin_handshake(&self, signal: &Arc<Notify>) -> (ConnectionClass, bool) {
         let mut table = self.table.lock();
         let has_replaced =
-            table.handshakes.len() >= self.most_handshakes && close_oldest(&mut table.handshakes);
+            table.handshakes.len() >= self.max_handshakes && close_oldest(&mut table.handshakes);
         let position = table.position();
         table.handshakes.insert(position, signal.clone());
         (ConnectionClass::Handshake(position), has_replaced)
     }
 
-    /// Returns the place of a connection that waits for a request from now on.
+    /// Returns the class of a connection that waits for a request from now on.
     pub(super) fn wait(&self, former: Option<ConnectionClass>, signal: &Arc<Notify>) -> ConnectionClass {
         let mut table = self.table.lock();
         let position = table.position();
@@ -102,22 +102,22 @@ impl ConnectionTable {
         ConnectionClass::Waiting(position)
     }
 
-    /// Returns the place of a connection with a request. After a refusal, it keeps its former place.
-    pub(super) fn begin_request(&self, former: ConnectionClass) -> Result<ConnectionClass, NoRoom> {
+    /// Returns the class of a connection with a request. After a refusal, it keeps its former class.
+    pub(super) fn begin_request(&self, former: ConnectionClass) -> Result<ConnectionClass, Overloaded> {
         if former == ConnectionClass::Request {
             return Ok(former);
         }
         let mut table = self.table.lock();
-        let has_room = table.requests < self.most_requests;
+        let has_capacity = table.requests < self.max_requests;
         // A connection that is about to close must not begin work whose answer it can't send.
-        if !has_room || !table.leave(former) {
-            return Err(NoRoom);
+        if !has_capacity || !table.leave(former) {
+            return Err(Overloaded);
         }
         table.requests += 1;
         Ok(ConnectionClass::Request)
     }
 
-    pub(super) fn leave(&self, place: ConnectionClass) {
-        self.table.lock().leave(place);
+    pub(super) fn leave(&self, class: ConnectionClass) {
+        self.table.lock().leave(class);
     }
 }

@@ -24,15 +24,15 @@ impl Answers {
 
 /// Records the answers of a call, or plays them back.
 #[derive(Debug, Default)]
-pub(crate) struct Tape {
+pub(crate) struct Recorder {
     answers: RefCell<Answers>,
-    /// Number of answers that a replay has asked for. `None` while the tape records.
+    /// Number of answers that a replay has asked for. `None` during the original call.
     played: Option<Cell<usize>>,
 }
 
-impl Tape {
+impl Recorder {
     pub(crate) fn playing(answers: Answers) -> Self {
-        Tape { answers: RefCell::new(answers), played: Some(Cell::new(0)) }
+        Recorder { answers: RefCell::new(answers), played: Some(Cell::new(0)) }
     }
 
     pub(crate) fn into_answers(self) -> Answers {
@@ -56,16 +56,16 @@ impl Tape {
         }
     }
 
-    /// As [`Tape::number`], for a list of instances.
+    /// As [`Recorder::number`], for a list of instances.
     pub(crate) fn instances(&self, present: &[(SessionId, InstanceId)]) -> Vec<(SessionId, InstanceId)> {
         let count = self.number(present.len() as u64);
         // A replay that has gone astray may take another answer for the length.
-        let most = present.len().max(self.answers.borrow().numbers.len());
+        let max = present.len().max(self.answers.borrow().numbers.len());
         let instance = |place| {
             let (session, instance) = present.get(place).copied().unwrap_or((SessionId(0), InstanceId(0)));
             (SessionId(self.number(session.0)), InstanceId(self.number(instance.0)))
         };
-        (0..most.min(count as usize)).map(instance).collect()
+        (0..max.min(count as usize)).map(instance).collect()
     }
 
     /// Records the generator at its first use. In a replay, sets it to the recorded state then.
